@@ -5,7 +5,7 @@
 
 mod remedies;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -125,8 +125,8 @@ struct State {
     /// How many there were in this period.
     counts: BTreeMap<(Kind, &'static str), u32>,
     last: BTreeMap<String, (u64, Trouble)>,
-    /// The names in `last` by age, with numbers by which renewed ones are known.
-    by_age: VecDeque<(u64, String)>,
+    /// The names in `last` by the numbers of their entries, oldest first.
+    by_age: BTreeMap<u64, String>,
     next_number: u64,
     last_bytes: usize,
     /// How often each name has been taken over in this period.
@@ -158,7 +158,7 @@ impl Incidents {
     pub fn tell(&self, kind: Kind, who: Who<'_>, reason: &'static str, detail: &dyn fmt::Display) {
         let mut state = self.state.lock();
         let count = state.counts.entry((kind, reason)).or_default();
-        *count += 1;
+        *count = count.saturating_add(1);
         let is_told = *count <= LINES_MAX;
         if !is_told && kind.is_frequent() {
             return;
@@ -271,15 +271,14 @@ impl State {
         let user = who.user.map(str::to_owned);
         let trouble = Trouble { kind, reason, detail: detail.to_owned(), user, address: who.address, at };
         self.last_bytes += trouble.bytes() + name.len();
-        if let Some((_, old)) = self.last.insert(name.to_owned(), (number, trouble)) {
+        if let Some((old_number, old)) = self.last.insert(name.to_owned(), (number, trouble)) {
+            self.by_age.remove(&old_number);
             self.last_bytes -= old.bytes() + name.len();
         }
-        self.by_age.push_back((number, name.to_owned()));
+        self.by_age.insert(number, name.to_owned());
         while REMEMBERED_MAX < self.by_age.len() || REMEMBERED_BYTES_MAX < self.last_bytes {
-            let Some((number, client)) = self.by_age.pop_front() else { break };
-            if self.last.get(&client).is_some_and(|(last, _)| *last == number)
-                && let Some((_, old)) = self.last.remove(&client)
-            {
+            let Some((_, client)) = self.by_age.pop_first() else { break };
+            if let Some((_, old)) = self.last.remove(&client) {
                 self.last_bytes -= old.bytes() + client.len();
             }
         }
@@ -327,6 +326,17 @@ mod tests {
         }
         let state = incidents.state.lock();
         assert!(state.last_bytes <= REMEMBERED_BYTES_MAX && 10 < state.last.len(), "{}", state.last_bytes);
+    }
+
+    #[test]
+    fn repeated_refusals_of_one_client_take_one_entry_and_evict_nobody() {
+        let incidents = Incidents::default();
+        incidents.tell(Kind::Refused, who("lamp"), "Banned", &"");
+        for _ in 0..2 * REMEMBERED_MAX {
+            incidents.tell(Kind::Refused, who("restless"), "Banned", &"");
+        }
+        assert!(incidents.last_of("lamp").is_some());
+        assert_eq!(incidents.state.lock().by_age.len(), 2);
     }
 
     #[test]

@@ -117,9 +117,18 @@ impl Connection {
 
     /// Waits until time is up; neither reads nor looks at anything else.
     pub(super) async fn overdue(&self) {
+        self.until(Self::is_overdue).await;
+    }
+
+    /// Waits until time is up or a newcomer has taken the connection's handshake slot.
+    pub(super) async fn overdue_or_put_out(&self) {
+        self.until(|this| this.is_overdue() || this.is_put_out()).await;
+    }
+
+    async fn until(&self, condition: impl Fn(&Self) -> bool) {
         poll_fn(|context| {
             self.owner.register(context.waker());
-            if self.is_overdue() { Poll::Ready(()) } else { Poll::Pending }
+            if condition(self) { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }

@@ -355,6 +355,9 @@ impl Conversation {
                 }
             }
         };
+        if checked == Ok(None) {
+            self.delay_refusal().await;
+        }
         let granted = checked.and_then(|user| shared.broker.on_password_checked(*negotiated, user));
         let granted = granted.map_err(|reason| self.refuse_connect(reason, ""))?;
         self.in_burst(|this, now, burst| {

@@ -8,6 +8,7 @@ mod connect_queue;
 mod connection;
 mod conversation;
 mod gate;
+mod login_backoff;
 mod logins;
 mod newcomers;
 mod password_checks;

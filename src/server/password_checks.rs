@@ -3,11 +3,13 @@
 
 use std::hash::BuildHasher as _;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::login_backoff::LoginBackoff;
 use super::logins::{Full, Logins, Presenter};
 use crate::broker::UserName;
 use crate::codec::ReasonCode;
@@ -29,6 +31,7 @@ pub(super) struct PasswordChecks {
 
 struct State {
     logins: Logins<Waiting>,
+    backoff: LoginBackoff,
     /// Threads that may be kept busy, and those that are not.
     free: usize,
 }
@@ -47,7 +50,7 @@ impl PasswordChecks {
     }
 
     fn with_bounds(tasks: Tasks, threads: usize, places: usize) -> Arc<Self> {
-        let state = Mutex::new(State { logins: Logins::new(places), free: threads });
+        let state = Mutex::new(State { logins: Logins::new(places), backoff: LoginBackoff::default(), free: threads });
         Arc::new_cyclic(|this| Self { this: Weak::clone(this), tasks, hasher: RandomState::default(), state })
     }
 
@@ -70,6 +73,11 @@ impl PasswordChecks {
         drop(displaced.map_err(|Full| ReasonCode::ServerBusy)?);
         self.go_on();
         told.await.unwrap_or(Err(ReasonCode::ServerBusy))
+    }
+
+    /// Counts a wrong password and returns the pause before its refusal.
+    pub(super) fn on_failure(&self, now: Instant, source: Source) -> Duration {
+        self.state.lock().backoff.on_failure(now, source)
     }
 
     /// Begins as many checks as there are threads.

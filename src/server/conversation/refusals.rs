@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use super::{Conversation, End, Stage};
 use crate::broker::Wire as _;
@@ -10,6 +11,8 @@ use crate::codec::{
 };
 use crate::incidents::{Kind, Who};
 use crate::metrics::ReasonLabel;
+use crate::net::clock;
+use crate::net::places::Newcomer;
 use crate::server::Shared;
 
 /// The User Property that says after how many milliseconds a client may come again.
@@ -50,6 +53,24 @@ impl Conversation {
                 self.version = version;
                 self.refuse_connect(reason, "")
             }
+        }
+    }
+
+    /// Waits before a wrong password is refused, longer with each failure of the address. The connection holds nobody up meanwhile:
+    /// other connections of its Client Identifier pass it, and a newcomer may take its handshake slot.
+    pub(super) async fn delay_refusal(&mut self) {
+        let Some(entrance) = &mut self.entrance else { return };
+        let (now, newcomer) = (clock::now(), Newcomer::from(entrance.address.ip()));
+        let pause = self.shared.password_checks.on_failure(now, newcomer.source);
+        if pause.is_zero() {
+            return;
+        }
+        entrance.place = None;
+        entrance.handshake.await_again(now, newcomer, Arc::downgrade(&self.connection));
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = self.connection.hung_up() => {}
+            () = self.connection.overdue_or_put_out() => {}
         }
     }
 

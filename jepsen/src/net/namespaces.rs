@@ -157,7 +157,7 @@ impl Network {
 
     /// What the line between each two nodes is like. Needs the switch.
     pub(crate) fn set_air(&self, pairs: &[(Node, Node)], air: Option<Air>) -> Result<()> {
-        let Some(switch) = &self.switch else { bail!("the cell has no switch: set network = \"switch\"") };
+        let Some(switch) = &self.switch else { bail!("the cell has no switch: set switch = true") };
         switch.set(pairs, air);
         Ok(())
     }

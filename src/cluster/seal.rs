@@ -320,7 +320,7 @@ mod tests {
         let sender = NodeId::new(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
         let datagrams = Sealer::new(&key, sender, 300, [0x42; 16]).seal(b"hi").unwrap();
         let hex: String = datagrams[0].iter().map(|byte| format!("{byte:02x}")).collect();
-        let page = include_str!("../../docs/mesh-protocol.md");
+        let page = include_str!("../../docs/internals/protocol.md");
         let is_shown =
             page.lines().filter(|line| line.starts_with("    ")).any(|line| line.replace(' ', "") == hex);
         assert!(is_shown && datagrams.len() == 1, "{hex}");

@@ -1,7 +1,7 @@
 //! What outlives the process: the data directory, the node's identity, and the store of sessions and messages.
 //!
 //! The broker pushes typed [`Write`]s into the [`Store`]; one [`Writer`] on a thread of its own puts all that came while
-//! it was busy into one commit of an [`Engine`]. docs/storage-format.md has the bytes.
+//! it was busy into one commit of an [`Engine`]. docs/internals/storage-format.md has the bytes.
 
 mod backlog;
 mod batch;

@@ -1,5 +1,5 @@
 //! Keys and values of the store. Numbers in keys have their big end first, so that their order is that of the keys;
-//! values are postcard. docs/storage-format.md has them one by one.
+//! values are postcard. docs/internals/storage-format.md has them one by one.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! The fuzz targets on a stable toolchain: every file of fuzz/corpus, then seeded damages to them. What a long
-//! run finds is added there, so that it stays found (docs/testing.md).
+//! run finds is added there, so that it stays found (docs/internals/testing.md).
 
 #[path = "../support/chance.rs"]
 mod chance;

@@ -1,4 +1,4 @@
-//! The table of modules (ARCHITECTURE.md) and the rules that go with it, as data.
+//! The table of modules (docs/internals/architecture.md) and the rules that go with it, as data.
 //! A new arrow is a change here, alone in its commit.
 
 /// One module of the top level and what it may import.

@@ -1,4 +1,4 @@
-//! What the promises leave open where a session moves while something keeps nodes apart (docs/consistency.md).
+//! What the promises leave open where a session moves while something keeps nodes apart (docs/guarantees.md).
 
 use super::facts::{Facts, Met, Published, Subscription};
 use crate::history::{Client, Nanos, SECOND};

@@ -6,7 +6,7 @@ use super::*;
 
 /// The frames of version 1, the only one so far.
 const VERSION_1: &str = include_str!("golden/version-1.txt");
-const PAGE: &str = include_str!("../../../docs/mesh-protocol.md");
+const PAGE: &str = include_str!("../../../docs/internals/protocol.md");
 
 /// Kinds below are of the control stream.
 const FIRST_DATA_KIND: u8 = 0x41;

@@ -1,4 +1,4 @@
-//! The bytes on a mesh link, inside its encryption; docs/mesh-protocol.md has them one by one. Sans-io.
+//! The bytes on a mesh link, inside its encryption; docs/internals/protocol.md has them one by one. Sans-io.
 //!
 //! A frame is a length, a version, a kind and a body. Control frames have postcard bodies, made of structs that only
 //! live here; PUBLISH is laid out by hand. Decoding checks everything: what comes out is made of proven types.

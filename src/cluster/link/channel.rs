@@ -321,7 +321,7 @@ mod tests {
 
     #[test]
     fn records_have_the_bytes_of_the_protocol_page() {
-        let page = include_str!("../../../docs/mesh-protocol.md");
+        let page = include_str!("../../../docs/internals/protocol.md");
         for (cipher, name) in [(Cipher::ChaCha, "ChaCha20-Poly1305"), (Cipher::Aes, "AES-256-GCM")] {
             let ((mut dialer, _), (mut acceptor, _)) = pair(cipher);
             for (end, sealer) in [("dialer", &mut dialer), ("acceptor", &mut acceptor)] {

@@ -151,7 +151,7 @@ fn show(snapshot: &Snapshot) -> String {
     )
 }
 
-/// As docs/mesh-protocol.md has it, behind its length.
+/// As docs/internals/protocol.md has it, behind its length.
 #[test]
 fn the_record_of_acknowledged_messages_is_read_and_written_byte_for_byte() {
     let documented = [0, 0, 0, 0x0c, 7, 1, 1, 7, 0xac, 0x02, 2, 0, 0xd8, 0x04, 0, 1];

@@ -14,7 +14,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(1);
 /// No message and no Will of a device's connection comes to a follower after something of a later connection.
 ///
 /// Excused are messages of a node that had no link with some other one meanwhile, or that has ended, those around a CONNECT that took
-/// long, and those of a device whose sessions from such a time have not become one (docs/consistency.md).
+/// long, and those of a device whose sessions from such a time have not become one (docs/guarantees.md).
 pub fn in_order(history: &History) -> Result<(), String> {
     let mut last: BTreeMap<(Life, u32, usize, u8), usize> = BTreeMap::new();
     for delivery in &history.deliveries {

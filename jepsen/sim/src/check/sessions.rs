@@ -12,7 +12,7 @@ use crate::host::Slot;
 use crate::roamer::{FIRST, Place, Roamers};
 
 /// A session knows the messages again that its client has acknowledged last, so many at least. Older ones may come twice where a
-/// connection between nodes has stood still for so long (docs/consistency.md).
+/// connection between nodes has stood still for so long (docs/guarantees.md).
 const REMEMBERED_MIN: usize = 300;
 
 /// Every roamer has one session at most, and where it believes that it is connected it is: of two connections the one
@@ -160,7 +160,7 @@ fn repetitions(history: &History, first: usize, is_ordered: bool) -> Result<(), 
             continue;
         }
         // What was published before it subscribed is not owed to it. Where a connection between nodes had stood still, it may
-        // find the client at the node to which that has gone meanwhile, behind newer messages (docs/consistency.md).
+        // find the client at the node to which that has gone meanwhile, behind newer messages (docs/guarantees.md).
         let subscribed = history.sessions.get(copy.session).and_then(|session| session.subscribed);
         let is_owed = subscribed.is_some_and(|subscribed| subscribed < message.sent);
         if !is_ordered || !is_owed {

@@ -1,6 +1,6 @@
 //! The opening of a mesh connection: preambles, then Noise with the cluster's key, then one proof record.
 //!
-//! `docs/mesh-protocol.md`, "Link handshake", has it byte by byte. Whoever does not hold the secret gets at
+//! `docs/internals/protocol.md`, "Link handshake", has it byte by byte. Whoever does not hold the secret gets at
 //! most a version range for an answer, and learns from it neither names nor ids nor routes.
 
 mod versions;

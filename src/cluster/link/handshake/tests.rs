@@ -67,7 +67,7 @@ async fn two_nodes_of_one_cluster_learn_who_the_other_is() {
 /// What stands on the protocol's page between backquotes or in a block, without spaces.
 fn is_on_the_page(bytes: &[u8]) -> bool {
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    let page = include_str!("../../../../docs/mesh-protocol.md");
+    let page = include_str!("../../../../docs/internals/protocol.md");
     page.lines().filter(|line| line.starts_with("    ")).any(|line| line.replace(' ', "") == hex)
 }
 

@@ -1,5 +1,5 @@
-//! Every promise of docs/consistency.md names a test, and every test that it names is there. Every word under which the
-//! cluster counts a refusal stands in docs/mesh-protocol.md.
+//! Every promise of docs/guarantees.md names a test, and every test that it names is there. Every word under which the
+//! cluster counts a refusal stands in docs/internals/protocol.md.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -35,7 +35,7 @@ fn is_name(code: &&str) -> bool {
 
 fn page() -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    fs::read_to_string(root.join("docs/consistency.md")).expect("the page can be read")
+    fs::read_to_string(root.join("docs/guarantees.md")).expect("the page can be read")
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn sources(folder: &Path, texts: &mut Vec<String>) {
 #[test]
 fn every_reason_of_a_refusal_between_nodes_is_explained() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = fs::read_to_string(root.join("docs/mesh-protocol.md")).expect("the page can be read");
+    let page = fs::read_to_string(root.join("docs/internals/protocol.md")).expect("the page can be read");
     let mut texts = Vec::new();
     sources(&root.join("src/cluster"), &mut texts);
     let reasons: BTreeSet<&str> =

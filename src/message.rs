@@ -2,7 +2,7 @@
 //!
 //! Pure data. Who gets it is decided by whoever holds it; the packets around it are the codec's.
 
-mod pledge;
+mod durability_wait;
 mod reading;
 mod receipt;
 mod room;
@@ -18,9 +18,9 @@ use thiserror::Error;
 // Part of every message: who may not import the codec, such as the cluster, finds it here.
 pub use crate::codec::Qos;
 use crate::topic::{TopicName, TopicRef};
-pub use pledge::{Keep, Pledge};
+pub use durability_wait::{DurabilityWait, Keep};
 pub use reading::{Body, ReadAhead, Reading, Wanted, next_wanted};
-pub use receipt::{Receipt, Settle, Settled};
+pub use receipt::{DeliveryOutcome, Receipt, Settle};
 pub use room::Room;
 pub use stored::{Outline, StoredMessage, stays_in_memory};
 

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::Broker;
-use super::assurance::Assurance;
+use super::durability::PublishDurability;
 use super::publish::{Burst, Destination, Reached};
 use crate::codec::{PayloadFormat, PublishProperties, Qos, ReasonCode, UserProperties};
-use crate::message::{Pledge, Publication};
+use crate::message::{DurabilityWait, Publication};
 use crate::metrics::DropReason;
 use crate::topic::{NameError, TopicName, TopicRef};
 
@@ -85,7 +85,7 @@ pub struct Announced {
     /// Seconds until it is published; then there are no copies yet.
     pub delay_seconds: Option<u64>,
     /// What has to be safe before anybody is told that the message was published.
-    pub assurance: Assurance,
+    pub durability: PublishDurability,
 }
 
 impl Announcement {
@@ -189,8 +189,8 @@ impl Broker {
                 }
                 let topic = delay.topic.as_str().to_owned();
                 let delay_seconds = Some(delay.after.as_secs());
-                let assurance = self.assurance(Pledge::default());
-                Ok(Announced { topic, copies: 0, nodes: 0, delay_seconds, assurance })
+                let durability = self.durability(DurabilityWait::default());
+                Ok(Announced { topic, copies: 0, nodes: 0, delay_seconds, durability })
             }
         }
     }
@@ -204,10 +204,10 @@ impl Broker {
         let mut burst = Burst::default();
         burst.links().promise_room(); // See `Broker::room_for`.
         let Reached { here, peers } = self.publish_now(now, publication, &mut burst);
-        let assurance = self.assurance(burst.links().take_pledge());
+        let durability = self.durability(burst.links().take_durability_wait());
         self.flush(&mut burst);
         let topic = publication.topic.as_str().to_owned();
-        Ok(Announced { topic, copies: here, nodes: peers, delay_seconds: None, assurance })
+        Ok(Announced { topic, copies: here, nodes: peers, delay_seconds: None, durability })
     }
 
     /// The answer is an acknowledgement at every QoS. So what is kept at QoS 0 as well, retained and delayed messages, needs
@@ -223,7 +223,7 @@ impl Broker {
     }
 
     /// For what was published in this turn.
-    fn assurance(&self, pledge: Pledge) -> Assurance {
-        Assurance::new(self.store.as_ref(), self.ticket(), pledge)
+    fn durability(&self, durability_wait: DurabilityWait) -> PublishDurability {
+        PublishDurability::new(self.store.as_ref(), self.ticket(), durability_wait)
     }
 }

@@ -12,7 +12,7 @@ use super::publish::Burst;
 use super::settings::DelayedSettings;
 use super::wall_clock::Jump;
 use crate::codec::ReasonCode;
-use crate::message::{Pledge, Publication};
+use crate::message::{DurabilityWait, Publication};
 use crate::metrics::{Account, Arrival, Departure, DropReason};
 use crate::storage::{Later, Store, Write};
 use crate::topic::TopicRef;
@@ -276,7 +276,7 @@ impl Broker {
             }
             self.publish_now(now, &later.message.publication(), burst);
             if let Some(store) = &self.store {
-                forget_when_kept(Arc::clone(store), burst.links().take_pledge(), place);
+                forget_when_kept(Arc::clone(store), burst.links().take_durability_wait(), place);
             }
         }
         from.is_none() && self.delayed.lock().is_due(now)
@@ -313,7 +313,7 @@ impl Broker {
 
     fn forget_delayed(&self, place: Place) {
         if let Some(store) = &self.store {
-            forget_when_kept(Arc::clone(store), Pledge::default(), place);
+            forget_when_kept(Arc::clone(store), DurabilityWait::default(), place);
         }
     }
 
@@ -360,13 +360,13 @@ impl Broker {
 }
 
 /// Takes a message off the disk once other nodes have their copies of it.
-fn forget_when_kept(store: Arc<Store>, pledge: Pledge, (at, serial): Place) {
-    if pledge.is_kept() {
+fn forget_when_kept(store: Arc<Store>, durability_wait: DurabilityWait, (at, serial): Place) {
+    if durability_wait.is_kept() {
         store.push(Write::Undelayed { serial });
         return;
     }
-    let then = pledge.clone();
-    pledge.on_news(Box::new(move || forget_when_kept(store, then, (at, serial))));
+    let then = durability_wait.clone();
+    durability_wait.on_news(Box::new(move || forget_when_kept(store, then, (at, serial))));
 }
 
 #[cfg(test)]

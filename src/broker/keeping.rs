@@ -11,7 +11,7 @@ use super::spilling::Answer;
 use super::subscriptions::Sharing;
 use crate::cluster;
 use crate::codec::ReasonCode;
-use crate::message::{Pledge, Publication, Qos};
+use crate::message::{DurabilityWait, Publication, Qos};
 use crate::session::{Outbox, Packets, Remains};
 use crate::storage::{Away, Head, Stamp, Store, Ticket, Turn, Write};
 
@@ -31,7 +31,7 @@ pub(super) struct Kept {
     /// The wire is to be woken with this one.
     awaited: Ticket,
     /// The copies elsewhere of the newest message of the client that had any.
-    pledge: Pledge,
+    durability_wait: DurabilityWait,
     /// Whether the wire is to be woken when another copy elsewhere is safe.
     awaits_peers: Arc<AtomicBool>,
     /// What is being read for the present connection.
@@ -57,7 +57,7 @@ impl Kept {
             has_other_head: false,
             latest,
             awaited,
-            pledge: Pledge::default(),
+            durability_wait: DurabilityWait::default(),
             awaits_peers: Arc::default(),
             reading: None,
             read_ahead: 0,
@@ -73,12 +73,12 @@ impl Kept {
 
     /// Has the wire woken when the copies elsewhere are safe that the first of what is held waits for.
     fn await_peers(&self, outbox: &Outbox, wire: &Arc<dyn Wire>) {
-        let Some((_, pledge)) = outbox.first_held() else { return };
-        if pledge.is_kept() || self.awaits_peers.swap(true, Ordering::AcqRel) {
+        let Some((_, durability_wait)) = outbox.first_held() else { return };
+        if durability_wait.is_kept() || self.awaits_peers.swap(true, Ordering::AcqRel) {
             return;
         }
         let (awaits_peers, wire) = (Arc::clone(&self.awaits_peers), Arc::clone(wire));
-        pledge.on_news(Box::new(move || {
+        durability_wait.on_news(Box::new(move || {
             awaits_peers.store(false, Ordering::Release);
             wire.wake();
         }));
@@ -235,19 +235,19 @@ impl Client {
         }
         if is_binding {
             let latest = kept.latest;
-            self.hold(state, latest, Pledge::default());
+            self.hold(state, latest, DurabilityWait::default());
         }
     }
 
     /// What is to be said to the client waits until the store has what was written with this ticket, and other nodes, or the
     /// store in their place, have their copies.
-    pub(super) fn hold(&self, state: &mut State, ticket: Ticket, pledge: Pledge) {
+    pub(super) fn hold(&self, state: &mut State, ticket: Ticket, durability_wait: DurabilityWait) {
         let State { kept: Some(kept), wire: Some(wire), outbox, .. } = state else { return };
-        if kept.store.has_written(ticket) && pledge.is_kept() {
+        if kept.store.has_written(ticket) && durability_wait.is_kept() {
             return;
         }
-        kept.pledge.extend(&pledge);
-        outbox.hold(ticket.number(), pledge);
+        kept.durability_wait.extend(&durability_wait);
+        outbox.hold(ticket.number(), durability_wait);
         // Before anybody is asked to call, who may do so at once.
         self.is_held.store(true, Ordering::Relaxed);
         kept.await_peers(outbox, wire);
@@ -348,7 +348,7 @@ impl Broker {
     pub(super) fn hold(&self, client: &Client, generation: Generation, ticket: Ticket) {
         if ticket != Ticket::default() {
             client.with_connected(generation, |state| {
-                client.hold(state, ticket, Pledge::default());
+                client.hold(state, ticket, DurabilityWait::default());
             });
         }
     }
@@ -358,8 +358,8 @@ impl Broker {
     pub(super) fn hold_again(&self, client: &Client, generation: Generation) {
         client.with_connected(generation, |state| {
             if let Some(kept) = &state.kept {
-                let (latest, pledge) = (kept.latest, kept.pledge.clone());
-                client.hold(state, latest, pledge);
+                let (latest, durability_wait) = (kept.latest, kept.durability_wait.clone());
+                client.hold(state, latest, durability_wait);
             }
         });
     }

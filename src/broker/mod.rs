@@ -6,7 +6,6 @@
 mod across;
 mod admission;
 mod announce;
-mod assurance;
 mod authorizing;
 mod automatic;
 mod backpressure;
@@ -20,6 +19,7 @@ mod departed;
 mod dispatch;
 mod doubts;
 mod drain;
+mod durability;
 mod entrusted;
 mod expired;
 mod explain;
@@ -74,11 +74,11 @@ use tracing::error;
 pub use crate::cluster::{Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
 pub use admission::{Admission, Candidate};
 pub use announce::{Announced, Announcement, AnnouncementError, Properties, Refused};
-pub use assurance::{Assurance, Safety};
 pub use bans::{BanListing, Banned, BannedError, TooManyBans};
 pub use client::{Arrival, Client, Duty, Generation, Wire};
 pub use connect::{Attached, NotYet};
 pub use drain::{Drain, DrainOrder, DrainReport, Remains};
+pub use durability::{PublishDurability, Safety};
 pub use explain::{
     ClientReport, CopyReport, Explanation, GroupNode, GroupReport, NotMatching, NoteReport, Outcome,
     Question, QuestionError, RetainedReport, SessionReport,
@@ -408,13 +408,13 @@ impl Broker {
             client.tell(Kind::OddTopic, "control_characters", &publication.topic);
         }
         if let Some(id) = incoming.packet_id {
-            let (ticket, pledge) = (self.ticket(), burst.links().take_pledge());
+            let (ticket, durability_wait) = (self.ticket(), burst.links().take_durability_wait());
             // In one go, so that nobody writes the acknowledgement in between.
             client.with_connected(generation, |state| {
                 let (session, out) = state.session_and_outbox();
                 session.on_published(id, incoming.qos, reason, out);
                 if !reason.is_error() {
-                    client.hold(state, ticket, pledge);
+                    client.hold(state, ticket, durability_wait);
                 }
             });
         }

@@ -13,7 +13,7 @@ use super::outbox::Claim;
 use super::routes::NodeSet;
 use super::spool::Purpose;
 use super::stamp::Stamp;
-use crate::message::{MessageId, Pledge, Publication, Qos};
+use crate::message::{DurabilityWait, MessageId, Publication, Qos};
 use crate::metrics::{DropReason, Metrics};
 use crate::net::clock::now;
 use crate::topic::TopicRef;
@@ -35,7 +35,7 @@ pub struct Touched {
     /// Those that have left, and want it for persistent sessions when they are back.
     absent: SmallVec<[NodeId; 2]>,
     /// What has to be safe elsewhere before the message is acknowledged.
-    pledge: Pledge,
+    durability_wait: DurabilityWait,
     /// Every live node, whatever its routes.
     live: NodeSet,
     /// How much room there is for its messages.
@@ -78,8 +78,8 @@ impl Touched {
     }
 
     /// What has to be safe before the message that was forwarded last is acknowledged.
-    pub(super) fn pledge(&mut self) -> &mut Pledge {
-        &mut self.pledge
+    pub(super) fn durability_wait(&mut self) -> &mut DurabilityWait {
+        &mut self.durability_wait
     }
 
     fn give_back_memory(&mut self) {
@@ -99,8 +99,8 @@ impl Touched {
 
     /// What has to be safe at other nodes before the message that was forwarded last is acknowledged.
     #[must_use]
-    pub fn take_pledge(&mut self) -> Pledge {
-        std::mem::take(&mut self.pledge)
+    pub fn take_durability_wait(&mut self) -> DurabilityWait {
+        std::mem::take(&mut self.durability_wait)
     }
 
     /// Whether [`super::Cluster::flush`] has nothing to do.
@@ -158,7 +158,7 @@ impl Mesh {
         touched.nodes.clear();
         touched.durable.clear();
         touched.absent.clear();
-        touched.pledge = Pledge::default();
+        touched.durability_wait = DurabilityWait::default();
         let is_shared = self.routes.read().nodes(publication.topic, &mut touched.nodes, &mut touched.durable);
         let may_wait = || publication.qos != Qos::AtMostOnce && self.absent.load().has_groups();
         touched.groups = match is_shared || may_wait() {
@@ -214,7 +214,7 @@ impl Mesh {
             touched.nodes.remove(node);
             let message = message.get_or_insert_with(|| publication.to_message());
             let claim = is_live.then_some(touched.claim);
-            if self.entrust(link, id, purpose.clone(), message, claim, &mut touched.pledge) {
+            if self.entrust(link, id, purpose.clone(), message, claim, &mut touched.durability_wait) {
                 copies += 1;
                 wanted += usize::from(is_wanted || !is_live);
                 touched.touch(link);
@@ -230,7 +230,7 @@ impl Mesh {
         for peer in std::mem::take(&mut touched.absent) {
             let link = self.link(peer);
             let message = message.get_or_insert_with(|| publication.to_message());
-            if self.entrust(&link, id, purpose.clone(), message, None, &mut touched.pledge) {
+            if self.entrust(&link, id, purpose.clone(), message, None, &mut touched.durability_wait) {
                 (copies, wanted) = (copies + 1, wanted + 1);
             } else {
                 link.depot.congestion.on_dropped();

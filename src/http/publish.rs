@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::State;
 use super::changes::{Body, Refusal, permit};
-use crate::broker::{Announcement, Assurance, Properties, Refused, Safety};
+use crate::broker::{Announcement, Properties, PublishDurability, Refused, Safety};
 use crate::net::clock;
 
 /// What is published.
@@ -69,7 +69,7 @@ pub(super) async fn publish(
         };
         Refusal::new(status, refused.to_string())
     })?;
-    until_safe(&announced.assurance).await?;
+    until_safe(&announced.durability).await?;
     let answer = json!({
         "id": state.identity.id,
         "name": state.identity.name,
@@ -83,9 +83,9 @@ pub(super) async fn publish(
 }
 
 /// As a client waits for its PUBACK.
-async fn until_safe(assurance: &Assurance) -> Result<(), Refusal> {
+async fn until_safe(durability: &PublishDurability) -> Result<(), Refusal> {
     loop {
-        match assurance.safety() {
+        match durability.safety() {
             Safety::Safe => return Ok(()),
             Safety::Refused(obstacle) => {
                 let error = format!(
@@ -97,7 +97,7 @@ async fn until_safe(assurance: &Assurance) -> Result<(), Refusal> {
         }
         let (tell, told) = oneshot::channel();
         // Whoever asked may have gone.
-        assurance.on_news(Box::new(move || _ = tell.send(())));
+        durability.on_news(Box::new(move || _ = tell.send(())));
         if told.await.is_err() {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the node stops"));
         }

@@ -9,7 +9,7 @@ use super::Room;
 
 /// What became of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Settled {
+pub enum DeliveryOutcome {
     /// Whoever took it has seen to it: acknowledged, kept for a client that is away, or dropped and counted.
     Done,
     /// Nobody took it. The best place that there was.
@@ -19,7 +19,7 @@ pub enum Settled {
 /// Who wants to know.
 pub trait Settle: Send + Sync {
     /// The copy of this number is settled. Called once for each, perhaps with a client locked: it must not wait.
-    fn settle(&self, number: u64, settled: Settled);
+    fn settle(&self, number: u64, settled: DeliveryOutcome);
 }
 
 /// Whoever holds it, holds a copy that somebody else still cares for. The last one to drop it tells.
@@ -47,7 +47,8 @@ impl Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        let settled = Room::from_u8(*self.refused.get_mut()).map_or(Settled::Done, Settled::Refused);
+        let settled =
+            Room::from_u8(*self.refused.get_mut()).map_or(DeliveryOutcome::Done, DeliveryOutcome::Refused);
         self.to.settle(self.number, settled);
     }
 }
@@ -71,10 +72,12 @@ mod tests {
     }
 
     impl Settle for Sum {
-        fn settle(&self, number: u64, settled: Settled) {
+        fn settle(&self, number: u64, settled: DeliveryOutcome) {
             match settled {
-                Settled::Done => self.done.fetch_add(number, Ordering::Relaxed),
-                Settled::Refused(room) => self.refused.fetch_add(number * room as u64, Ordering::Relaxed),
+                DeliveryOutcome::Done => self.done.fetch_add(number, Ordering::Relaxed),
+                DeliveryOutcome::Refused(room) => {
+                    self.refused.fetch_add(number * room as u64, Ordering::Relaxed)
+                }
             };
         }
     }

@@ -69,7 +69,7 @@ impl End {
 /// How far a connection has come.
 pub(super) enum Stage {
     /// The balancer's word is awaited, who the client is.
-    Introduced,
+    AwaitingProxyHeader,
     /// The CONNECT is awaited.
     New,
     /// Its password is to be checked. What the client has sent behind its CONNECT waits, and nothing is read.
@@ -299,7 +299,7 @@ impl Conversation {
     fn attached(&self) -> Option<&Attached> {
         match &self.stage {
             Stage::Attached(attached) => Some(attached),
-            Stage::Introduced
+            Stage::AwaitingProxyHeader
             | Stage::New
             | Stage::Checking(..)
             | Stage::Proving(_)
@@ -491,7 +491,7 @@ impl Conversation {
     fn on_bytes(&mut self, now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
         let mut used = 0;
         self.has_backlog = false;
-        if matches!(self.stage, Stage::Introduced) {
+        if matches!(self.stage, Stage::AwaitingProxyHeader) {
             used = self.on_introduction(bytes)?;
             if used == 0 {
                 return Ok(0);
@@ -578,7 +578,7 @@ impl Conversation {
             (Stage::Proving(_), _) => Err(self.refuse_connect(ReasonCode::ProtocolError, "")),
             // No packet is handled in these.
             (
-                Stage::Introduced
+                Stage::AwaitingProxyHeader
                 | Stage::Checking(..)
                 | Stage::Following(..)
                 | Stage::Claiming(..)

@@ -128,8 +128,8 @@ impl Server {
     ) {
         let shared = Shared::start(broker, metrics, tasks);
         for (socket, listener) in self.listeners {
-            let door = Door::new(Arc::clone(&shared), listener, &self.session);
-            tasks.spawn_essential("listener", accept(socket, door, closing.clone()));
+            let acceptor = Acceptor::new(Arc::clone(&shared), listener, &self.session);
+            tasks.spawn_essential("listener", listen(socket, acceptor, closing.clone()));
         }
     }
 }
@@ -172,14 +172,14 @@ impl Shared {
     }
 }
 
-async fn accept(socket: TcpListener, door: Door, closing: CancellationToken) {
-    let stopping = door.shared.tasks.stopping().clone();
+async fn listen(socket: TcpListener, acceptor: Acceptor, closing: CancellationToken) {
+    let stopping = acceptor.shared.tasks.stopping().clone();
     tokio::select! {
-        () = door.shared.broker.caught_up() => {}
+        () = acceptor.shared.broker.caught_up() => {}
         () = stopping.cancelled() => return,
         () = closing.cancelled() => {}
     }
-    info!(bind = %door.settings.bind, "listening for MQTT");
+    info!(bind = %acceptor.settings.bind, "listening for MQTT");
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), 0);
     loop {
         let accepted = tokio::select! {
@@ -190,31 +190,31 @@ async fn accept(socket: TcpListener, door: Door, closing: CancellationToken) {
         match accepted {
             Ok((stream, address)) => {
                 backoff.reset();
-                door.shared.metrics.sockets.inc();
+                acceptor.shared.metrics.sockets.inc();
                 // Our writes are gathered already; waiting for more would only delay them. Fails when the
                 // connection was reset before it was accepted.
                 if stream.set_nodelay(true).is_ok() {
-                    door.welcome(Box::new(stream), address);
+                    acceptor.accept(Box::new(stream), address);
                 }
             }
             Err(error) => {
                 // Out of descriptors or memory: those that are connected go on, new ones wait.
                 warn!(%error, "cannot accept a connection");
-                door.shared.count_refused("accept_error");
+                acceptor.shared.count_refused("accept_error");
                 tokio::time::sleep(backoff.next_pause()).await;
             }
         }
     }
     // Nobody finds the port any more, while those who came through it go on.
     drop(socket);
-    info!(bind = %door.settings.bind, "not listening any more");
+    info!(bind = %acceptor.settings.bind, "not listening any more");
     stopping.cancelled().await;
 }
 
 /// Where the connections of one listener come in, with the listener's limits and how much of them is taken. Whatever
 /// carries their bytes comes through here.
 #[derive(Clone)]
-pub struct Door {
+pub struct Acceptor {
     shared: Arc<Shared>,
     settings: Arc<Listener>,
     session: Arc<session::Settings>,
@@ -225,7 +225,7 @@ pub struct Door {
     gate: Option<Arc<Mutex<Gate>>>,
 }
 
-impl Door {
+impl Acceptor {
     /// Nobody has come in yet. `session` are the limits of sessions if the listener has none of its own.
     #[must_use]
     pub fn new(shared: Arc<Shared>, mut settings: Listener, session: &Arc<session::Settings>) -> Self {
@@ -238,7 +238,7 @@ impl Door {
 
     /// Begins the conversation with a new client, as a task, when it is its turn, or closes the connection when there
     /// are too many or `address` is none that may connect here.
-    pub fn welcome(&self, socket: Box<dyn Socket>, address: SocketAddr) {
+    pub fn accept(&self, socket: Box<dyn Socket>, address: SocketAddr) {
         let Self { shared, settings, gate, .. } = self;
         let is_behind_proxy = !settings.proxies.is_empty();
         if is_behind_proxy && !proxied::is_in(&settings.proxies, address.ip()) {
@@ -252,10 +252,10 @@ impl Door {
             Turn::Busy(away) => self.enter(socket, address, came, Some(away)),
             Turn::At(at) => {
                 shared.metrics.connections_delayed.inc();
-                let (door, stopping) = (self.clone(), shared.tasks.stopping().clone());
+                let (acceptor, stopping) = (self.clone(), shared.tasks.stopping().clone());
                 shared.tasks.spawn("turn", async move {
                     tokio::select! {
-                        () = tokio::time::sleep_until(at.into()) => door.enter(socket, address, came, None),
+                        () = tokio::time::sleep_until(at.into()) => acceptor.enter(socket, address, came, None),
                         () = stopping.cancelled() => {}
                     }
                 });
@@ -275,7 +275,7 @@ impl Door {
         let places = [open, &shared.open].map(Place::take);
         let metrics = Arc::clone(&shared.metrics);
         let connection = Arc::new(Connection::new(socket, places, metrics, shared.ms(now), silence_max));
-        let stage = if is_behind_proxy { Stage::Introduced } else { Stage::New };
+        let stage = if is_behind_proxy { Stage::AwaitingProxyHeader } else { Stage::New };
         let newcomer = places::Newcomer { must_replace: is_full, ..places::Newcomer::from(address.ip()) };
         let Some((handshake, displaced)) = handshakes.take(now, newcomer, Arc::downgrade(&connection)) else {
             shared.refuse_unknown(address, if is_full { "connections_max" } else { "handshakes_max" });

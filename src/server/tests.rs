@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Door, Listener, Shared, Socket};
+use super::{Acceptor, Listener, Shared, Socket};
 use crate::broker::Broker;
 use crate::metrics::Metrics;
 use crate::session::Settings;
@@ -152,7 +152,7 @@ impl Stream {
 /// A node with one listener.
 struct Node {
     metrics: Arc<Metrics>,
-    door: Door,
+    acceptor: Acceptor,
 }
 
 impl Node {
@@ -160,8 +160,8 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         let broker = Broker::for_tests(Arc::clone(&metrics), None);
         let shared = Shared::start(broker, Arc::clone(&metrics), &Tasks::new());
-        let door = Door::new(shared, Listener::new(([127, 0, 0, 1], 0).into()), &Arc::new(session));
-        Self { metrics, door }
+        let acceptor = Acceptor::new(shared, Listener::new(([127, 0, 0, 1], 0).into()), &Arc::new(session));
+        Self { metrics, acceptor }
     }
 
     /// A client of MQTT 3.1.1 that is connected.
@@ -174,7 +174,7 @@ impl Node {
     /// A new connection on which these bytes come.
     fn arrive(&self, bytes: &[u8]) -> Stream {
         let stream = Stream::default();
-        self.door.welcome(Box::new(stream.clone()), ADDRESS);
+        self.acceptor.accept(Box::new(stream.clone()), ADDRESS);
         stream.send(bytes);
         stream
     }

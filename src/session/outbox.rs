@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::codec::{Packet, ProtocolVersion};
-use crate::message::{Message, Pledge};
+use crate::message::{DurabilityWait, Message};
 pub(super) use packets::SHARED_BYTES_MIN;
 pub use packets::{Packets, Slices};
 
@@ -83,7 +83,7 @@ struct Held {
 struct End {
     at: usize,
     event: u64,
-    pledge: Pledge,
+    durability_wait: DurabilityWait,
 }
 
 /// The room that all queues of the node together have left.
@@ -168,25 +168,27 @@ impl Outbox {
     }
 
     /// Everything that is here now may be written only when `is_over` says so of `event` to [`Outbox::take_free`].
-    /// Events are over in their order. It also waits for the copies of `pledge`.
-    pub fn hold(&mut self, event: u64, pledge: Pledge) {
+    /// Events are over in their order. It also waits for the copies of `durability_wait`.
+    pub fn hold(&mut self, event: u64, durability_wait: DurabilityWait) {
         if self.packets.is_empty() {
             return;
         }
         let at = self.packets.len();
         let ends = &mut self.held.get_or_insert_default().ends;
         let event = ends.back().map_or(event, |last| event.max(last.event));
-        let is_same = |last: &&mut End| last.event == event && last.pledge.is_empty() && pledge.is_empty();
+        let is_same = |last: &&mut End| {
+            last.event == event && last.durability_wait.is_empty() && durability_wait.is_empty()
+        };
         match ends.back_mut().filter(is_same) {
             Some(last) => last.at = at,
-            None => ends.push_back(End { at, event, pledge }),
+            None => ends.push_back(End { at, event, durability_wait }),
         }
     }
 
     /// What the first bytes wait for that may not be written.
     #[must_use]
-    pub fn first_held(&self) -> Option<(u64, &Pledge)> {
-        self.held.as_ref()?.ends.front().map(|first| (first.event, &first.pledge))
+    pub fn first_held(&self) -> Option<(u64, &DurabilityWait)> {
+        self.held.as_ref()?.ends.front().map(|first| (first.event, &first.durability_wait))
     }
 
     /// Whether something had to wait when it was looked at last.
@@ -205,7 +207,8 @@ impl Outbox {
 
     fn take_all_free(&mut self, is_over: impl Fn(u64) -> bool) -> Packets {
         let Some(held) = &mut self.held else { return self.take_all() };
-        while let Some(first) = held.ends.pop_front_if(|first| is_over(first.event) && first.pledge.is_kept())
+        while let Some(first) =
+            held.ends.pop_front_if(|first| is_over(first.event) && first.durability_wait.is_kept())
         {
             held.free = first.at;
         }
@@ -317,10 +320,10 @@ mod tests {
     fn what_is_held_waits_with_all_behind_it() {
         let mut outbox = Outbox::default();
         outbox.bytes_mut().extend_from_slice(b"abc");
-        outbox.hold(1, Pledge::default());
+        outbox.hold(1, DurabilityWait::default());
         outbox.bytes_mut().extend_from_slice(b"de");
-        outbox.hold(2, Pledge::default());
-        outbox.hold(1, Pledge::default()); // What came later cannot be over earlier.
+        outbox.hold(2, DurabilityWait::default());
+        outbox.hold(1, DurabilityWait::default()); // What came later cannot be over earlier.
         outbox.bytes_mut().extend_from_slice(b"f");
         assert_eq!(outbox.take_free(|_| false).into_bytes(), b"");
         let taken = outbox.take_free(|event| event <= 1).into_bytes();

@@ -11,7 +11,7 @@ use flockmq::broker::{
 };
 use flockmq::metrics::Metrics;
 use flockmq::net::clock;
-use flockmq::server::{Door, Listener, Shared};
+use flockmq::server::{Acceptor, Listener, Shared};
 use flockmq::session;
 use flockmq::tasks::Tasks;
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ pub(super) struct Node {
     broker: Arc<Broker>,
     metrics: Arc<Metrics>,
     tasks: Tasks,
-    door: Door,
+    acceptor: Acceptor,
     activity: Arc<AtomicU64>,
     pipes: Mutex<Vec<Arc<Pipe>>>,
 }
@@ -75,7 +75,7 @@ impl Node {
             broker,
             metrics,
             tasks,
-            door: Door::new(shared, listener, &Arc::new(sessions)),
+            acceptor: Acceptor::new(shared, listener, &Arc::new(sessions)),
             activity: Arc::default(),
             pipes: Mutex::default(),
         })
@@ -84,7 +84,7 @@ impl Node {
     /// A new connection.
     pub(super) fn connect(&self) -> Arc<Pipe> {
         let pipe = Pipe::new(Arc::clone(&self.activity));
-        self.door.welcome(pipe.server_end(), ([127, 0, 0, 1], 50_000).into());
+        self.acceptor.accept(pipe.server_end(), ([127, 0, 0, 1], 50_000).into());
         let mut pipes = self.pipes.lock();
         pipes.retain(|pipe| !pipe.is_dropped());
         pipes.push(Arc::clone(&pipe));

@@ -11,7 +11,7 @@ use flockmq::cluster::{self, Cluster, Identity, Inbound, NodeId, Secret, Session
 use flockmq::codec::Qos;
 use flockmq::metrics::{DropReason, Metrics, ReasonLabel};
 use flockmq::net::clock;
-use flockmq::server::{self, Door, Listener};
+use flockmq::server::{self, Acceptor, Listener};
 use flockmq::session::{self, ClientId};
 use flockmq::simulated;
 use flockmq::tasks::Tasks;
@@ -317,13 +317,13 @@ async fn attend(slot: &Arc<Slot>, running: &Running, sessions: &Arc<session::Set
 fn listen(running: &Running, sessions: &Arc<session::Settings>) -> Sender<ServerEnd> {
     let shared =
         server::Shared::start(Arc::clone(&running.broker), Arc::clone(&running.metrics), &running.tasks);
-    let door = Door::new(shared, Listener::new(DEVICES_ADDRESS.into()), sessions);
+    let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), sessions);
     let broker = Arc::clone(&running.broker);
     let (backlog, mut connections) = mpsc::channel::<ServerEnd>(BACKLOG_MAX);
     running.tasks.spawn("accept", async move {
         broker.caught_up().await;
         while let Some(socket) = connections.recv().await {
-            door.welcome(Box::new(socket), DEVICES_ADDRESS.into());
+            acceptor.accept(Box::new(socket), DEVICES_ADDRESS.into());
         }
     });
     backlog

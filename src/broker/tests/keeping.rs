@@ -21,7 +21,7 @@ use super::*;
 use crate::auth::RulesSettings;
 use crate::cluster::{Inbound as _, OutOfDate};
 use crate::codec::{Packet, PacketId, PubRel, Publish, Qos, SubscribeOptions, UserProperties};
-use crate::message::{Keep, Pledge};
+use crate::message::{DurabilityWait, Keep};
 use crate::net::clock;
 use crate::storage::tests::torn::{self, ShortWrite};
 use crate::storage::{self, Batch, Disk, Engine, EngineError, Memory, Moment, Store, Ticket, Writer};
@@ -494,16 +494,16 @@ fn what_an_operator_publishes_is_safe_before_it_is_said_to_be() {
     let (broker, now) = (Arc::clone(&keeper.node.broker), keeper.node.clock.now());
     let announce = |topic: &str, qos, retain| {
         let announcement = Announcement::new(topic, b"x".to_vec()).and_then(|it| it.at_qos(qos)).unwrap();
-        broker.announce(now, &announcement.retained(retain)).map(|it| it.assurance)
+        broker.announce(now, &announcement.retained(retain)).map(|it| it.durability)
     };
     let check_kept = |writer: &mut Writer, topic, qos, retain| {
-        let assurance = announce(topic, qos, retain).unwrap();
-        assert_eq!(assurance.safety(), Safety::Waiting, "{topic}");
+        let durability = announce(topic, qos, retain).unwrap();
+        assert_eq!(durability.safety(), Safety::Waiting, "{topic}");
         let is_told = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&is_told);
-        assurance.on_news(Box::new(move || told.store(true, Ordering::Relaxed)));
+        durability.on_news(Box::new(move || told.store(true, Ordering::Relaxed)));
         writer.write();
-        assert_eq!((is_told.load(Ordering::Relaxed), assurance.safety()), (true, Safety::Safe), "{topic}");
+        assert_eq!((is_told.load(Ordering::Relaxed), durability.safety()), (true, Safety::Safe), "{topic}");
     };
     check_kept(&mut keeper.writer, "q/plain", 1, false);
     check_kept(&mut keeper.writer, "retained", 0, true);
@@ -512,9 +512,9 @@ fn what_an_operator_publishes_is_safe_before_it_is_said_to_be() {
     assert_eq!(announce("nobody", 2, false).unwrap().safety(), Safety::Safe);
 
     is_full.store(true, Ordering::Relaxed);
-    let assurance = announce("q/plain", 1, false).unwrap();
+    let durability = announce("q/plain", 1, false).unwrap();
     keeper.writer.write();
-    assert!(matches!(assurance.safety(), Safety::Refused(why) if why.contains("no space left")));
+    assert!(matches!(durability.safety(), Safety::Refused(why) if why.contains("no space left")));
     for (topic, qos, retain) in [("q/plain", 1, false), ("r", 0, true), ("$delayed/9/a", 0, false)] {
         let refused = announce(topic, qos, retain).err().unwrap();
         assert!(matches!(&refused, Refused::Storage(why) if why.contains("no space left")), "{refused}");
@@ -689,12 +689,12 @@ fn an_answer_is_held_before_anybody_can_be_called_for_it() {
     let peer = keeper.connect("publisher");
     let client = Arc::clone(peer.client());
     let hasty = Arc::new(Hasty { client: Arc::clone(&client), was_held: AtomicBool::new(false) });
-    let mut pledge = Pledge::default();
-    pledge.add(Arc::clone(&hasty) as Arc<dyn Keep>, 1);
+    let mut durability_wait = DurabilityWait::default();
+    durability_wait.add(Arc::clone(&hasty) as Arc<dyn Keep>, 1);
     client.with_state(|state| {
         let (session, out) = state.session_and_outbox();
         session.on_packet(keeper.node.clock.now(), Packet::PingReq, out).unwrap();
-        client.hold(state, Ticket::default(), pledge);
+        client.hold(state, Ticket::default(), durability_wait);
     });
     assert!(hasty.was_held.load(Ordering::Relaxed));
 }

@@ -9,7 +9,7 @@ use super::{DATA_FRAME_LEN_MAX, FRAME_VERSION, FrameError, HEADER_LEN, LENGTH_LE
 use crate::cluster::node_id::NodeId;
 use crate::cluster::spool::Mark;
 use crate::cluster::stamp::Stamp;
-use crate::message::{Expired, Publication, Qos, Room, Settled};
+use crate::message::{DeliveryOutcome, Expired, Publication, Qos, Room};
 use crate::topic::{ShareName, TopicFilter, TopicRef};
 
 const PUBLISH: u8 = 0x41;
@@ -282,8 +282,8 @@ impl SettledOrders {
             for (number, settled) in &self.settled {
                 out.extend_from_slice(&number.to_be_bytes());
                 out.push(match settled {
-                    Settled::Done => SETTLED_DONE,
-                    Settled::Refused(best) => *best as u8,
+                    DeliveryOutcome::Done => SETTLED_DONE,
+                    DeliveryOutcome::Refused(best) => *best as u8,
                 });
             }
             Ok(())
@@ -430,8 +430,8 @@ fn decode_settled(mut reader: Reader<'_>) -> Result<SettledOrders, FrameError> {
         let number = reader.u64()?;
         let [how] = reader.array()?;
         let how = match how {
-            SETTLED_DONE => Settled::Done,
-            room => Settled::Refused(Room::from_u8(room).ok_or(FrameError::Body("room"))?),
+            SETTLED_DONE => DeliveryOutcome::Done,
+            room => DeliveryOutcome::Refused(Room::from_u8(room).ok_or(FrameError::Body("room"))?),
         };
         settled.push((number, how));
         if SETTLED_MAX < settled.len() {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::FrameError;
 use super::data::Publish;
 use crate::cluster::groups::GroupState;
-use crate::message::{Room, Settled};
+use crate::message::{DeliveryOutcome, Room};
 use crate::topic::{ShareName, SubscriptionFilter, TopicFilter};
 
 /// Orders in one frame that tells what became of them.
@@ -35,7 +35,7 @@ pub struct SettledOrders {
     /// Of those up to this number nothing more will be said: they are to be taken for lost with the sender.
     pub lost: u64,
     /// By number; at most [`SETTLED_MAX`].
-    pub settled: Vec<(u64, Settled)>,
+    pub settled: Vec<(u64, DeliveryOutcome)>,
 }
 
 /// How the sender's members of some groups stand.

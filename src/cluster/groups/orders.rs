@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Order;
 use crate::cluster::node_id::NodeId;
-use crate::message::{Qos, Room, Settled};
+use crate::message::{DeliveryOutcome, Qos, Room};
 use crate::topic::SubscriptionFilter;
 
 /// What an order costs beside its message.
@@ -39,7 +39,7 @@ pub struct Ended {
     /// Whose it was.
     pub share: Arc<SubscriptionFilter>,
     /// What became of it.
-    pub settled: Settled,
+    pub settled: DeliveryOutcome,
     /// Of the message.
     pub qos: Qos,
 }
@@ -112,10 +112,10 @@ impl Orders {
     }
 
     /// A node says what became of an order. `None` when it does not have that one, or not any longer.
-    pub fn on_settled(&mut self, node: NodeId, number: u64, settled: Settled) -> Option<Ended> {
+    pub fn on_settled(&mut self, node: NodeId, number: u64, settled: DeliveryOutcome) -> Option<Ended> {
         let Open { mut order, least, .. } = self.remove(node, number)?;
         let ended = Ended { share: Arc::clone(&order.share), settled, qos: order.message.qos() };
-        if let Settled::Refused(_) = settled {
+        if let DeliveryOutcome::Refused(_) = settled {
             order.tried.note(node, least);
             self.returned.push_back(order);
         }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use smallvec::SmallVec;
 
 use super::*;
-use crate::message::{Publication, Settled};
+use crate::message::{DeliveryOutcome, Publication};
 use crate::topic::TopicRef;
 
 fn node(number: u128) -> NodeId {
@@ -171,9 +171,9 @@ fn a_node_has_so_many_orders_and_no_more() {
     assert!((3..8).contains(&given), "{given}");
     assert!(orders.give(node(3), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok());
     assert!(orders.give(node(3), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| None).is_err(), "not sent");
-    assert!(orders.on_settled(node(2), 1, Settled::Done).is_some());
-    assert!(orders.on_settled(node(2), 1, Settled::Done).is_none(), "again");
-    assert!(orders.on_settled(node(3), 2, Settled::Done).is_none(), "not that node's");
+    assert!(orders.on_settled(node(2), 1, DeliveryOutcome::Done).is_some());
+    assert!(orders.on_settled(node(2), 1, DeliveryOutcome::Done).is_none(), "again");
+    assert!(orders.on_settled(node(3), 2, DeliveryOutcome::Done).is_none(), "not that node's");
     assert!(orders.give(node(2), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok());
 }
 
@@ -280,8 +280,8 @@ proptest! {
                 Step::Answer { node: at, refused } => {
                     let Some(held) = net.held.get_mut(&at).filter(|held| !held.is_empty()) else { continue };
                     let (id, number) = held.remove(0);
-                    let settled = refused.map_or(Settled::Done, |it| Settled::Refused(Room::from_u8(it).unwrap()));
-                    if settled == Settled::Done {
+                    let settled = refused.map_or(DeliveryOutcome::Done, |it| DeliveryOutcome::Refused(Room::from_u8(it).unwrap()));
+                    if settled == DeliveryOutcome::Done {
                         *net.done.entry(number).or_default() += 1;
                     }
                     let ended = net.orders.on_settled(node(at), id, settled);
@@ -306,7 +306,7 @@ proptest! {
         while let Some(at) = net.held.iter().find(|(_, held)| !held.is_empty()).map(|(at, _)| *at) {
             let (id, number) = net.held.get_mut(&at).unwrap().remove(0);
             *net.done.entry(number).or_default() += 1;
-            net.orders.on_settled(node(at), id, Settled::Done);
+            net.orders.on_settled(node(at), id, DeliveryOutcome::Done);
         }
         prop_assert!(net.orders.is_empty(), "{:?}", net.orders);
         prop_assert_eq!(net.orders.nodes().count(), 0);

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 
-use crate::message::{Settle, Settled};
+use crate::message::{DeliveryOutcome, Settle};
 
 /// The orders of one life of one peer. Written to by whoever lets go of an order, with whatever locked.
 pub(in crate::cluster) struct Desk {
@@ -17,7 +17,7 @@ struct State {
     /// Up to here nothing will be told any more.
     lost: u64,
     is_loss_untold: bool,
-    settled: Vec<(u64, Settled)>,
+    settled: Vec<(u64, DeliveryOutcome)>,
 }
 
 impl Desk {
@@ -49,7 +49,7 @@ impl Desk {
 
     /// What is to be told: up to where orders are lost, and what became of at most `max` others. `None` when there is
     /// nothing to tell.
-    pub(in crate::cluster) fn take(&self, max: usize) -> Option<(u64, Vec<(u64, Settled)>)> {
+    pub(in crate::cluster) fn take(&self, max: usize) -> Option<(u64, Vec<(u64, DeliveryOutcome)>)> {
         let mut state = self.state.lock();
         if state.settled.is_empty() && !state.is_loss_untold {
             return None;
@@ -61,7 +61,7 @@ impl Desk {
     }
 
     /// It could not be told after all.
-    pub(in crate::cluster) fn put_back(&self, mut settled: Vec<(u64, Settled)>) {
+    pub(in crate::cluster) fn put_back(&self, mut settled: Vec<(u64, DeliveryOutcome)>) {
         let mut state = self.state.lock();
         settled.retain(|(number, _)| state.lost < *number);
         settled.append(&mut state.settled);
@@ -77,7 +77,7 @@ impl Desk {
 }
 
 impl Settle for Desk {
-    fn settle(&self, number: u64, settled: Settled) {
+    fn settle(&self, number: u64, settled: DeliveryOutcome) {
         {
             let mut state = self.state.lock();
             if number <= state.lost {

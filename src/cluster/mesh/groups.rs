@@ -16,7 +16,7 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::outbox::Claim;
 use crate::cluster::routes::{Holders, Shared};
 use crate::cluster::spool::Purpose;
-use crate::message::{Keep, Message, Publication, Qos, Room, Settled};
+use crate::message::{DeliveryOutcome, Keep, Message, Publication, Qos, Room};
 use crate::metrics::{Account, Arrival, Departure, DropReason};
 use crate::net::clock::{now, unix_ms};
 use crate::topic::{SubscriptionFilter, TopicRef};
@@ -134,7 +134,7 @@ impl Mesh {
         touched.touch(&link);
         // From then on either node may die.
         if let Some(number) = given_as.filter(|_| is_acknowledged && self.awaits_disk()) {
-            touched.pledge().add(Arc::clone(&link.arrived) as Arc<dyn Keep>, number);
+            touched.durability_wait().add(Arc::clone(&link.arrived) as Arc<dyn Keep>, number);
         }
         Ok(())
     }
@@ -182,8 +182,8 @@ impl Mesh {
             return false;
         }
         let claim = self.routes.read().is_live(node).then_some(touched.claim);
-        let (id, pledge) = (self.name_message(), touched.pledge());
-        let is_kept = self.entrust(&link, id, purpose, message, claim, pledge);
+        let (id, durability_wait) = (self.name_message(), touched.durability_wait());
+        let is_kept = self.entrust(&link, id, purpose, message, claim, durability_wait);
         if is_kept {
             touched.touch(&link);
         }
@@ -200,7 +200,8 @@ impl Mesh {
             let ended: Vec<_> =
                 settled.filter_map(|(number, how)| orders.on_settled(peer, *number, *how)).collect();
             // What was refused waits until somebody else is chosen.
-            let seen_to = ended.iter().filter(|ended| !matches!(ended.settled, Settled::Refused(_))).count();
+            let seen_to =
+                ended.iter().filter(|ended| !matches!(ended.settled, DeliveryOutcome::Refused(_))).count();
             self.settle_orders(&orders, |account| {
                 account.remove(Departure::Delivered, seen_to);
                 account.remove(Departure::Dropped, lost.given_up);
@@ -211,7 +212,7 @@ impl Mesh {
             let mut groups = self.groups.lock();
             for ended in &ended {
                 groups.on_done(&ended.share, peer);
-                if let Settled::Refused(best) = ended.settled {
+                if let DeliveryOutcome::Refused(best) = ended.settled {
                     refused += 1;
                     groups.on_refused(&ended.share, peer, best, ended.qos);
                 }

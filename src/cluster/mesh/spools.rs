@@ -18,7 +18,7 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::outbox::{Claim, Share};
 use crate::cluster::routes::{Change, Delta, Position, RouteKey, Scanned, Snapshot};
 use crate::cluster::spool::{Entrusted, Gone, Mark, Next, Purpose, Spool};
-use crate::message::{Keep, Message, MessageId, Pledge, Qos};
+use crate::message::{DurabilityWait, Keep, Message, MessageId, Qos};
 use crate::metrics::{Account, Arrival, Departure, DropReason, PeerLabel, Place};
 use crate::net::clock::now;
 use crate::topic::SubscriptionFilter;
@@ -61,7 +61,7 @@ impl Mesh {
     }
 
     /// Puts a message into a peer's row. With a disk, what the acknowledgement to the publisher has to wait for is either
-    /// written in this turn, or added to `pledge`. `claim` is `None` for a peer that is away. False when there is no room.
+    /// written in this turn, or added to `durability_wait`. `claim` is `None` for a peer that is away. False when there is no room.
     pub(in crate::cluster) fn entrust(
         &self,
         link: &Link,
@@ -69,7 +69,7 @@ impl Mesh {
         purpose: Purpose,
         message: &Arc<Message>,
         claim: Option<Claim>,
-        pledge: &mut Pledge,
+        durability_wait: &mut DurabilityWait,
     ) -> bool {
         let (depot, keeper) = (&link.depot, self.keeper());
         let (is_down, keeps_any) = (claim.is_none(), 0 < self.settings.spool_bytes_max);
@@ -92,7 +92,7 @@ impl Mesh {
                     self.store(keeper, depot, &mut spool, now);
                 }
                 Some(keeper) if keeper.is_waited_for() && message.qos() != Qos::AtMostOnce => {
-                    pledge.add(Arc::clone(&depot.safe) as Arc<dyn Keep>, number);
+                    durability_wait.add(Arc::clone(&depot.safe) as Arc<dyn Keep>, number);
                 }
                 _ => {}
             }

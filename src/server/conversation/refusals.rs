@@ -27,7 +27,7 @@ impl Conversation {
             }
             // In the version of the CONNECT that began it, which is 5.
             Stage::Proving(_) => self.refuse_connect(reason, ""),
-            Stage::Introduced
+            Stage::AwaitingProxyHeader
             | Stage::New
             | Stage::Checking(..)
             | Stage::Following(..)

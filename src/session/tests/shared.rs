@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::codec::SubscribeOptions;
-use crate::message::{Receipt, Settle, Settled};
+use crate::message::{DeliveryOutcome, Receipt, Settle};
 
 fn share(text: &str) -> Arc<SubscriptionFilter> {
     Arc::new(SubscriptionFilter::parse(text).unwrap())
@@ -201,7 +201,7 @@ fn a_refused_message_is_not_given_back() {
 fn a_receipt_is_held_until_somebody_sees_to_the_copy() {
     struct Nobody;
     impl Settle for Nobody {
-        fn settle(&self, _: u64, _: Settled) {}
+        fn settle(&self, _: u64, _: DeliveryOutcome) {}
     }
     let group = share("$share/g/+");
     let receipt = || Receipt::new(Arc::new(Nobody), 1);

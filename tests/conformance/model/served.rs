@@ -13,7 +13,7 @@ use flockmq::auth::{self, Authenticator};
 use flockmq::broker::{Broker, Settings};
 use flockmq::metrics::Metrics;
 use flockmq::net::clock;
-use flockmq::server::{Door, Listener, Shared, Socket};
+use flockmq::server::{Acceptor, Listener, Shared, Socket};
 use flockmq::tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -121,7 +121,7 @@ pub(super) struct Served {
     runtime: Runtime,
     broker: Arc<Broker>,
     metrics: Arc<Metrics>,
-    door: Door,
+    acceptor: Acceptor,
     connections: [Option<Connection>; CLIENTS],
     /// Connections whose clients have gone, or have another one.
     left: Vec<Connection>,
@@ -135,12 +135,12 @@ impl Served {
         let authenticator = Authenticator::new(&auth::Settings::default()).expect("nothing to read");
         let metrics = Arc::new(Metrics::new());
         let broker = Arc::new(Broker::new(settings, authenticator, Arc::clone(&metrics), None));
-        let door = {
+        let acceptor = {
             let _runtime = runtime.enter();
             let shared = Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &Tasks::new());
-            Door::new(shared, Listener::new(([127, 0, 0, 1], 0).into()), &Arc::default())
+            Acceptor::new(shared, Listener::new(([127, 0, 0, 1], 0).into()), &Arc::default())
         };
-        Self { runtime, broker, metrics, door, connections: [const { None }; CLIENTS], left: Vec::new() }
+        Self { runtime, broker, metrics, acceptor, connections: [const { None }; CLIENTS], left: Vec::new() }
     }
 
     /// Sends a client's packets. The node has not seen them when this returns.
@@ -154,7 +154,7 @@ impl Served {
                 pipe.send(bytes);
                 let socket = Late { socket: pipe.server_end(), ear: Arc::clone(&ear) };
                 let _runtime = self.runtime.enter();
-                self.door.welcome(Box::new(socket), ([127, 0, 0, 1], 50_000).into());
+                self.acceptor.accept(Box::new(socket), ([127, 0, 0, 1], 50_000).into());
                 let connection =
                     Connection { pipe, ear, version: *version, received: Vec::new(), is_known: false };
                 self.connections[*client] = Some(connection);

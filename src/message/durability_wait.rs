@@ -16,9 +16,9 @@ pub trait Keep: Send + Sync {
 
 /// The copies of one message that have to be safe before it is acknowledged.
 #[derive(Clone, Default)]
-pub struct Pledge(SmallVec<[(Arc<dyn Keep>, u64); 1]>);
+pub struct DurabilityWait(SmallVec<[(Arc<dyn Keep>, u64); 1]>);
 
-impl Pledge {
+impl DurabilityWait {
     /// One copy more.
     pub fn add(&mut self, keeper: Arc<dyn Keep>, number: u64) {
         self.0.push((keeper, number));
@@ -57,7 +57,7 @@ impl Pledge {
     }
 }
 
-impl fmt::Debug for Pledge {
+impl fmt::Debug for DurabilityWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.0.iter().map(|(_, number)| number)).finish()
     }
@@ -83,9 +83,9 @@ mod tests {
     fn a_later_message_leaves_nothing_out_that_is_not_kept_yet() {
         let keepers = [1, 2].map(|_| Arc::new(Kept(AtomicU64::new(0))));
         let of = |at: usize, number| {
-            let mut pledge = Pledge::default();
-            pledge.add(Arc::clone(&keepers[at]) as Arc<dyn Keep>, number);
-            pledge
+            let mut durability_wait = DurabilityWait::default();
+            durability_wait.add(Arc::clone(&keepers[at]) as Arc<dyn Keep>, number);
+            durability_wait
         };
         let mut all = of(0, 1);
         all.extend(&of(1, 7));

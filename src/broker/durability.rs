@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::message::Pledge;
+use crate::message::DurabilityWait;
 use crate::storage::{Store, Ticket};
 
 /// The copies of one message that have to outlive the node, here and at peers.
 #[derive(Clone, Default)]
-pub struct Assurance {
+pub struct PublishDurability {
     /// `None` on a node that keeps nothing.
     store: Option<Arc<Store>>,
     ticket: Ticket,
-    pledge: Pledge,
+    durability_wait: DurabilityWait,
 }
 
 /// How such copies stand.
@@ -25,9 +25,9 @@ pub enum Safety {
     Refused(String),
 }
 
-impl Assurance {
-    pub(super) fn new(store: Option<&Arc<Store>>, ticket: Ticket, pledge: Pledge) -> Self {
-        Self { store: store.cloned(), ticket, pledge }
+impl PublishDurability {
+    pub(super) fn new(store: Option<&Arc<Store>>, ticket: Ticket, durability_wait: DurabilityWait) -> Self {
+        Self { store: store.cloned(), ticket, durability_wait }
     }
 
     /// How they stand now.
@@ -36,7 +36,7 @@ impl Assurance {
         let unwritten = self.store.as_ref().filter(|store| !store.has_written(self.ticket));
         match unwritten {
             Some(store) if store.is_failing() => Safety::Refused(store.obstacle().unwrap_or_default()),
-            None if self.pledge.is_kept() => Safety::Safe,
+            None if self.durability_wait.is_kept() => Safety::Safe,
             _ => Safety::Waiting,
         }
     }
@@ -45,7 +45,7 @@ impl Assurance {
     pub fn on_news(&self, call: Box<dyn FnOnce() + Send>) {
         match &self.store {
             Some(store) if !store.has_written(self.ticket) => store.on_news(self.ticket, call),
-            _ => self.pledge.on_news(call),
+            _ => self.durability_wait.on_news(call),
         }
     }
 }

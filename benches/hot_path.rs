@@ -14,11 +14,12 @@ use divan::Bencher;
 use flockmq::auth::Authenticator;
 use flockmq::broker::{Admission, Attached, Broker, Burst, Settings, Wire};
 use flockmq::cluster::NodeId;
-use flockmq::cluster::routes::{Change, Delta, Position, RouteKey, Routes};
+use flockmq::cluster::routes::{Change, Delta, RouteKey, Routes};
 use flockmq::codec::{
     self, Connect, Outgoing, Packet, PacketId, ProtocolVersion, PubAck, Publish, Qos, ReasonCode, Subscribe,
     SubscribeFilter, SubscribeOptions,
 };
+use flockmq::log_position::LogPosition;
 use flockmq::metrics::Metrics;
 use flockmq::net::clock;
 use flockmq::session;
@@ -209,7 +210,7 @@ fn merge_routes(bencher: Bencher<'_, '_>) {
         RouteKey { filter: TopicFilter::parse(&filter).expect("a filter"), share: None, durable: false }
     };
     let changes = (0..ROUTES).map(|number| Change::Advertise(key(number))).collect();
-    let delta = Delta { owner: peer, since: Position { incarnation: 1, seq: 0 }, changes };
+    let delta = Delta { owner: peer, since: LogPosition { incarnation: 1, seq: 0 }, changes };
     let empty = || Routes::new(me, 1, 1 << 16);
     bencher.with_inputs(empty).bench_local_refs(|routes| step_merge_routes(routes, &delta));
 }

@@ -10,6 +10,7 @@ pub mod codec;
 pub mod config;
 pub mod http;
 pub mod incidents;
+pub mod log_position;
 pub mod message;
 pub mod metrics;
 pub mod net;

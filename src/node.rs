@@ -224,7 +224,7 @@ impl Node {
     /// Waits until the node has to start anew to be in its flock again: it was forgotten, or another process has its identity.
     pub async fn renewal(&self) -> Renewal {
         match &self.cluster {
-            Some(cluster) => cluster.renewal().await,
+            Some(cluster) => cluster.membership().renewal().await,
             None => std::future::pending().await,
         }
     }
@@ -266,9 +266,9 @@ impl Node {
     /// Has clients that connect elsewhere at once find their sessions, which are away with this node after that.
     async fn see_off(&self, cluster: &Cluster, mut sessions: Vec<ClientId>) {
         // From now on no client is sent here.
-        cluster.start_draining();
+        cluster.takeover().start_draining();
         let until = clock::now() + RETURN_MAX;
-        while clock::now() < until && !cluster.heirs().is_empty() {
+        while clock::now() < until && !cluster.membership().heirs().is_empty() {
             sessions.retain(|client| self.broker.has(client));
             if sessions.is_empty() {
                 break;

@@ -13,8 +13,10 @@ use super::publish::Burst;
 use super::shared::Hand;
 use super::subscriptions::Sharing;
 use crate::cluster::{
-    Cluster, Elsewhere, Entrusted, GroupState, Mark, Members, NodeId, Order, Purpose, Roll, Takers, Tried,
+    Cluster, GroupSnapshot, GroupState, Members, NodeId, Purpose, Rejections, RemoteGroup, SharedDelivery,
+    SpooledMessage, Takers,
 };
+use crate::log_position::LogPosition;
 use crate::message::{MessageId, Publication, Qos, Receipt, Room};
 use crate::metrics::DropReason;
 use crate::session::{Copies, Returned};
@@ -24,7 +26,7 @@ use crate::topic::SubscriptionFilter;
 #[derive(Default)]
 pub(super) struct Care {
     /// Those that did not take it.
-    pub(super) tried: Tried,
+    pub(super) tried: Rejections,
     /// To be held until somebody has seen to it.
     pub(super) receipt: Option<Arc<Receipt>>,
 }
@@ -36,7 +38,7 @@ impl Broker {
         now: Instant,
         cluster: &Arc<Cluster>,
         copies: &mut Copies<'_>,
-        group: &Elsewhere,
+        group: &RemoteGroup,
         care: Care,
         burst: &mut Burst,
     ) {
@@ -45,16 +47,17 @@ impl Broker {
         let has_own = self.subscriptions.has_members(share);
         let chooser = self.subscriptions.chooser();
         let hand = hand(copies.publication());
-        let mut roll = cluster.roll(group, has_own, lane(chooser, hand));
+        let mut roll = cluster.shared().next_snapshot(group, has_own, lane(chooser, hand));
         let mut was_tried = !tried.is_empty();
         while let Some(Pick { node, least }) =
             pick(chooser, hand, copies.publication().qos, me, &roll, &tried)
         {
             if node != me {
-                let order = Order { share: Arc::clone(share), message: copies.message(), tried, receipt };
-                match cluster.give_order(now, node, least, order, burst.links()) {
+                let order =
+                    SharedDelivery { share: Arc::clone(share), message: copies.message(), tried, receipt };
+                match cluster.shared().deliver(now, node, least, order, burst.links()) {
                     Ok(()) => return,
-                    Err(order) => Order { tried, receipt, .. } = order,
+                    Err(order) => SharedDelivery { tried, receipt, .. } = order,
                 }
                 // It cannot be reached, whatever its members could take.
                 was_tried = true;
@@ -64,7 +67,7 @@ impl Broker {
             let ask = Ask { least, receipt: receipt.as_ref() };
             match self.place(now, copies, share, ask, burst) {
                 Some(placed) => {
-                    let is_wanted = || !was_tried && cluster.has_connected(group);
+                    let is_wanted = || !was_tried && cluster.shared().has_connected(group);
                     return self.on_placed(now, placed, share, is_wanted, burst);
                 }
                 None => tried.note(me, least),
@@ -72,7 +75,7 @@ impl Broker {
         }
         let reason = match group.away.filter(|_| copies.publication().qos != Qos::AtMostOnce) {
             Some(away) => {
-                if cluster.keep_for_group(away, share, &copies.message(), burst.links()) {
+                if cluster.shared().spool_for_group(away, share, &copies.message(), burst.links()) {
                     self.drop_when_written(receipt);
                     return;
                 }
@@ -82,16 +85,15 @@ impl Broker {
             // The nodes have as many messages as are kept for them until they have seen to them. They decide about one more that
             // nobody has to keep.
             None if copies.publication().qos == Qos::AtMostOnce => {
-                if cluster.pass_order(now, group, copies.publication(), burst.links()) {
+                if cluster.shared().deliver_untracked(now, group, copies.publication(), burst.links()) {
                     return;
                 }
                 DropReason::LinkFull
             }
             // Any other one waits for them, as for nodes that are away.
-            None if group
-                .nodes
-                .iter()
-                .any(|node| cluster.keep_for_group(*node, share, &copies.message(), burst.links())) =>
+            None if group.nodes.iter().any(|node| {
+                cluster.shared().spool_for_group(*node, share, &copies.message(), burst.links())
+            }) =>
             {
                 self.drop_when_written(receipt);
                 return;
@@ -120,7 +122,7 @@ impl Broker {
             None => {
                 let best = self.subscriptions.best_room(share, publication.qos);
                 ask.receipt.into_iter().for_each(|receipt| receipt.refuse(best));
-                self.cluster.iter().for_each(|cluster| cluster.retell(share));
+                self.cluster.iter().for_each(|cluster| cluster.shared().retell(share));
             }
         }
     }
@@ -138,11 +140,13 @@ impl Broker {
         let Some(cluster) = &self.cluster else { return };
         let mut copies = Copies::new(*publication, now, 1).named(Some(id));
         if let Some(placed) = self.place(now, &mut copies, share, Ask::FORCED, burst) {
-            return self.on_placed(now, placed, share, || cluster.has_ready(share), burst);
+            return self.on_placed(now, placed, share, || cluster.shared().has_ready(share), burst);
         }
-        let group = cluster.elsewhere(share);
+        let group = cluster.routing().remote_group(share);
         let reason = match group.nodes.first().copied().or(group.away) {
-            Some(node) if cluster.keep_for_group(node, share, &copies.message(), burst.links()) => return,
+            Some(node) if cluster.shared().spool_for_group(node, share, &copies.message(), burst.links()) => {
+                return;
+            }
             Some(_) => DropReason::SpoolFull,
             None => DropReason::SessionEnded,
         };
@@ -166,7 +170,7 @@ impl Broker {
             return;
         }
         for share in named {
-            let group = cluster.elsewhere(&share);
+            let group = cluster.routing().remote_group(&share);
             let speaks = group.nodes.iter().all(|node| cluster.identity().id < *node);
             if speaks {
                 let care = Care::default();
@@ -181,11 +185,11 @@ impl Broker {
         now: Instant,
         cluster: &Arc<Cluster>,
         returned: Returned,
-        tried: Tried,
+        tried: Rejections,
         burst: &mut Burst,
     ) {
         let Returned { share, message, receipt } = returned;
-        let group = cluster.elsewhere(&share);
+        let group = cluster.routing().remote_group(&share);
         let mut copies = Copies::of(&message, now);
         self.deliver_across(now, cluster, &mut copies, &group, Care { tried, receipt }, burst);
     }
@@ -193,28 +197,33 @@ impl Broker {
     /// Whether a member at another node is believed to be connected.
     pub(super) fn has_connected_elsewhere(&self, share: &SubscriptionFilter) -> bool {
         let Some(cluster) = &self.cluster else { return false };
-        let group = cluster.elsewhere(&Arc::new(share.clone()));
-        cluster.has_connected(&group)
+        let group = cluster.routing().remote_group(&Arc::new(share.clone()));
+        cluster.shared().has_connected(&group)
     }
 
     /// What each group that matches would choose now, and from what, as far as it has members at other nodes.
     pub(super) fn foresee(&self, publication: &Publication<'_>) -> Vec<Foreseen> {
         let Some(cluster) = &self.cluster else { return Vec::new() };
         let (me, chooser, hand) = (cluster.identity().id, self.subscriptions.chooser(), hand(publication));
-        let foreseen = |group: Elsewhere| {
+        let foreseen = |group: RemoteGroup| {
             let has_own = self.subscriptions.has_members(&group.share);
-            let roll = cluster.look_at_group(&group, has_own, lane(chooser, hand));
-            let chosen = pick(chooser, hand, publication.qos, me, &roll, &Tried::default())?;
+            let roll = cluster.shared().peek_snapshot(&group, has_own, lane(chooser, hand));
+            let chosen = pick(chooser, hand, publication.qos, me, &roll, &Rejections::default())?;
             Some(Foreseen { share: group.share, roll, node: chosen.node })
         };
-        cluster.groups(publication.topic, publication.qos).into_iter().filter_map(foreseen).collect()
+        cluster
+            .routing()
+            .remote_groups(publication.topic, publication.qos)
+            .into_iter()
+            .filter_map(foreseen)
+            .collect()
     }
 }
 
 /// The node that a group would choose.
 pub(super) struct Foreseen {
     pub(super) share: Arc<SubscriptionFilter>,
-    pub(super) roll: Roll,
+    pub(super) roll: GroupSnapshot,
     pub(super) node: NodeId,
 }
 
@@ -227,11 +236,11 @@ impl Members for Broker {
         self.subscriptions.group_states()
     }
 
-    fn dispatch_again(&self, now: Instant, orders: Vec<Order>) {
+    fn dispatch_again(&self, now: Instant, orders: Vec<SharedDelivery>) {
         let Some(cluster) = &self.cluster else { return };
         let mut burst = Burst::default();
         burst.links().promise_room(); // The node's memory has had them all the time.
-        for Order { share, message, tried, receipt } in orders {
+        for SharedDelivery { share, message, tried, receipt } in orders {
             let returned = Returned { share, message, receipt };
             self.dispatch_across(now, cluster, returned, tried, &mut burst);
         }
@@ -241,16 +250,16 @@ impl Members for Broker {
     fn take_kept(
         &self,
         now: Instant,
-        messages: &[Entrusted],
+        messages: &[SpooledMessage],
         takers: Takers,
-        let_go: &mut dyn FnMut(Option<Mark>),
+        let_go: &mut dyn FnMut(Option<LogPosition>),
     ) {
         let Some(cluster) = &self.cluster else { return };
         let mut burst = Burst::default();
         {
             let _turn = self.turn();
             let node = cluster.identity().id.as_u128();
-            let mut take = |Entrusted { mark, seq, message, purpose, .. }: &Entrusted| {
+            let mut take = |SpooledMessage { mark, seq, message, purpose, .. }: &SpooledMessage| {
                 let Purpose::Share(share) = purpose else { return false };
                 let id = MessageId { node, incarnation: mark.incarnation, seq: *seq };
                 let mut copies = Copies::new(message.publication(), now, 1).named(Some(id));
@@ -261,7 +270,7 @@ impl Members for Broker {
                     return true;
                 }
                 match takers.elsewhere {
-                    Some(node) => cluster.keep_for_group(node, share, message, burst.links()),
+                    Some(node) => cluster.shared().spool_for_group(node, share, message, burst.links()),
                     // When a member has nothing to do it is this one that cannot be sent: dropped, and counted.
                     None => {
                         self.subscriptions.best_room(share, message.qos()) == Room::Now && place(Room::Full)

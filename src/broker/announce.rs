@@ -150,7 +150,7 @@ impl Broker {
         let rewritten = self.look_up_rewrite(None, topic.as_ref()).ok().flatten();
         let topic = rewritten.as_ref().unwrap_or(topic).as_ref();
         if let (Some(cluster), false) = (&self.cluster, topic.is_dollar()) {
-            cluster.decongested(topic, *qos, *retain).await;
+            cluster.forwarding().decongested(topic, *qos, *retain).await;
         }
     }
 

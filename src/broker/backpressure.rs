@@ -149,7 +149,7 @@ impl Broker {
         publish: &Publish<'_>,
     ) -> Option<Bottleneck> {
         let is_store_behind = self.is_bottleneck(Bottleneck::Store);
-        let cluster = self.cluster.as_ref().filter(|cluster| cluster.is_congested());
+        let cluster = self.cluster.as_ref().filter(|cluster| cluster.forwarding().is_congested());
         if !is_store_behind && cluster.is_none() {
             return None;
         }
@@ -180,7 +180,9 @@ impl Broker {
     pub(super) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {
         match bottleneck {
             Bottleneck::Store => self.store.as_ref().is_some_and(|store| store.is_behind()),
-            Bottleneck::Peer(peer) => self.cluster.as_ref().is_some_and(|it| it.is_congested_to(peer)),
+            Bottleneck::Peer(peer) => {
+                self.cluster.as_ref().is_some_and(|it| it.forwarding().is_congested_to(peer))
+            }
         }
     }
 

@@ -8,13 +8,13 @@ use tracing::{debug, warn};
 use super::Broker;
 use super::client::{PendingWill, State};
 use super::publish::Burst;
-use crate::cluster::{Bequest, Stamp};
+use crate::cluster::{Stamp, WillReplica};
 use crate::seeded_bugs::{self, Bug};
 use crate::session::{ClientId, Snapshot, Will};
 
 impl State {
     /// What is left behind if this node dies now.
-    fn bequest(&self, now: Instant) -> Option<Bequest> {
+    fn bequest(&self, now: Instant) -> Option<WillReplica> {
         if self.ended || seeded_bugs::has(Bug::WillUntold) {
             return None;
         }
@@ -22,7 +22,7 @@ impl State {
         let pending = pending.map(|(will, at)| (&**will, at.saturating_duration_since(now), true));
         let (will, wait, is_away): (&Will, _, _) =
             pending.or_else(|| self.session.armed_will().map(|(will, wait)| (will, wait, false)))?;
-        Some(Bequest { epoch: self.epoch, wait, is_away, bytes: Snapshot::encode_will(now, will) })
+        Some(WillReplica { epoch: self.epoch, wait, is_away, bytes: Snapshot::encode_will(now, will) })
     }
 }
 
@@ -30,13 +30,16 @@ impl Broker {
     /// Tells the others what the client leaves behind, after it may have changed. Not to be called with the client's
     /// lock held.
     pub(super) fn tell_will(&self, now: Instant, client: &ClientId) {
-        let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.moves_sessions()) else { return };
+        let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
+        else {
+            return;
+        };
         // So that what was found last is told last.
         let _turn = self.will_turn.lock();
-        cluster.bequeath(client, self.bequest_of(now, client));
+        cluster.wills().replicate(client, self.bequest_of(now, client));
     }
 
-    pub(super) fn bequest_of(&self, now: Instant, client: &ClientId) -> Option<Bequest> {
+    pub(super) fn bequest_of(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
         let known = self.client(client.as_str());
         let bequest = known.and_then(|client| client.with_state(|state| state.bequest(now)));
         bequest.or_else(|| self.bequest_of_last_will(now, client))

@@ -165,7 +165,7 @@ impl Broker {
                 self.void_last_will(&negotiated.client_id);
                 if let Some(cluster) = &self.cluster {
                     let epoch = attached.client.with_state(|state| state.epoch);
-                    cluster.note_connected(&negotiated.client_id, epoch);
+                    cluster.takeover().note_connected(&negotiated.client_id, epoch);
                     self.tell_will(now, &negotiated.client_id);
                 }
                 self.hold_answer(&attached.client, attached.generation);
@@ -196,13 +196,13 @@ impl Broker {
     /// to wait.
     #[must_use]
     pub fn may_be_old(&self, now: Instant, came: Instant) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.may_be_old(now, came))
+        self.cluster.as_ref().is_some_and(|cluster| cluster.takeover().may_be_old(now, came))
     }
 
     /// Whether there are nodes that [`Broker::claim`] would ask.
     #[must_use]
     pub fn has_peers_to_ask(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.has_peers_to_ask())
+        self.cluster.as_ref().is_some_and(|cluster| cluster.takeover().has_peers_to_ask())
     }
 
     /// Asks the other nodes for the session of a client that may connect. `None` when nobody has to be asked: the
@@ -217,7 +217,11 @@ impl Broker {
     pub fn claim_for(&self, negotiated: &Negotiated, claimant: Claimant) -> Option<Claim> {
         let cluster = self.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;
         let by = self.applicant(negotiated.user.as_ref());
-        cluster.claim_for(&negotiated.client_id, Demand { clean: negotiated.clean_start, by }, claimant)
+        cluster.takeover().claim_for(
+            &negotiated.client_id,
+            Demand { clean: negotiated.clean_start, by },
+            claimant,
+        )
     }
 
     /// `None` when another connection of the same name was faster.
@@ -249,7 +253,7 @@ impl Broker {
             Entry::Vacant(place) => {
                 place.insert(Arc::clone(&client));
                 if let (Some(cluster), Some(epoch)) = (&self.cluster, epoch) {
-                    cluster.note_session(client.id(), epoch);
+                    cluster.session_registry().note_session(client.id(), epoch);
                 }
                 client.with_state(State::on_listed);
                 self.metrics.sessions.inc();
@@ -260,7 +264,7 @@ impl Broker {
 
     /// Whether a node that was not heard may have a session which the client wants to continue.
     fn may_be_elsewhere(&self, now: Instant, negotiated: &Negotiated) -> bool {
-        let cluster = self.cluster.as_ref().filter(|cluster| cluster.moves_sessions());
+        let cluster = self.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions());
         !negotiated.clean_start && !negotiated.is_assigned() && cluster.is_some() && self.is_in_doubt(now)
     }
 
@@ -341,7 +345,7 @@ impl Broker {
     }
 
     fn stamp(&self) -> Option<Stamp> {
-        self.cluster.as_ref().map(|cluster| cluster.stamp())
+        self.cluster.as_ref().map(|cluster| cluster.context().stamp())
     }
 
     /// The connection is gone; does nothing when another one has taken its place.
@@ -404,11 +408,12 @@ impl Broker {
     }
 
     fn was_brief(&self, client: &Client) -> bool {
-        let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.moves_sessions()) else {
+        let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
+        else {
             return false;
         };
         let began = client.with_state(|state| state.epoch).unix_ms();
-        Duration::from_millis(cluster.stamp().unix_ms().saturating_sub(began)) < BRIEF
+        Duration::from_millis(cluster.context().stamp().unix_ms().saturating_sub(began)) < BRIEF
     }
 
     pub(super) fn on_due(
@@ -442,7 +447,7 @@ impl Broker {
             Due::Announce => {
                 let is_due = client.with_state(|state| state.generation == generation && !state.ended);
                 if let Some(cluster) = self.cluster.as_ref().filter(|_| is_due) {
-                    cluster.announce_session(client.id());
+                    cluster.takeover().announce_session(client.id());
                 }
             }
         }
@@ -508,8 +513,8 @@ impl Broker {
         let outcome = self.destination(publication.topic).map(|destination| {
             self.publish(now, &destination, &publication, || will.author().cloned(), burst)
         });
-        if let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.moves_sessions()) {
-            cluster.note_publish(client);
+        if let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions()) {
+            cluster.publish_order().note_publish(client);
         }
         // Nobody is there to be told.
         if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {

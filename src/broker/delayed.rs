@@ -294,11 +294,14 @@ impl Broker {
 
     /// Whether the next message would go to a peer whose link is too full: then it waits as its publisher would.
     fn must_due_wait(&self, now: Instant) -> bool {
-        let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.is_congested()) else {
+        let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.forwarding().is_congested())
+        else {
             return false;
         };
         let first = self.delayed.lock().first_due(now).map(|later| Arc::clone(&later.message));
-        first.is_some_and(|it| cluster.congested(it.topic().as_ref(), it.qos(), it.retain()).is_some())
+        first.is_some_and(|it| {
+            cluster.forwarding().congested(it.topic().as_ref(), it.qos(), it.retain()).is_some()
+        })
     }
 
     /// Changes the messages that wait, and counts them.

@@ -9,7 +9,7 @@ use super::client::{Client, Offered, State};
 use super::groups::SharedTarget;
 use super::publish::Burst;
 use super::subscriptions::Target;
-use crate::cluster::Tried;
+use crate::cluster::Rejections;
 use crate::message::Receipt;
 use crate::metrics::{Departure, DropReason};
 use crate::session::{Copies, Delivery, Returned, Room};
@@ -178,7 +178,7 @@ impl Broker {
     ) {
         for returned in messages {
             if let Some(cluster) = &self.cluster {
-                self.dispatch_across(now, cluster, returned, Tried::default(), burst);
+                self.dispatch_across(now, cluster, returned, Rejections::default(), burst);
                 continue;
             }
             let mut copies = Copies::of(&returned.message, now);
@@ -208,7 +208,7 @@ impl Broker {
     /// Whether the group has a member anywhere.
     pub(super) fn has_members(&self, share: &SubscriptionFilter) -> bool {
         let has_others = self.cluster.as_ref().is_some_and(|cluster| {
-            let group = cluster.elsewhere(&Arc::new(share.clone()));
+            let group = cluster.routing().remote_group(&Arc::new(share.clone()));
             !group.nodes.is_empty()
         });
         has_others || self.subscriptions.has_members(share)

@@ -27,7 +27,8 @@ pub(super) enum Doubts {
 impl Broker {
     /// Whether some node is out of reach, so that copies of messages may come after a session has gone on.
     pub(super) fn is_in_doubt(&self, now: Instant) -> bool {
-        let is_in_doubt = self.cluster.as_ref().is_some_and(|cluster| !cluster.hears_everybody(now));
+        let is_in_doubt =
+            self.cluster.as_ref().is_some_and(|cluster| !cluster.takeover().hears_everybody(now));
         if is_in_doubt {
             *self.doubts.lock() = Doubts::Present;
         }

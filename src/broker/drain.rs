@@ -127,7 +127,7 @@ impl Drain {
     #[must_use]
     pub fn start(broker: Arc<Broker>, cluster: Arc<Cluster>, now: Instant) -> Self {
         broker.draining.store(true, Ordering::SeqCst);
-        cluster.start_draining();
+        cluster.takeover().start_draining();
         Self {
             broker,
             cluster,
@@ -143,7 +143,7 @@ impl Drain {
 
     /// Does as much as is due at `now` and says what is left.
     pub fn turn(&mut self, now: Instant) -> DrainReport {
-        let heirs = self.cluster.heirs();
+        let heirs = self.cluster.membership().heirs();
         let is_time_to_look = self.looked_at.is_none_or(|at| LOOK_PAUSE <= now.saturating_duration_since(at));
         if is_time_to_look {
             self.looked_at = Some(now);
@@ -200,7 +200,7 @@ impl Drain {
             offers.entry(heirs[self.next % heirs.len()]).or_default().push((client, epoch));
         }
         for (heir, sessions) in offers {
-            self.cluster.offer_sessions(heir, sessions);
+            self.cluster.takeover().offer_sessions(heir, sessions);
         }
     }
 
@@ -212,7 +212,7 @@ impl Drain {
             return;
         }
         let price = Duration::from_secs(1) / self.cluster.drain_rate().get();
-        let references = self.cluster.server_references();
+        let references = self.cluster.membership().server_references();
         while price <= self.unused
             && let Some(client) = self.connected.pop()
         {
@@ -230,7 +230,7 @@ impl Drain {
         let (cluster, next) = (&self.cluster, &mut self.next);
         self.broker.give_delayed(now, |publication| {
             *next += 1;
-            cluster.hand_over(heirs[*next % heirs.len()], publication)
+            cluster.forwarding().hand_over(heirs[*next % heirs.len()], publication)
         });
     }
 
@@ -240,14 +240,15 @@ impl Drain {
         let connections = gauge(metrics.connections.get());
         let retained = gauge(metrics.retained.get());
         // Whatever clients of this node have retained, they have by now.
-        let may_be_elsewhere = connections == 0 && (retained == 0 || self.cluster.retained_is_elsewhere());
+        let may_be_elsewhere =
+            connections == 0 && (retained == 0 || self.cluster.retained().retained_is_elsewhere());
         self.retained_is_elsewhere |= may_be_elsewhere;
         Remains {
             connections,
             sessions: gauge(metrics.sessions.get()),
-            moving: self.cluster.is_moving_sessions(),
+            moving: self.cluster.takeover().is_moving_sessions(),
             delayed: gauge(metrics.delayed.get()),
-            unacknowledged: self.cluster.unacknowledged(),
+            unacknowledged: self.cluster.forwarding().unacknowledged(),
             retained: if self.retained_is_elsewhere { 0 } else { retained },
         }
     }
@@ -257,7 +258,7 @@ impl Broker {
     /// Where a client can go that this node refuses because it is drained.
     #[must_use]
     pub fn another_server(&self) -> Option<String> {
-        let references = self.cluster.as_ref()?.server_references();
+        let references = self.cluster.as_ref()?.membership().server_references();
         // Whoever is refused at the same moment need not go to the same one.
         let turn = self.metrics.connections.get().unsigned_abs() as usize;
         references.get(turn % references.len().max(1)).cloned()

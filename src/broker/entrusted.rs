@@ -6,18 +6,19 @@ use std::sync::Arc;
 
 use super::recovery::cluster_stamp;
 use super::{Broker, PeerBurst};
-use crate::cluster::{Entrusted, Keeper, Mark, NodeId, Position, Purpose, Stamp};
+use crate::cluster::{NodeId, Purpose, SpoolStore, SpooledMessage, Stamp};
+use crate::log_position::LogPosition;
 use crate::session::ClientId;
-use crate::storage::{self, Place, SpentWill, Spooled, WillWrite, Write};
+use crate::storage::{self, SpentWill, Spooled, WillWrite, Write};
 use crate::topic::SubscriptionFilter;
 
-impl Keeper for Broker {
-    fn keep(&self, peer: NodeId, message: &Entrusted) -> u64 {
+impl SpoolStore for Broker {
+    fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64 {
         let Some(store) = &self.store else { return 0 };
-        let Entrusted { mark, seq, purpose, until, message } = message;
+        let SpooledMessage { mark, seq, purpose, until, message } = message;
         let spooled = Spooled {
             peer: peer.as_u128(),
-            place: place(*mark),
+            place: *mark,
             seq: *seq,
             stamp: purpose.stamp().map(super::keeping::stamp),
             share: purpose.share().map(Arc::clone),
@@ -27,22 +28,22 @@ impl Keeper for Broker {
         store.push(Write::Spooled(spooled)).number()
     }
 
-    fn let_go(&self, peer: NodeId, marks: &[Mark]) {
+    fn let_go(&self, peer: NodeId, marks: &[LogPosition]) {
         let Some(store) = &self.store else { return };
         for mark in marks {
-            store.push(Write::Unspooled { peer: peer.as_u128(), place: place(*mark) });
+            store.push(Write::Unspooled { peer: peer.as_u128(), place: *mark });
         }
     }
 
-    fn note_wanted(&self, peer: NodeId, at: Position, changes: Vec<(SubscriptionFilter, bool)>) {
+    fn note_wanted(&self, peer: NodeId, at: LogPosition, changes: Vec<(SubscriptionFilter, bool)>) {
         if let Some(store) = &self.store {
-            store.push(Write::Wanted { peer: peer.as_u128(), place: position(at), changes });
+            store.push(Write::Wanted { peer: peer.as_u128(), place: at, changes });
         }
     }
 
-    fn forget_wanted(&self, peer: NodeId, before: Position) {
+    fn forget_wanted(&self, peer: NodeId, before: LogPosition) {
         if let Some(store) = &self.store {
-            store.push(Write::Unwanted { peer: peer.as_u128(), before: position(before) });
+            store.push(Write::Unwanted { peer: peer.as_u128(), before });
         }
     }
 
@@ -77,7 +78,7 @@ impl PeerBurst<'_> {
     /// To be called in the turn of the message that was entrusted.
     pub(super) fn keep_progress(&mut self) {
         if let (Some((from, mark)), Some(store)) = (self.entrusted.take(), &self.broker.store) {
-            store.push(Write::Taken { from: from.as_u128(), place: place(mark) });
+            store.push(Write::Taken { from: from.as_u128(), place: mark });
         }
     }
 }
@@ -86,9 +87,9 @@ impl Broker {
     /// Hands the cluster what an earlier life knew of other nodes' Wills.
     pub(super) fn recover_spent_wills(&self, spent: Vec<SpentWill>) {
         if let Some(cluster) = &self.cluster {
-            cluster.recover_spent_wills(spent.into_iter().map(|SpentWill { owner, client, epoch }| {
-                (NodeId::new(owner), client, cluster_stamp(epoch))
-            }));
+            cluster.wills().recover_spent_wills(spent.into_iter().map(
+                |SpentWill { owner, client, epoch }| (NodeId::new(owner), client, cluster_stamp(epoch)),
+            ));
         }
     }
 
@@ -96,7 +97,7 @@ impl Broker {
     pub(super) fn recover_entrusted(
         &self,
         spooled: Vec<Spooled>,
-        taken: Vec<(u128, Place)>,
+        taken: Vec<(u128, LogPosition)>,
         wanted: Vec<(u128, SubscriptionFilter)>,
     ) {
         let Some(cluster) = &self.cluster else { return };
@@ -104,30 +105,18 @@ impl Broker {
         for (peer, filter) in wanted {
             by_peer.entry(NodeId::new(peer)).or_default().push(filter);
         }
-        cluster.recover_wanted(by_peer);
+        cluster.routing().recover_wanted(by_peer);
         let entrusted = |it: Spooled| {
             let Spooled { peer, place, seq, stamp, share, until, message } = it;
             let retain = stamp.map(|storage::Stamp { time, node }| {
                 Purpose::Retain(Stamp { time, node: NodeId::new(node) })
             });
             let purpose = retain.or(share.map(Purpose::Share)).unwrap_or(Purpose::Deliver);
-            (NodeId::new(peer), Entrusted { mark: mark(place), seq, purpose, until, message })
+            (NodeId::new(peer), SpooledMessage { mark: place, seq, purpose, until, message })
         };
-        cluster.recover_spool(spooled.into_iter().map(entrusted).collect());
+        cluster.forwarding().recover_spool(spooled.into_iter().map(entrusted).collect());
         for (from, place) in taken {
-            cluster.recover_taken(NodeId::new(from), mark(place));
+            cluster.forwarding().recover_taken(NodeId::new(from), place);
         }
     }
-}
-
-fn place(mark: Mark) -> Place {
-    Place { incarnation: mark.incarnation, number: mark.number }
-}
-
-fn position(position: Position) -> Place {
-    Place { incarnation: position.incarnation, number: position.seq }
-}
-
-fn mark(place: Place) -> Mark {
-    Mark { incarnation: place.incarnation, number: place.number }
 }

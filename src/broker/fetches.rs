@@ -103,7 +103,7 @@ impl Broker {
             let Some(asking) = fetch.upgrade() else { continue };
             let until = now + self.retained.settings().window;
             let mut id = 0;
-            let asked = cluster.fetch_retained(&filter, |begun| {
+            let asked = cluster.retained().fetch_retained(&filter, |begun| {
                 id = begun;
                 self.fetches.lock().running.insert(begun, Running { fetch, client, until });
             });

@@ -388,7 +388,10 @@ impl Broker {
         if publication.retain || is_delayed || is_noted {
             return true;
         }
-        if self.cluster.as_ref().is_some_and(|cluster| cluster.needs_disk(publication.topic, publication.qos))
+        if self
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.forwarding().needs_disk(publication.topic, publication.qos))
         {
             return true;
         }

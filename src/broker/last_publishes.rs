@@ -17,15 +17,17 @@ pub(super) struct LastPublishes<'a> {
 
 impl Drop for LastPublishes<'_> {
     fn drop(&mut self) {
-        self.cluster.end_parting(self.client.id(), self.client.covered_by.load(Ordering::Relaxed));
+        self.cluster
+            .publish_order()
+            .end_parting(self.client.id(), self.client.covered_by.load(Ordering::Relaxed));
     }
 }
 
 impl Broker {
     /// `None` where clients do not come to other nodes.
     pub(super) fn last_publishes<'a>(&'a self, client: &'a Client) -> Option<LastPublishes<'a>> {
-        let cluster = self.cluster.as_ref().filter(|cluster| cluster.moves_sessions())?;
-        cluster.begin_parting(client.id());
+        let cluster = self.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())?;
+        cluster.publish_order().begin_parting(client.id());
         Some(LastPublishes { cluster, client })
     }
 
@@ -34,7 +36,7 @@ impl Broker {
         if let Some(cluster) = &self.cluster
             && !burst.links().is_empty()
         {
-            client.covered_by.store(cluster.next_checkpoint(), Ordering::Relaxed);
+            client.covered_by.store(cluster.publish_order().next_checkpoint(), Ordering::Relaxed);
         }
     }
 }

@@ -17,7 +17,7 @@ use super::keeping::stamp;
 use super::publish::{Burst, Destination};
 use super::recovery::cluster_stamp;
 use super::retained::{Retained, Taken};
-use crate::cluster::{Arrival, Bequest, NodeId, Stamp};
+use crate::cluster::{Arrival, NodeId, Stamp, WillReplica};
 use crate::message::Publication;
 use crate::metrics::DropReason;
 use crate::session::{ClientId, Snapshot, Will};
@@ -109,8 +109,8 @@ impl Broker {
                 Entry::Occupied(_) => _ = store.push(Write::Will(WillWrite::Over { number })),
                 Entry::Vacant(place) => {
                     if let Some(cluster) = &self.cluster {
-                        epoch = cluster.recover_stamp(epoch);
-                        cluster.note_session(place.key(), epoch);
+                        epoch = cluster.context().recover_stamp(epoch);
+                        cluster.session_registry().note_session(place.key(), epoch);
                     }
                     place.insert(Waiting { number, epoch, will, at });
                 }
@@ -145,7 +145,7 @@ impl Broker {
     }
 
     /// The Will that the client leaves behind if this node dies once more.
-    pub(super) fn bequest_of_last_will(&self, now: Instant, client: &ClientId) -> Option<Bequest> {
+    pub(super) fn bequest_of_last_will(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
         if self.last_wills.is_over.load(Ordering::Acquire) {
             return None;
         }
@@ -153,7 +153,7 @@ impl Broker {
         let Waiting { epoch, will, at, .. } = waiting.get(client)?;
         let least = if self.may_publish_late_wills(now) { Duration::ZERO } else { PEERS_PAUSE };
         let wait = at.saturating_duration_since(now).max(least);
-        Some(Bequest { epoch: *epoch, wait, is_away: true, bytes: Snapshot::encode_will(now, will) })
+        Some(WillReplica { epoch: *epoch, wait, is_away: true, bytes: Snapshot::encode_will(now, will) })
     }
 
     /// Clients whose Wills wait, and their epochs.

@@ -94,11 +94,12 @@ pub use publish::Burst;
 use crate::auth::{Authenticator, Authorizer, Rights};
 pub use crate::auth::{PasswordCheck, UserName};
 use crate::cluster::{
-    self, Cluster, Inbound, InboundBurst, Keeper, Mark, Members, MoveId, NodeId, OutOfDate, RetainedStore,
-    Sessions, Stamp,
+    self, Cluster, Inbound, InboundBurst, Members, MoveId, NodeId, OutOfDate, RetainedStore, Sessions,
+    SpoolStore, Stamp,
 };
 use crate::codec::{Packet, ProtocolVersion, PublishProperties, ReasonCode};
 use crate::incidents::Kind;
+use crate::log_position::LogPosition;
 use crate::message::{MessageId, Publication, Receipt, Room};
 use crate::metrics::{Account, DropReason, Metrics, Place};
 use crate::session::{self, ClientId, Incoming, Request, Snapshot};
@@ -546,7 +547,7 @@ impl Inbound for Broker {
         Some(self)
     }
 
-    fn keeper(&self) -> Option<&dyn Keeper> {
+    fn spool_store(&self) -> Option<&dyn SpoolStore> {
         self.store.is_some().then_some(self)
     }
 
@@ -592,7 +593,7 @@ struct PeerBurst<'a> {
     broker: &'a Broker,
     burst: Burst,
     /// Up to where the peer's messages are taken that this node has to keep, with the message that comes next.
-    entrusted: Option<(NodeId, Mark)>,
+    entrusted: Option<(NodeId, LogPosition)>,
     /// Whether the message that comes next is for persistent sessions only.
     is_late: bool,
     /// Messages for sessions that have left.
@@ -636,7 +637,7 @@ impl InboundBurst for PeerBurst<'_> {
         self.ticket = self.ticket.max(self.broker.ticket().number());
     }
 
-    fn on_entrusted(&mut self, from: NodeId, mark: Mark, is_late: bool) {
+    fn on_spooled(&mut self, from: NodeId, mark: LogPosition, is_late: bool) {
         (self.entrusted, self.is_late) = (Some((from, mark)), is_late);
     }
 
@@ -644,7 +645,7 @@ impl InboundBurst for PeerBurst<'_> {
         self.ticket
     }
 
-    fn on_entrusted_to_group(
+    fn on_spooled_for_group(
         &mut self,
         now: Instant,
         id: MessageId,
@@ -659,7 +660,7 @@ impl InboundBurst for PeerBurst<'_> {
         self.ticket = self.ticket.max(self.broker.ticket().number());
     }
 
-    fn on_order(
+    fn on_shared_delivery(
         &mut self,
         now: Instant,
         id: MessageId,
@@ -706,7 +707,7 @@ impl Drop for PeerBurst<'_> {
             // Who has come back here has got them.
             if let Some(cluster) = self.broker.cluster.as_ref().filter(|_| !self.broker.has_session(&client))
             {
-                cluster.strand(client, epoch, Snapshot::of_queue(queue).of_user(user));
+                cluster.takeover().send_late_messages(client, epoch, Snapshot::of_queue(queue).of_user(user));
             }
         }
         self.broker.flush(&mut self.burst);

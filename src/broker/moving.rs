@@ -17,9 +17,11 @@ use super::keeping::on_disk;
 use super::publish::Burst;
 use super::timers::Due;
 use crate::cluster::{
-    Applicant, Arrived, Bequest, MoveId, NodeId, NotInstalled, Position, Sessions, Stamp, Wish, Yielded,
+    Applicant, Arrived, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply, TakeoverRequest,
+    WillReplica,
 };
 use crate::codec::ReasonCode;
+use crate::log_position::LogPosition;
 use crate::message::MessageId;
 use crate::metrics::{Arrival, Departure, DropReason, FromLabel};
 use crate::seeded_bugs::{self, Bug};
@@ -194,7 +196,7 @@ impl Sessions for Broker {
         Some(Box::pin(async move { last_packets.handled().await }))
     }
 
-    fn yield_session(&self, now: Instant, wish: &Wish) -> Yielded {
+    fn yield_session(&self, now: Instant, wish: &TakeoverRequest) -> TakeoverReply {
         let known = self.client(wish.client.as_str());
         let is_anothers = |client: &Arc<Client>| {
             client.with_state(|state| {
@@ -203,10 +205,10 @@ impl Sessions for Broker {
         };
         if known.as_ref().is_some_and(is_anothers) {
             debug!(client = %wish.client, to = %wish.id.to.short(), "the session belongs to another user: it stays");
-            return Yielded::NotTheirs;
+            return TakeoverReply::NotTheirs;
         }
         self.void_last_will_before(now, &wish.client, wish.epoch);
-        let Some(client) = self.client(wish.client.as_str()) else { return Yielded::Nothing };
+        let Some(client) = self.client(wish.client.as_str()) else { return TakeoverReply::Nothing };
         let _last_publishes = self.last_publishes(&client);
         let _turn = self.turn();
         let is_in_doubt = self.is_in_doubt(now);
@@ -214,18 +216,18 @@ impl Sessions for Broker {
         let from = client.with_state(|state| state.address());
         let (yielded, was_connected, farewell, generation) = client.with_state(|state| {
             if !state.is_here() {
-                return (Yielded::Nothing, false, None, state.generation);
+                return (TakeoverReply::Nothing, false, None, state.generation);
             }
             let is_old = wish.epoch <= state.epoch && (wish.joins || !seeded_bugs::has(Bug::OldClaimWins));
             if is_old {
-                return (Yielded::Newer(state.epoch), false, None, state.generation);
+                return (TakeoverReply::Newer(state.epoch), false, None, state.generation);
             }
             let continues = !wish.clean && state.session.is_persistent();
             let was_connected = state.is_connected();
             let closing = Closing::TakenOver { continues };
             let farewell = state.detach(now, closing, Some(ReasonCode::SessionTakenOver));
             if !continues {
-                return (Yielded::Nothing, was_connected, farewell, state.generation);
+                return (TakeoverReply::Nothing, was_connected, farewell, state.generation);
             }
             if let Some(farewell) = &farewell {
                 state.ends_at = farewell.ends_at;
@@ -235,7 +237,7 @@ impl Sessions for Broker {
             }
             let elsewhere_since = wish.joins.then(|| self.began(now, wish.epoch)).flatten();
             let snapshot = Box::new(state.leave(now, wish.id, elsewhere_since));
-            (Yielded::Session(snapshot, state.epoch), was_connected, farewell, state.generation)
+            (TakeoverReply::Session(snapshot, state.epoch), was_connected, farewell, state.generation)
         });
         if was_connected {
             debug!(client = %client.id(), "connection taken over by another node");
@@ -245,7 +247,7 @@ impl Sessions for Broker {
         if let Some((will, _)) = farewell.and_then(|farewell| farewell.will) {
             self.publish_will(now, client.id(), &will, &mut burst);
         }
-        if matches!(yielded, Yielded::Nothing) {
+        if matches!(yielded, TakeoverReply::Nothing) {
             self.end_session(now, &client, generation, &mut burst);
         }
         self.flush(&mut burst);
@@ -279,7 +281,7 @@ impl Sessions for Broker {
         client: &ClientId,
         id: MoveId,
         epoch: Stamp,
-    ) -> Option<Position> {
+    ) -> Option<LogPosition> {
         let client = self.client(client.as_str())?;
         let filters = client.with_state(|state| {
             let is_known = state.is_leaving_by(id) && state.epoch == epoch;
@@ -303,7 +305,7 @@ impl Sessions for Broker {
             self.subscriptions.stop_counting(&client, filter);
             self.align_routes(filter);
         }
-        self.cluster.as_ref().map(|cluster| cluster.position())
+        self.cluster.as_ref().map(|cluster| cluster.routing().position())
     }
 
     fn take_collected(&self, id: MoveId) -> Snapshot {
@@ -347,7 +349,7 @@ impl Sessions for Broker {
         client: &ClientId,
         epoch: Stamp,
         arrived: Arrived,
-    ) -> Result<Option<Position>, NotInstalled> {
+    ) -> Result<Option<LogPosition>, NotInstalled> {
         let _turn = self.turn();
         let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).collect();
         let mut snapshots = arrived.into_iter();
@@ -452,7 +454,7 @@ impl Sessions for Broker {
         clean_since.is_some_and(|since| epoch < *since)
     }
 
-    fn bequest(&self, now: Instant, client: &ClientId) -> Option<Bequest> {
+    fn will_replica(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
         self.bequest_of(now, client)
     }
 
@@ -543,14 +545,14 @@ impl Broker {
         });
         if is_higher && let Some(cluster) = &self.cluster {
             self.note_doubt();
-            cluster.note_session(client.id(), epoch);
+            cluster.session_registry().note_session(client.id(), epoch);
         }
     }
 
     /// The session of this epoch is not here any more.
     pub(super) fn tell_gone(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         if let Some(cluster) = &self.cluster {
-            cluster.forget_session(client, epoch);
+            cluster.publish_order().forget_session(client, epoch);
         }
         self.tell_will(now, client);
     }
@@ -562,7 +564,7 @@ impl Broker {
         id: &ClientId,
         epoch: Stamp,
         mut snapshot: Snapshot,
-    ) -> Result<(Arc<Client>, Option<Position>), NotInstalled> {
+    ) -> Result<(Arc<Client>, Option<LogPosition>), NotInstalled> {
         let ends_at = end_of(now, &snapshot);
         let will = snapshot.will.take();
         let subscriptions = snapshot.subscriptions.clone();
@@ -599,7 +601,7 @@ impl Broker {
         }
         client.with_state(State::on_listed);
         if let Some(cluster) = &self.cluster {
-            cluster.note_session(id, epoch);
+            cluster.session_registry().note_session(id, epoch);
         }
         self.metrics.sessions.inc();
         let position = self.subscribe_again(&client, &subscriptions);
@@ -627,7 +629,7 @@ impl Broker {
         &self,
         client: &Arc<Client>,
         subscriptions: &[Subscription],
-    ) -> Option<Position> {
+    ) -> Option<LogPosition> {
         let durable = client.with_state(|state| state.session.is_persistent());
         let mut position = None;
         for subscription in subscriptions {
@@ -685,7 +687,7 @@ impl Broker {
 
     /// When a session of this epoch was given its connection, by the nodes' clocks.
     fn began(&self, now: Instant, epoch: Stamp) -> Option<Instant> {
-        let ago = self.cluster.as_ref()?.stamp().unix_ms().saturating_sub(epoch.unix_ms());
+        let ago = self.cluster.as_ref()?.context().stamp().unix_ms().saturating_sub(epoch.unix_ms());
         now.checked_sub(Duration::from_millis(ago))
     }
 }

@@ -11,7 +11,7 @@ use foldhash::quality::FixedState;
 
 use super::settings::SharedStrategy;
 use super::shared::{Chooser, Hand, PUBLISHER_TURNS, below, mix};
-use crate::cluster::{GroupState, NodeId, Roll, Tried, View};
+use crate::cluster::{GroupSnapshot, GroupState, NodeId, NodeLoad, Rejections};
 use crate::message::{Qos, Room};
 
 /// All nodes have to agree on whose a key is.
@@ -42,13 +42,13 @@ pub(super) fn pick(
     hand: Hand<'_>,
     qos: Qos,
     me: NodeId,
-    roll: &Roll,
-    tried: &Tried,
+    roll: &GroupSnapshot,
+    tried: &Rejections,
 ) -> Option<Pick> {
-    let hope = |view: &View| hope(&view.state, qos, tried.of(view.node));
+    let hope = |view: &NodeLoad| hope(&view.state, qos, tried.of(view.node));
     let least = roll.views.iter().filter_map(hope).max()?;
     let able = roll.views.iter().filter(|view| hope(view) == Some(least));
-    let candidate = |view: &View| Candidate { view: *view, weight: view.state.count(least, qos).max(1) };
+    let candidate = |view: &NodeLoad| Candidate { view: *view, weight: view.state.count(least, qos).max(1) };
     let candidates: Vec<Candidate> = able.map(candidate).collect();
     // Without another wish, publishers of different nodes and lanes begin at different members.
     let offset = (chooser.seed >> 32) as u32;
@@ -76,7 +76,7 @@ pub(super) fn pick(
 
 #[derive(Clone, Copy, Debug)]
 struct Candidate {
-    view: View,
+    view: NodeLoad,
     /// Members that have such a place; 1 at least.
     weight: u64,
 }
@@ -185,11 +185,12 @@ mod tests {
                 let load = self.loads[place].iter().map(|load| u64::from(*load)).sum();
                 let since = 100 - place as u64;
                 let state = GroupState { ready: *count, load, since, ..GroupState::default() };
-                View { node: node(place), state }
+                NodeLoad { node: node(place), state }
             };
             let views = self.members.iter().enumerate().filter(|(_, count)| **count > 0).map(view).collect();
-            let roll = Roll { views, ticket: *ticket };
-            let picked = pick(chooser, hand, Qos::AtLeastOnce, node(at), &roll, &Tried::default()).unwrap();
+            let roll = GroupSnapshot { views, ticket: *ticket };
+            let picked =
+                pick(chooser, hand, Qos::AtLeastOnce, node(at), &roll, &Rejections::default()).unwrap();
             assert_eq!(picked.least, Room::Now);
             let to = (0..self.members.len()).find(|place| node(*place) == picked.node).unwrap();
             let look = |place: usize| Member { room: Room::Now, load: self.loads[to][place] };
@@ -280,12 +281,12 @@ mod tests {
         let home = |counts: &[u32], key: &str| {
             let view = |(place, count): (usize, &u32)| {
                 let state = GroupState { ready: *count, since: 1, ..GroupState::default() };
-                View { node: node(place), state }
+                NodeLoad { node: node(place), state }
             };
-            let roll = Roll { views: counts.iter().enumerate().map(view).collect(), ticket: 0 };
+            let roll = GroupSnapshot { views: counts.iter().enumerate().map(view).collect(), ticket: 0 };
             let chooser = Chooser { strategy: SharedStrategy::HashTopic, seed: 1 };
             let hand = Hand { publisher: "", topic: key };
-            pick(chooser, hand, Qos::AtLeastOnce, node(0), &roll, &Tried::default()).unwrap().node
+            pick(chooser, hand, Qos::AtLeastOnce, node(0), &roll, &Rejections::default()).unwrap().node
         };
         let mut moved = 0;
         for key in 0..3_000 {
@@ -315,11 +316,11 @@ mod tests {
             ticket in any::<u32>(),
         ) {
             let qos = Qos::from_u8(qos).unwrap();
-            let view = |(place, state): (usize, &GroupState)| View { node: node(place), state: *state };
-            let roll = Roll { views: states.iter().enumerate().map(view).collect(), ticket };
+            let view = |(place, state): (usize, &GroupState)| NodeLoad { node: node(place), state: *state };
+            let roll = GroupSnapshot { views: states.iter().enumerate().map(view).collect(), ticket };
             let chooser = Chooser { strategy, seed: 5 };
             let hand = Hand { publisher: "p", topic: "t" };
-            let mut tried = Tried::default();
+            let mut tried = Rejections::default();
             let mut asked = BTreeSet::new();
             let mut least_before = Room::Now;
             let best = states.iter().map(|state| state.best(qos)).max().unwrap();

@@ -172,13 +172,13 @@ impl Broker {
         let Some(cluster) = &self.cluster else {
             return Reached { here: self.publish_here(now, publication, burst), peers: 0 };
         };
-        let id = cluster.name_message();
+        let id = cluster.context().name_message();
         // Here before the routes are looked up: a session that is on its way to another node collects here until every
         // peer has its route there. The other way round, a message could miss it in both places.
         let mut fan_out = self.fan_out(now, Some(id), publication, Sharing::Named, burst);
         let peers = match stamp {
-            Some(stamp) => cluster.forward_retained(id, publication, stamp, &mut burst.links),
-            None => cluster.forward(id, publication, &mut burst.links),
+            Some(stamp) => cluster.forwarding().forward_retained(id, publication, stamp, &mut burst.links),
+            None => cluster.forwarding().forward(id, publication, &mut burst.links),
         };
         let groups = burst.links.take_groups();
         for share in std::mem::take(&mut fan_out.named) {
@@ -272,7 +272,7 @@ impl Broker {
             client.flush();
         }
         if let Some(cluster) = &self.cluster {
-            cluster.flush(&mut burst.links);
+            cluster.forwarding().flush(&mut burst.links);
         }
     }
 }

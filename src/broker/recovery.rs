@@ -44,7 +44,7 @@ impl Broker {
             let stamp = self.cluster.as_ref().map(|cluster| {
                 // What was written by a node that stood alone is older than everything else.
                 let stamp = stamp.map_or(Stamp { time: 1, node: cluster.identity().id }, cluster_stamp);
-                cluster.recover_stamp(stamp)
+                cluster.context().recover_stamp(stamp)
             });
             self.retained.recover(now, &topic, stamp, message);
         }
@@ -71,7 +71,8 @@ impl Broker {
         let RecoveredSession { number, client: id, epoch, clean_since, ends, will: will_planned, .. } =
             recovered;
         let (mut snapshot, places) = (recovered.snapshot, recovered.places);
-        let recover = |stamp| self.cluster.as_ref().map_or(stamp, |cluster| cluster.recover_stamp(stamp));
+        let recover =
+            |stamp| self.cluster.as_ref().map_or(stamp, |cluster| cluster.context().recover_stamp(stamp));
         let epoch = recover(cluster_stamp(epoch));
         let will = snapshot.will.take();
         // Its client may come back, and other nodes may have published its Will. One whose client was away comes in its time.
@@ -114,7 +115,7 @@ impl Broker {
             state.generation
         });
         if let Some(cluster) = &self.cluster {
-            cluster.note_session(&id, epoch);
+            cluster.session_registry().note_session(&id, epoch);
         }
         self.metrics.sessions.inc();
         self.subscribe_again(&client, &subscriptions);

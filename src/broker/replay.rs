@@ -418,7 +418,7 @@ impl Broker {
             subscription_id: subscription.id,
             is_open: false,
             until_version: self.retained.version(),
-            until: self.cluster.as_ref().map(|cluster| cluster.stamp()),
+            until: self.cluster.as_ref().map(|cluster| cluster.context().stamp()),
             is_resumed: false,
             next: None,
             fetch: self.new_fetch(&subscription.filter),

@@ -648,7 +648,7 @@ impl Broker {
     /// to keep as well: its stamp is returned. What the node says of itself stays here.
     pub(super) fn retain(&self, now: Instant, publication: &Publication<'_>) -> Option<Stamp> {
         let cluster = self.cluster.as_ref().filter(|_| !publication.topic.is_dollar());
-        let kept = self.retained.set(now, publication, || cluster.map(|cluster| cluster.stamp()));
+        let kept = self.retained.set(now, publication, || cluster.map(|cluster| cluster.context().stamp()));
         if kept.is_err() {
             self.metrics.dropped(DropReason::RetainedFull).inc();
             self.retained.tell_full(now, publication);
@@ -671,7 +671,7 @@ impl Broker {
             return;
         }
         let keeps_own = self.retained.settings().is_fetched()
-            && self.cluster.as_ref().is_some_and(|cluster| cluster.keeps_own_retained(from));
+            && self.cluster.as_ref().is_some_and(|cluster| cluster.retained().keeps_own_retained(from));
         match self.retained.take(now, publication, stamp, arrival, keeps_own) {
             Taken::Changed if arrival == Arrival::Repair => {
                 self.metrics.retained_repaired.inc();

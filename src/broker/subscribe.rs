@@ -7,9 +7,10 @@ use super::Broker;
 use super::client::{Client, Generation};
 use super::publish::Burst;
 use super::subscriptions::Held;
-use crate::cluster::{Position, Reach, RouteKey};
+use crate::cluster::{Reach, RouteKey};
 use crate::codec::{PacketId, Qos, ReasonCode, RetainHandling};
 use crate::incidents::Kind;
+use crate::log_position::LogPosition;
 use crate::session::Subscription;
 use crate::topic::SubscriptionFilter;
 
@@ -27,7 +28,7 @@ impl Broker {
         asked: &[&str],
     ) {
         let mut codes = Vec::with_capacity(filters.len());
-        let mut known_at: Option<Position> = None;
+        let mut known_at: Option<LogPosition> = None;
         let (mut made, mut joined) = (Vec::new(), Vec::new());
         let is_frozen = self.is_frozen(client);
         for filter in filters {
@@ -66,7 +67,7 @@ impl Broker {
             subscriber.flush();
         };
         match (&self.cluster, known_at) {
-            (Some(cluster), Some(position)) => cluster.reach(position, Box::new(acknowledge)),
+            (Some(cluster), Some(position)) => cluster.routing().reach(position, Box::new(acknowledge)),
             _ => acknowledge(Reach::default()),
         }
     }
@@ -98,7 +99,7 @@ impl Broker {
         client: &Arc<Client>,
         generation: Generation,
         subscription: &Subscription,
-    ) -> Result<Option<Position>, ReasonCode> {
+    ) -> Result<Option<LogPosition>, ReasonCode> {
         let durable = client.with_connection(generation, |session, _| {
             session.may_subscribe(&subscription.filter).then(|| session.is_persistent())
         });
@@ -186,7 +187,7 @@ impl Broker {
 
     /// Makes the advertised routes of a filter agree with its subscribers. Returns, for each class that has
     /// any, the position at which a peer knows its route. A shared subscription has routes of its own.
-    pub(super) fn align_routes(&self, subscription: &SubscriptionFilter) -> [Option<Position>; 2] {
+    pub(super) fn align_routes(&self, subscription: &SubscriptionFilter) -> [Option<LogPosition>; 2] {
         let Some(cluster) = &self.cluster else { return [None; 2] };
         let SubscriptionFilter { filter, .. } = subscription;
         let _turn = self.route_turn.lock();
@@ -195,10 +196,10 @@ impl Broker {
             let (filter, share) = (filter.clone(), subscription.share().cloned());
             let key = RouteKey { filter, share, durable };
             if counts[usize::from(durable)] == 0 {
-                cluster.withdraw(&key);
+                cluster.routing().withdraw(&key);
                 return None;
             }
-            Some(cluster.advertise(&key))
+            Some(cluster.routing().advertise(&key))
         })
     }
 }

@@ -144,7 +144,7 @@ impl Broker {
         ];
         values.extend(numbers.iter().map(|(name, value)| (format!("$SYS/broker/{name}"), value.to_string())));
         if let Some(cluster) = &self.cluster {
-            let status = cluster.status();
+            let status = cluster.admin().status();
             let live = status.nodes.iter().filter(|node| node.state == "live").count();
             values.push(("$SYS/cluster/name".to_owned(), status.cluster.clone()));
             values.push(("$SYS/cluster/nodes/known".to_owned(), status.nodes.len().to_string()));

@@ -129,7 +129,7 @@ impl Broker {
         self.delayed.lock().on_jump(jump);
         self.bans.lock().on_jump(jump);
         if let Some(cluster) = &self.cluster {
-            cluster.plan_spool_anew(&|at| jump.plan(at), &|message| jump.redate(message));
+            cluster.forwarding().plan_spool_anew(&|at| jump.plan(at), &|message| jump.redate(message));
         }
         self.plan_sessions_anew(jump);
     }

@@ -11,7 +11,7 @@ use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind,
 
 /// By peer. Cheap to clone, so that it can be replaced while others look at it.
 #[derive(Clone, Default)]
-pub(super) struct Absent(BTreeMap<NodeId, Arc<Peer>>);
+pub(super) struct OfflineInterest(BTreeMap<NodeId, Arc<Peer>>);
 
 /// What the persistent sessions of one peer want.
 #[derive(Default)]
@@ -30,7 +30,7 @@ struct Wanted {
     shares: Vec<ShareName>,
 }
 
-impl Absent {
+impl OfflineInterest {
     /// The peer has left, and its persistent sessions want these.
     pub(super) fn insert(&mut self, peer: NodeId, filters: impl IntoIterator<Item = SubscriptionFilter>) {
         let mut wants = Peer::default();
@@ -121,10 +121,10 @@ mod tests {
     #[test]
     fn whoever_has_left_wants_what_its_sessions_want_until_it_is_back() {
         let filter = |text| SubscriptionFilter::parse(text).unwrap();
-        let peers = |absent: &Absent, topic| {
+        let peers = |absent: &OfflineInterest, topic| {
             absent.peers(TopicRef::parse(topic).unwrap()).iter().map(|id| id.as_u128()).collect::<Vec<_>>()
         };
-        let mut absent = Absent::default();
+        let mut absent = OfflineInterest::default();
         let groups = ["$share/g/#", "$share/h/#", "$share/g/c"].map(filter);
         absent.insert(NodeId::new(1), [filter("a/+"), filter("b"), groups[0].clone(), groups[1].clone()]);
         absent.insert(NodeId::new(2), [filter("#"), groups[1].clone(), groups[2].clone()]);

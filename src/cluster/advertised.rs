@@ -19,7 +19,8 @@ use super::envelope::VALUE_BYTES_MAX;
 use super::forgotten::Floor;
 use super::membership::{ADDRESS_BYTES_MAX, Advertised, NAME_BYTES_MAX, RECENT_BYTES_MAX, RECENT_MAX};
 use super::node_id::NodeId;
-use super::routes::{Digest, Position};
+use super::routes::Digest;
+use crate::log_position::LogPosition;
 
 /// The ring of newest deltas.
 pub(super) const RING_KEYS: [&str; RECENT_MAX] = ["d0", "d1", "d2", "d3"];
@@ -93,7 +94,7 @@ pub(super) fn ring_values(recent: &[Vec<u8>]) -> Vec<String> {
 }
 
 fn digest_text(digest: Digest) -> String {
-    let Digest { position: Position { incarnation, seq }, count, hash } = digest;
+    let Digest { position: LogPosition { incarnation, seq }, count, hash } = digest;
     format!("{incarnation:x}:{seq:x}:{count:x}:{hash:x}")
 }
 
@@ -183,12 +184,12 @@ fn address(text: &str) -> Option<String> {
 fn parse_digest(text: &str) -> Option<Digest> {
     let mut fields = text.split(':').map(|field| u64::from_str_radix(field, 16).ok());
     let mut next = || fields.next().flatten();
-    let position = Position { incarnation: next()?, seq: next()? };
+    let position = LogPosition { incarnation: next()?, seq: next()? };
     let digest = Digest { position, count: next()?, hash: next()? };
     fields.next().is_none().then_some(digest)
 }
 
-fn parse_have(text: &str) -> Option<Vec<(NodeId, Position)>> {
+fn parse_have(text: &str) -> Option<Vec<(NodeId, LogPosition)>> {
     let bytes = decode(text)?;
     let (entries, rest) = bytes.as_chunks::<HAVE_BYTES>();
     let have = entries.iter().map(|entry| {
@@ -196,7 +197,7 @@ fn parse_have(text: &str) -> Option<Vec<(NodeId, Position)>> {
         let (incarnation, seq) = position.split_at(8);
         let id = NodeId::new(u128::from_be_bytes(id.try_into().ok()?));
         let incarnation = u64::from_be_bytes(incarnation.try_into().ok()?);
-        Some((id, Position { incarnation, seq: u64::from_be_bytes(seq.try_into().ok()?) }))
+        Some((id, LogPosition { incarnation, seq: u64::from_be_bytes(seq.try_into().ok()?) }))
     });
     if rest.is_empty() { have.collect() } else { None }
 }
@@ -220,8 +221,8 @@ fn decode(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn position(n: u64) -> Position {
-        Position { incarnation: 1_700_000_000_000 + n, seq: n }
+    fn position(n: u64) -> LogPosition {
+        LogPosition { incarnation: 1_700_000_000_000 + n, seq: n }
     }
 
     fn full(peers: u128) -> Advertised {

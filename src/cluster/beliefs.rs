@@ -4,25 +4,26 @@ use serde::Serialize;
 
 use super::Cluster;
 use super::node_id::NodeId;
-use super::routes::{Digest, Position, RouteKey, Scanned};
+use super::routes::{Digest, RouteKey, Scanned};
+use crate::log_position::LogPosition;
 
 /// Routes on one page at most.
 const PAGE_ROUTES_MAX: usize = 20_000;
 
 /// What this node holds of every owner.
 #[derive(Clone, Debug, Serialize)]
-pub struct Beliefs {
+pub struct RouteViews {
     /// This node.
     pub id: NodeId,
     /// Its label.
     pub name: String,
     /// By id; its own routes are among them.
-    pub owners: Vec<Belief>,
+    pub owners: Vec<RouteView>,
 }
 
 /// What this node holds of one owner: two nodes that are right and at the same position say the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Belief {
+pub struct RouteView {
     /// Whose routes.
     pub owner: NodeId,
     /// The owner's life.
@@ -40,7 +41,7 @@ pub struct Belief {
 pub struct RoutePage {
     /// What the whole is; a page of another position belongs to another table.
     #[serde(flatten)]
-    pub belief: Belief,
+    pub belief: RouteView,
     /// The routes from `after` on, at most 20,000.
     pub routes: Vec<OwnedRoute>,
     /// Where the next page begins; `None` on the last one.
@@ -58,9 +59,9 @@ pub struct OwnedRoute {
     pub durable: bool,
 }
 
-impl Belief {
+impl RouteView {
     fn new(owner: NodeId, digest: Digest) -> Self {
-        let Digest { position: Position { incarnation, seq }, count, hash } = digest;
+        let Digest { position: LogPosition { incarnation, seq }, count, hash } = digest;
         Self { owner, incarnation, seq, count, hash }
     }
 }
@@ -78,11 +79,11 @@ impl From<&RouteKey> for OwnedRoute {
 impl Cluster {
     /// What this node holds of every owner.
     #[must_use]
-    pub fn beliefs(&self) -> Beliefs {
+    pub fn route_views(&self) -> RouteViews {
         let digests = self.mesh.routes.read().digests();
-        let owners = digests.into_iter().map(|(owner, digest)| Belief::new(owner, digest)).collect();
+        let owners = digests.into_iter().map(|(owner, digest)| RouteView::new(owner, digest)).collect();
         let identity = self.identity();
-        Beliefs { id: identity.id, name: identity.name.clone(), owners }
+        RouteViews { id: identity.id, name: identity.name.clone(), owners }
     }
 
     /// The routes of one owner as held here, from the number `after` on; `None` when nothing of it is held. Looks at
@@ -104,6 +105,6 @@ impl Cluster {
         let end = after.saturating_add(PAGE_ROUTES_MAX);
         let next = (end < keys.len()).then_some(end);
         let routes = keys.iter().skip(after).take(PAGE_ROUTES_MAX).map(OwnedRoute::from).collect();
-        Some(RoutePage { belief: Belief::new(owner, digest), routes, next })
+        Some(RoutePage { belief: RouteView::new(owner, digest), routes, next })
     }
 }

@@ -9,10 +9,10 @@ use tokio::sync::Notify;
 
 use super::congestion::Congestion;
 use super::node_id::NodeId;
-use super::routes::Position;
-use super::safe::Safe;
-use super::spool::{Entrusted, Mark, Progress, Spool};
+use super::safe::Watermark;
+use super::spool::{Progress, Spool, SpooledMessage};
 use super::stamp::Stamp;
+use crate::log_position::LogPosition;
 use crate::metrics::{Account, Arrival, Departure};
 use crate::session::ClientId;
 use crate::topic::SubscriptionFilter;
@@ -21,19 +21,19 @@ type Call = Box<dyn FnOnce() + Send>;
 
 /// The disk of this node, as far as it keeps messages for others. The broker has it. Tickets name what is written together;
 /// 0 is the one that nobody has to wait for. Calls never wait for the disk.
-pub trait Keeper: Send + Sync {
+pub trait SpoolStore: Send + Sync {
     /// Writes a message down for this peer. Returns its ticket.
-    fn keep(&self, peer: NodeId, message: &Entrusted) -> u64;
+    fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64;
 
     /// The messages at these places are not needed any more.
-    fn let_go(&self, peer: NodeId, marks: &[Mark]);
+    fn let_go(&self, peer: NodeId, marks: &[LogPosition]);
 
     /// What the persistent sessions of a peer want: each filter, and whether they do, in the order of the changes. `at` is how far
     /// that brings its routes.
-    fn note_wanted(&self, peer: NodeId, at: Position, changes: Vec<(SubscriptionFilter, bool)>);
+    fn note_wanted(&self, peer: NodeId, at: LogPosition, changes: Vec<(SubscriptionFilter, bool)>);
 
     /// What they wanted before the peer's routes got so far is over, unless it was noted again since.
-    fn forget_wanted(&self, peer: NodeId, before: Position);
+    fn forget_wanted(&self, peer: NodeId, before: LogPosition);
 
     /// The Will of a client of another node, whose session there had this epoch, needs no publication any more.
     fn note_spent_will(&self, owner: NodeId, client: &ClientId, epoch: Stamp);
@@ -52,7 +52,7 @@ pub trait Keeper: Send + Sync {
 }
 
 /// This node's side of what is between it and one peer.
-pub(super) struct Depot {
+pub(super) struct PeerQueue {
     pub(super) peer: NodeId,
     spool: Mutex<Spool>,
     /// Of what is in the spool. Locked only with that.
@@ -64,12 +64,12 @@ pub(super) struct Depot {
     /// Whether it has messages for shared subscriptions, in the same way.
     waits_for_groups: AtomicBool,
     /// Up to this number the peer keeps the messages of this life, or this node's disk does, or nobody needs them.
-    pub(super) safe: Arc<Safe>,
+    pub(super) safe: Arc<Watermark>,
     intake: Mutex<Intake>,
     /// Rung when the peer can be told that more is kept here.
     pub(super) bell: Notify,
     /// Fences of the peer, each with the newest message that there was for it then: they are answered when that was sent.
-    fences: Mutex<BTreeMap<u64, Mark>>,
+    fences: Mutex<BTreeMap<u64, LogPosition>>,
 }
 
 /// How far this node has got with what the peer has entrusted to it.
@@ -77,13 +77,13 @@ pub(super) struct Depot {
 struct Intake {
     progress: Progress,
     /// Up to here it outlives this node, if anything does.
-    kept: Mark,
+    kept: LogPosition,
     /// What is waited for next, if something is waited for already.
-    next: Option<(u64, Mark)>,
+    next: Option<(u64, LogPosition)>,
     is_waiting: bool,
 }
 
-impl Depot {
+impl PeerQueue {
     pub(super) fn new(peer: NodeId, spool: Spool, account: Account, congestion: Congestion) -> Self {
         Self {
             peer,
@@ -133,18 +133,18 @@ impl Depot {
     }
 
     /// How far this node had got in its life before.
-    pub(super) fn recover(&self, taken: Mark) {
+    pub(super) fn recover(&self, taken: LogPosition) {
         *self.intake.lock() =
             Intake { progress: Progress::recovered(taken), kept: taken, ..Intake::default() };
     }
 
     /// Whether a message of the peer is to be taken.
-    pub(super) fn takes(&self, mark: Mark, before: Mark) -> bool {
+    pub(super) fn takes(&self, mark: LogPosition, before: LogPosition) -> bool {
         self.intake.lock().progress.take(mark, before)
     }
 
     /// How far this node has got, and up to where it keeps what it has taken.
-    pub(super) fn standing(&self) -> (Mark, Mark) {
+    pub(super) fn standing(&self) -> (LogPosition, LogPosition) {
         let intake = self.intake.lock();
         (intake.progress.taken(), intake.kept)
     }
@@ -172,7 +172,7 @@ impl Depot {
     fn await_written(
         self: &Arc<Self>,
         ticket: u64,
-        taken: Mark,
+        taken: LogPosition,
         when_written: Arc<dyn Fn(u64, Call) + Send + Sync>,
     ) {
         let (this, again) = (Arc::clone(self), Arc::clone(&when_written));
@@ -203,7 +203,7 @@ impl Depot {
             return Vec::new();
         }
         let unsent = self.spool().first_unsent();
-        let is_up = |_: &u64, newest: &mut Mark| unsent.is_none_or(|unsent| *newest < unsent);
+        let is_up = |_: &u64, newest: &mut LogPosition| unsent.is_none_or(|unsent| *newest < unsent);
         self.fences.lock().extract_if(.., is_up).map(|(number, _)| number).collect()
     }
 }

@@ -134,7 +134,7 @@ struct Chances {
 
 fn hop(node: NodeStatus, matches: Matches, chances: Chances) -> Hop {
     let Chances { is_kept, is_full, is_sys } = chances;
-    // For members of groups there is another way: see `Cluster::give_order`.
+    // For members of groups there is another way: see `Cluster::deliver`.
     let has_route = matches.routes.iter().any(|route| route.share.is_none());
     let forwarded = has_route && matches.is_live && !is_full && !is_sys;
     Hop {

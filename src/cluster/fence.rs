@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::node_id::{NodeId, first_number};
-use super::routes::Position;
+use crate::log_position::LogPosition;
 
 /// What runs when a fence is up, or has had its time: with `true` when everything has arrived.
 pub(super) type Done = Box<dyn FnOnce(bool) + Send>;
@@ -20,15 +20,15 @@ pub(super) type Taken = (u64, u64);
 
 /// All fences that are not up yet.
 #[derive(Default)]
-pub(super) struct Fences {
+pub(super) struct FlushMarkers {
     serial: u64,
     /// Looked at whenever something has come.
-    waiting: BTreeMap<u64, Fence>,
+    waiting: BTreeMap<u64, FlushMarker>,
     /// Those with patience, of which there may be many: looked at now and then.
-    patient: BTreeMap<u64, Fence>,
+    patient: BTreeMap<u64, FlushMarker>,
 }
 
-struct Fence {
+struct FlushMarker {
     /// Whoever could be asked was. Another thread may look at the fence before that.
     was_asked: bool,
     /// Who cannot be asked yet: there is no link, or the peer does not know of the withdrawal.
@@ -45,14 +45,14 @@ struct Fence {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {
     /// Of this node's log: who has that sends no more for what was withdrawn.
-    pub(super) position: Position,
+    pub(super) position: LogPosition,
     /// Those that cannot be asked are waited for as well.
     pub(super) is_patient: bool,
     /// The end of it in any case.
     pub(super) deadline: Instant,
 }
 
-impl Fences {
+impl FlushMarkers {
     /// Without fences. What peers answer to an earlier life of this node fits none of them.
     pub(super) fn new(incarnation: u64) -> Self {
         Self { serial: first_number(incarnation), ..Self::default() }
@@ -66,7 +66,7 @@ impl Fences {
         }
         self.serial += 1;
         let (asked, awaited) = (BTreeSet::new(), BTreeMap::new());
-        let fence = Fence { was_asked: false, unasked: peers, asked, awaited, terms, done };
+        let fence = FlushMarker { was_asked: false, unasked: peers, asked, awaited, terms, done };
         fences.insert(self.serial, fence);
         None
     }
@@ -77,7 +77,7 @@ impl Fences {
     pub(super) fn ask(
         &mut self,
         looks_at_all: bool,
-        linked: &BTreeMap<NodeId, Position>,
+        linked: &BTreeMap<NodeId, LogPosition>,
     ) -> Vec<(NodeId, u64)> {
         let mut asked = Vec::new();
         let patient = self.patient.iter_mut().filter(|_| looks_at_all);
@@ -93,7 +93,7 @@ impl Fences {
         asked
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut Fence> {
+    fn all(&mut self) -> impl Iterator<Item = &mut FlushMarker> {
         self.waiting.values_mut().chain(self.patient.values_mut())
     }
 
@@ -158,18 +158,19 @@ impl Fences {
             Some((numbering, number)) => numbering != through.0 || through.1 <= number,
             None => through.1 == 0,
         };
-        let is_over = |_: &u64, fence: &mut Fence| {
+        let is_over = |_: &u64, fence: &mut FlushMarker| {
             fence.awaited.retain(|peer, through| !has_come(*peer, *through));
             let is_answered = fence.was_asked && fence.asked.is_empty() && fence.awaited.is_empty();
             let is_awaited = |peer: &NodeId| fence.terms.is_patient || is_expected(*peer);
             let is_up = is_answered && !fence.unasked.iter().any(is_awaited);
             is_up || fence.terms.deadline <= now
         };
-        let mut over: Vec<Fence> = self.waiting.extract_if(.., is_over).map(|(_, fence)| fence).collect();
+        let mut over: Vec<FlushMarker> =
+            self.waiting.extract_if(.., is_over).map(|(_, fence)| fence).collect();
         if looks_at_all {
             over.extend(self.patient.extract_if(.., is_over).map(|(_, fence)| fence));
         }
-        let end = |fence: Fence| {
+        let end = |fence: FlushMarker| {
             let is_complete = fence.unasked.is_empty() && fence.asked.is_empty() && fence.awaited.is_empty();
             (fence.done, is_complete)
         };
@@ -187,7 +188,7 @@ mod tests {
     use super::*;
     use crate::net::clock;
 
-    const POSITION: Position = Position::NONE;
+    const POSITION: LogPosition = LogPosition::NONE;
 
     fn node(id: u128) -> NodeId {
         NodeId::new(id)
@@ -196,7 +197,7 @@ mod tests {
     /// How a fence ended: whether everything had arrived.
     type End = Arc<Mutex<Option<bool>>>;
 
-    fn raise(fences: &mut Fences, now: Instant, peers: &[u128], is_patient: bool) -> End {
+    fn raise(fences: &mut FlushMarkers, now: Instant, peers: &[u128], is_patient: bool) -> End {
         let end = End::default();
         let ended = Arc::clone(&end);
         let peers = peers.iter().map(|id| node(*id)).collect();
@@ -207,7 +208,7 @@ mod tests {
     }
 
     /// Asks these and returns the number of the fence.
-    fn ask(fences: &mut Fences, peers: &[u128]) -> u64 {
+    fn ask(fences: &mut FlushMarkers, peers: &[u128]) -> u64 {
         let linked = peers.iter().map(|id| (node(*id), POSITION)).collect();
         let asked = fences.ask(true, &linked);
         assert!(asked.iter().map(|(peer, _)| peer.as_u128()).eq(peers.iter().copied()));
@@ -215,7 +216,13 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(fences: &mut Fences, now: Instant, taken: &[(u128, Taken)], end: &End, expected: Option<bool>) {
+    fn check(
+        fences: &mut FlushMarkers,
+        now: Instant,
+        taken: &[(u128, Taken)],
+        end: &End,
+        expected: Option<bool>,
+    ) {
         let of = |peer: NodeId| taken.iter().find(|(id, _)| node(*id) == peer).map(|(_, taken)| *taken);
         let up = fences.take_up(now, true, of, |_| false);
         up.into_iter().for_each(|(done, is_complete)| done(is_complete));
@@ -224,7 +231,7 @@ mod tests {
 
     #[test]
     fn a_fence_is_up_when_all_have_answered_and_so_many_have_come() {
-        let (mut fences, now) = (Fences::default(), clock::now());
+        let (mut fences, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut fences, now, &[1, 2], false);
         let number = ask(&mut fences, &[1, 2]);
         check(&mut fences, now, &[], &end, None);
@@ -237,7 +244,7 @@ mod tests {
 
     #[test]
     fn who_is_gone_or_counts_anew_is_not_waited_for() {
-        let (mut fences, now) = (Fences::default(), clock::now());
+        let (mut fences, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut fences, now, &[1, 2, 3], true);
         let number = ask(&mut fences, &[1, 2]);
         fences.on_answer(node(1), number, (77, 3));
@@ -252,7 +259,7 @@ mod tests {
 
     #[test]
     fn it_is_not_up_before_anybody_was_asked() {
-        let (mut fences, now) = (Fences::default(), clock::now());
+        let (mut fences, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut fences, now, &[1], false);
         check(&mut fences, now, &[], &end, None);
         assert!(fences.ask(true, &BTreeMap::new()).is_empty());
@@ -261,7 +268,7 @@ mod tests {
 
     #[test]
     fn time_ends_it() {
-        let (mut fences, now) = (Fences::default(), clock::now());
+        let (mut fences, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut fences, now, &[1], false);
         ask(&mut fences, &[1]);
         check(&mut fences, now + Duration::from_millis(999), &[], &end, None);
@@ -271,7 +278,7 @@ mod tests {
     /// Else what was on its way when a link broke for a moment would come behind newer messages.
     #[test]
     fn who_can_be_asked_soon_is_waited_for_by_all() {
-        let (mut fences, now) = (Fences::default(), clock::now());
+        let (mut fences, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut fences, now, &[1, 2], false);
         let number = ask(&mut fences, &[1]);
         fences.on_answer(node(1), number, (77, 0));
@@ -286,7 +293,7 @@ mod tests {
     #[test]
     fn who_cannot_be_asked_is_waited_for_by_those_with_patience() {
         for is_patient in [false, true] {
-            let (mut fences, now) = (Fences::default(), clock::now());
+            let (mut fences, now) = (FlushMarkers::default(), clock::now());
             let end = raise(&mut fences, now, &[1, 2], is_patient);
             let number = ask(&mut fences, &[1]);
             fences.on_answer(node(1), number, (77, 0));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::frame::{FrameError, Publish, Retain, RetainMoved};
-use super::groups::Elsewhere;
+use super::groups::RemoteGroup;
 use super::link::Link;
 use super::mesh::Mesh;
 use super::node_id::NodeId;
@@ -28,7 +28,7 @@ pub struct Touched {
     /// Copies since then.
     copies: u64,
     /// The groups with members elsewhere that the last forwarded message matches.
-    groups: Vec<Elsewhere>,
+    groups: Vec<RemoteGroup>,
     nodes: NodeSet,
     /// Those where persistent sessions want it, live or not.
     durable: NodeSet,
@@ -93,7 +93,7 @@ impl Touched {
     /// The groups that match the message that was forwarded last and have members at other nodes. They were not given
     /// anything.
     #[must_use]
-    pub fn take_groups(&mut self) -> Vec<Elsewhere> {
+    pub fn take_groups(&mut self) -> Vec<RemoteGroup> {
         std::mem::take(&mut self.groups)
     }
 

@@ -22,9 +22,10 @@ use super::advertised::{self, Parsed, RING_KEYS};
 use super::envelope::{self, Inspector};
 use super::forgotten::Floor;
 use super::node_id::NodeId;
-use super::routes::{Digest, Position};
+use super::routes::Digest;
 use super::seal::{Key, Opener, Sealer};
-use super::transport::{Rejection, Rejections, SealedSocket, SealedTransport};
+use super::transport::{Rejection, RejectionCounters, SealedSocket, SealedTransport};
+use crate::log_position::LogPosition;
 use crate::metrics::Metrics;
 use crate::net::mesh::UdpSocket;
 use crate::net::names;
@@ -42,7 +43,7 @@ pub struct Advertised {
     pub digest: Option<Digest>,
     /// How far the node's copies of other nodes' routes are. With many nodes a rotating part of them: merge
     /// what comes, and do not conclude anything from what is missing.
-    pub have: Vec<(NodeId, Position)>,
+    pub have: Vec<(NodeId, LogPosition)>,
     /// Its own position and those of nodes that are there, as one number: the same at all nodes that have the same.
     pub summary: Option<u64>,
     /// The newest few deltas, encoded, at most [`RECENT_MAX`] of at most [`RECENT_BYTES_MAX`] bytes. Received
@@ -185,7 +186,7 @@ pub struct Gossip {
     local_address: SocketAddr,
     handle: Arc<ChitchatHandle>,
     own_version: Arc<AtomicU64>,
-    rejections: Arc<Rejections>,
+    rejections: Arc<RejectionCounters>,
     /// Next place of the ring that a new delta overwrites.
     ring_next: AtomicUsize,
     /// Counts what was advertised: long lists take turns.
@@ -232,7 +233,7 @@ impl Gossip {
 
         let boot = rand::random();
         let own_version = Arc::new(AtomicU64::new(0));
-        let rejections = Arc::new(Rejections::new(metrics));
+        let rejections = Arc::new(RejectionCounters::new(metrics));
         let cluster_name = settings.cluster_name.clone();
         let inspector =
             Inspector::new(id, incarnation, cluster_name, Arc::clone(&own_version), PROCESS_MEMORY);

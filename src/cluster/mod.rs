@@ -26,6 +26,7 @@ pub mod membership;
 mod mesh;
 pub mod node_id;
 mod outbox;
+mod parts;
 mod past;
 mod peers;
 mod publishers;
@@ -62,26 +63,26 @@ use parking_lot::Mutex;
 use tracing::{info, warn};
 
 pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
-pub use self::beliefs::{Belief, Beliefs, OwnedRoute, RoutePage};
-pub use self::depot::Keeper;
+pub use self::beliefs::{OwnedRoute, RoutePage, RouteView, RouteViews};
+pub use self::depot::SpoolStore;
 pub use self::explain::{Hop, HopRoute};
 pub use self::forward::Touched;
-pub use self::groups::{Elsewhere, GroupState, Order, Roll, Tried, View};
+pub use self::groups::{GroupSnapshot, GroupState, NodeLoad, Rejections, RemoteGroup, SharedDelivery};
 pub use self::lifecycle::{ForgetError, JoinError, NodeName};
 pub use self::node_id::NodeId;
 pub use self::past::OutOfDate;
 pub use self::peers::PeerState;
-pub use self::questions::{Answer, Answerer, Question};
+pub use self::questions::{Answer, QueryHandler, RemoteQuery};
 pub use self::reach::Reach;
 pub use self::retained::{Arrival, RetainedStore};
 pub use self::route_listing::{RouteCursor, RouteListing};
-pub use self::routes::{Position, RouteKey};
+pub use self::routes::RouteKey;
 pub use self::sessions::{
-    Applicant, Arrived, Bequest, Claim, Claimant, Claimed, Demand, LAST_PACKETS_WAIT_MAX, MoveId,
-    NotInstalled, Sessions, Wish, Yielded,
+    Applicant, Arrived, Claim, Claimant, Claimed, Demand, LAST_PACKETS_WAIT_MAX, MoveId, NotInstalled,
+    Sessions, TakeoverReply, TakeoverRequest, WillReplica,
 };
 pub use self::settings::{Identity, Secret, SecretError, Settings, SubackMode};
-pub use self::spool::{Entrusted, Mark, Purpose};
+pub use self::spool::{Purpose, SpooledMessage};
 pub use self::stamp::{Stamp, StampClock};
 use self::status::reachable;
 pub use self::status::{Concern, FORGOTTEN_ADVICE, NodeStatus, Status};
@@ -92,6 +93,7 @@ use self::membership::{Gossip, GossipError, GossipSettings, Membership};
 use self::mesh::Mesh;
 use self::round::Rounds;
 use self::seal::Key;
+use crate::log_position::LogPosition;
 use crate::message::{Message, MessageId, Publication, Qos, Receipt, Room};
 use crate::metrics::Metrics;
 use crate::net::clock::now;
@@ -123,7 +125,7 @@ pub trait Inbound: Send + Sync + 'static {
     }
 
     /// The disk for messages that wait for peers; `None` keeps them in memory.
-    fn keeper(&self) -> Option<&dyn Keeper> {
+    fn spool_store(&self) -> Option<&dyn SpoolStore> {
         None
     }
 
@@ -176,16 +178,16 @@ pub trait Members: Send + Sync {
     fn states(&self) -> Vec<(SubscriptionFilter, GroupState)>;
 
     /// Somebody has to be chosen again for these: those who had them did not take them, or are gone.
-    fn dispatch_again(&self, now: Instant, orders: Vec<Order>);
+    fn dispatch_again(&self, now: Instant, orders: Vec<SharedDelivery>);
 
     /// These wait for members of one group at a node that is away, and others are there. They are to be taken in their order,
     /// and `let_go` is to be called with the place of the last one that was, if any, in the turn that writes where they are.
     fn take_kept(
         &self,
         now: Instant,
-        messages: &[Entrusted],
+        messages: &[SpooledMessage],
         takers: Takers,
-        let_go: &mut dyn FnMut(Option<Mark>),
+        let_go: &mut dyn FnMut(Option<LogPosition>),
     );
 
     /// Members of these groups at another node can be sent messages at once, and could not before.
@@ -201,7 +203,7 @@ pub trait InboundBurst: Send {
 
     /// The message that comes next is the one up to which this node has taken what the peer has entrusted to it. That is to
     /// be written together with what becomes of the message. One that `is_late` is for persistent sessions only.
-    fn on_entrusted(&mut self, _from: NodeId, _mark: Mark, _is_late: bool) {}
+    fn on_spooled(&mut self, _from: NodeId, _mark: LogPosition, _is_late: bool) {}
 
     /// The ticket of everything that this burst has written so far.
     fn ticket(&self) -> u64 {
@@ -210,7 +212,7 @@ pub trait InboundBurst: Send {
 
     /// A peer's client published this while this node was away and nobody else had members of this shared subscription. One
     /// of them is to get it, wherever they are by now.
-    fn on_entrusted_to_group(
+    fn on_spooled_for_group(
         &mut self,
         now: Instant,
         id: MessageId,
@@ -220,7 +222,7 @@ pub trait InboundBurst: Send {
 
     /// A peer gives this node a message for one of its members of a shared subscription. It is to be refused when none
     /// of them has a place as good as `least`.
-    fn on_order(
+    fn on_shared_delivery(
         &mut self,
         now: Instant,
         id: MessageId,
@@ -418,8 +420,8 @@ impl Cluster {
     }
 
     /// Questions of peers go here from now on. Only the first call counts.
-    pub fn set_answerer(&self, answerer: Arc<dyn Answerer>) {
-        let _: Result<(), Arc<dyn Answerer>> = self.mesh.answerer.set(answerer);
+    pub fn set_handler(&self, answerer: Arc<dyn QueryHandler>) {
+        let _: Result<(), Arc<dyn QueryHandler>> = self.mesh.answerer.set(answerer);
     }
 
     /// Whether a peer can be asked over its link: it may be of an earlier release, or without sessions.
@@ -429,19 +431,19 @@ impl Cluster {
     }
 
     /// Asks a peer over its link; how long to wait is the caller's to bound. `None` when there will be no answer.
-    pub async fn ask(&self, peer: NodeId, question: Question) -> Option<Answer> {
+    pub async fn ask(&self, peer: NodeId, question: RemoteQuery) -> Option<Answer> {
         self.mesh.ask(peer, question).await
     }
 
     /// Makes this node a destination for what `key` matches. Returns the position of the own log at which a
     /// peer knows it; doing it twice changes nothing.
-    pub fn advertise(&self, key: &RouteKey) -> Position {
+    pub fn advertise(&self, key: &RouteKey) -> LogPosition {
         self.mesh.advertise(key)
     }
 
     /// The position of the own log: whoever has it knows every change so far.
     #[must_use]
-    pub fn position(&self) -> Position {
+    pub fn position(&self) -> LogPosition {
         self.mesh.own_digest().position
     }
 
@@ -452,7 +454,7 @@ impl Cluster {
 
     /// Calls `done` once: when every live peer has acknowledged `position`, or after the SUBACK timeout; at
     /// once when no peer is live or SUBACKs wait for nobody. No lock of the cluster is held meanwhile.
-    pub fn reach(self: &Arc<Self>, position: Position, done: Box<dyn FnOnce(Reach) + Send>) {
+    pub fn reach(&self, position: LogPosition, done: Box<dyn FnOnce(Reach) + Send>) {
         self.mesh.reach(position, done);
     }
 
@@ -481,7 +483,7 @@ impl Cluster {
     }
 
     /// Messages of an earlier life that wait for peers, in their order. To be called before [`Cluster::start`].
-    pub fn recover_spool(&self, messages: Vec<(NodeId, Entrusted)>) {
+    pub fn recover_spool(&self, messages: Vec<(NodeId, SpooledMessage)>) {
         self.mesh.recover_spool(messages);
     }
 
@@ -496,7 +498,7 @@ impl Cluster {
     }
 
     /// How far an earlier life has got with what a peer has entrusted to it. To be called before [`Cluster::start`].
-    pub fn recover_taken(&self, peer: NodeId, taken: Mark) {
+    pub fn recover_taken(&self, peer: NodeId, taken: LogPosition) {
         self.mesh.recover_taken(peer, taken);
     }
 
@@ -544,18 +546,18 @@ impl Cluster {
 
     /// The groups that get a message and have members at other nodes.
     #[must_use]
-    pub fn groups(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<Elsewhere> {
+    pub fn remote_groups(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<RemoteGroup> {
         self.mesh.groups_elsewhere(topic, qos)
     }
 
     /// The other nodes that have members of a group; perhaps none.
     #[must_use]
-    pub fn elsewhere(&self, share: &Arc<SubscriptionFilter>) -> Elsewhere {
+    pub fn remote_group(&self, share: &Arc<SubscriptionFilter>) -> RemoteGroup {
         self.mesh.elsewhere(share)
     }
 
     /// Keeps a message until a node has it for its members. False when there is no room, or the node is of an earlier release.
-    pub fn keep_for_group(
+    pub fn spool_for_group(
         &self,
         node: NodeId,
         share: &Arc<SubscriptionFilter>,
@@ -574,19 +576,19 @@ impl Cluster {
     /// How the members of a group stand at its nodes, this one among them if it has some, and the number of this message
     /// among those of its lane.
     #[must_use]
-    pub fn roll(&self, group: &Elsewhere, has_own: bool, lane: usize) -> Roll {
+    pub fn next_snapshot(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         self.mesh.roll(group, has_own, lane)
     }
 
     /// The same without taking a number.
     #[must_use]
-    pub fn look_at_group(&self, group: &Elsewhere, has_own: bool, lane: usize) -> Roll {
+    pub fn peek_snapshot(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         self.mesh.look_at_group(group, has_own, lane)
     }
 
     /// Whether any of the other nodes is believed to have a member that is connected.
     #[must_use]
-    pub fn has_connected(&self, group: &Elsewhere) -> bool {
+    pub fn has_connected(&self, group: &RemoteGroup) -> bool {
         self.mesh.has_connected(group)
     }
 
@@ -600,23 +602,23 @@ impl Cluster {
     ///
     /// # Errors
     /// The order: the node cannot be given it now.
-    pub fn give_order(
+    pub fn deliver(
         &self,
         now: Instant,
         to: NodeId,
         least: Room,
-        order: Order,
+        order: SharedDelivery,
         touched: &mut Touched,
-    ) -> Result<(), Order> {
+    ) -> Result<(), SharedDelivery> {
         self.mesh.give_order(now, to, least, order, touched)
     }
 
     /// Sends a message of QoS 0 to one of the group's nodes, which drops and counts it when none of its members has room. Unlike
     /// an order it is not kept here. False when no link takes it.
-    pub fn pass_order(
+    pub fn deliver_untracked(
         &self,
         now: Instant,
-        group: &Elsewhere,
+        group: &RemoteGroup,
         publication: &Publication<'_>,
         touched: &mut Touched,
     ) -> bool {

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::node_id::NodeId;
-use super::spool::Mark;
 use super::stamp::Stamp;
+use crate::log_position::LogPosition;
 use crate::session::ClientId;
 
 /// Clients that are remembered after the end of their connections. The longest gone make room for others.
@@ -31,7 +31,7 @@ pub(super) struct LinkProgress {
     /// The peer has received every publish up to this number.
     pub(super) received: u64,
     /// The first and the last of the messages that wait for room on the link.
-    pub(super) unsent: Option<(Mark, Mark)>,
+    pub(super) unsent: Option<(LogPosition, LogPosition)>,
 }
 
 /// Publishes to one peer that a checkpoint covers and that the peer has not received.
@@ -40,7 +40,7 @@ struct Awaited {
     numbering: u64,
     through: u64,
     /// Up to here messages have to be put on the link first.
-    unsent: Option<Mark>,
+    unsent: Option<LogPosition>,
 }
 
 #[derive(Debug)]
@@ -416,7 +416,7 @@ mod tests {
 
     #[test]
     fn messages_that_wait_for_room_on_a_link_are_waited_for() {
-        let mark = |number| Mark { incarnation: 1, number };
+        let mark = |number| LogPosition { incarnation: 1, seq: number };
         let mut node = Node::new();
         node.with_link(1, |link| link.unsent = Some((mark(3), mark(5))));
         node.part("device", 1);

@@ -14,7 +14,7 @@ const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 /// What a peer is asked, as over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct RemoteQuery {
     /// DELETE, not GET.
     pub removes: bool,
     /// Whoever asks may change something, and see payloads, at the node that asks on.
@@ -33,14 +33,14 @@ pub struct Answer {
 }
 
 /// Answers the questions of peers.
-pub trait Answerer: Send + Sync + 'static {
+pub trait QueryHandler: Send + Sync + 'static {
     /// Must not wait; `reply` may be called later.
-    fn answer(&self, question: Question, reply: Box<dyn FnOnce(Answer) + Send>);
+    fn answer(&self, question: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>);
 }
 
 /// Questions that wait for their answers.
 #[derive(Debug)]
-pub(super) struct Questions {
+pub(super) struct OpenQueries {
     last: u64,
     open: BTreeMap<u64, Open>,
 }
@@ -52,7 +52,7 @@ struct Open {
     done: oneshot::Sender<Answer>,
 }
 
-impl Questions {
+impl OpenQueries {
     /// Numbers them up from `first`.
     pub(super) fn new(first: u64) -> Self {
         Self { last: first, open: BTreeMap::new() }
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn an_answer_is_taken_from_whom_was_asked_and_whole() {
         let (asked, other) = (NodeId::new(1), NodeId::new(2));
-        let mut questions = Questions::new(100);
+        let mut questions = OpenQueries::new(100);
         let (number, mut answer) = questions.open(asked).unwrap();
         questions.on_piece(other, number, 200, true, b"no");
         questions.on_piece(asked, number + 1, 200, true, b"no");
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn what_will_not_be_answered_is_told_and_takes_no_memory() {
         let asked = NodeId::new(1);
-        let mut questions = Questions::new(0);
+        let mut questions = OpenQueries::new(0);
         let (_, mut answer) = questions.open(asked).unwrap();
         questions.on_gone(NodeId::new(2));
         assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));

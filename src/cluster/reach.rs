@@ -8,7 +8,7 @@ use std::time::Instant;
 use tracing::error;
 
 use super::node_id::NodeId;
-use super::routes::Position;
+use crate::log_position::LogPosition;
 
 /// How far a route got by the time its barrier ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,17 +57,17 @@ impl Ended {
 
 /// All waiting barriers, and what each peer that counts has acknowledged.
 #[derive(Default)]
-pub(super) struct Barriers {
-    acked: BTreeMap<NodeId, Position>,
-    waiting: BTreeMap<(Position, u64), Done>,
+pub(super) struct SubackBarriers {
+    acked: BTreeMap<NodeId, LogPosition>,
+    waiting: BTreeMap<(LogPosition, u64), Done>,
     /// In the order of their end, since all wait equally long.
-    deadlines: VecDeque<(Instant, (Position, u64))>,
+    deadlines: VecDeque<(Instant, (LogPosition, u64))>,
     serial: u64,
 }
 
-impl Barriers {
+impl SubackBarriers {
     /// Starts a barrier; it may end in the same call.
-    pub(super) fn wait(&mut self, position: Position, deadline: Instant, done: Done) -> Ended {
+    pub(super) fn wait(&mut self, position: LogPosition, deadline: Instant, done: Done) -> Ended {
         if self.everybody_has(position) {
             return Ended(vec![(done, self.reach(position))]);
         }
@@ -79,7 +79,7 @@ impl Barriers {
     }
 
     /// A peer acknowledged; ignored for peers that do not count.
-    pub(super) fn on_ack(&mut self, peer: NodeId, position: Position) -> Ended {
+    pub(super) fn on_ack(&mut self, peer: NodeId, position: LogPosition) -> Ended {
         match self.acked.get_mut(&peer) {
             Some(acked) if *acked < position => *acked = position,
             _ => return Ended::default(),
@@ -88,7 +88,7 @@ impl Barriers {
     }
 
     /// From now on the barriers wait for this peer too. `acked` is what it acknowledged already.
-    pub(super) fn count(&mut self, peer: NodeId, acked: Position) -> Ended {
+    pub(super) fn count(&mut self, peer: NodeId, acked: LogPosition) -> Ended {
         self.acked.insert(peer, acked);
         // It may have counted before, with less.
         self.finish_reached()
@@ -117,7 +117,7 @@ impl Barriers {
         ended
     }
 
-    /// When [`Barriers::on_timeout`] has something to do.
+    /// When [`SubackBarriers::on_timeout`] has something to do.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadlines.front().map(|(deadline, _)| *deadline)
     }
@@ -154,11 +154,11 @@ impl Barriers {
         ended
     }
 
-    fn everybody_has(&self, position: Position) -> bool {
+    fn everybody_has(&self, position: LogPosition) -> bool {
         self.acked.values().all(|acked| position <= *acked)
     }
 
-    fn reach(&self, position: Position) -> Reach {
+    fn reach(&self, position: LogPosition) -> Reach {
         let acknowledged = self.acked.values().filter(|acked| position <= **acked).count();
         Reach { peers: self.acked.len(), acknowledged }
     }
@@ -175,14 +175,14 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(500);
 
     struct Case {
-        barriers: Barriers,
+        barriers: SubackBarriers,
         ended: Arc<Mutex<Vec<(u64, usize, usize)>>>,
         now: Instant,
     }
 
     impl Case {
         fn new(peers: &[u128]) -> Self {
-            let mut barriers = Barriers::default();
+            let mut barriers = SubackBarriers::default();
             for peer in peers {
                 barriers.count(node(*peer), at(0)).run();
             }
@@ -206,8 +206,8 @@ mod tests {
         NodeId::new(id)
     }
 
-    fn at(seq: u64) -> Position {
-        Position { incarnation: 1, seq }
+    fn at(seq: u64) -> LogPosition {
+        LogPosition { incarnation: 1, seq }
     }
 
     #[test]

@@ -15,7 +15,8 @@ use super::membership::{Advertised, Member, Membership, RECENT_BYTES_MAX, RECENT
 use super::mesh::Mesh;
 use super::node_id::NodeId;
 use super::peers::{Peer, PeerState};
-use super::routes::{Position, Tail};
+use super::routes::Tail;
+use crate::log_position::LogPosition;
 use crate::net::names;
 
 /// The longest that a look at the names of seeds may delay a round.
@@ -144,7 +145,7 @@ impl Rounds {
     }
 
     /// The longest piece of the own log after `since` that gossip carries, and where it ends.
-    fn small_delta(&self, me: NodeId, since: Position) -> Option<(Vec<u8>, Position)> {
+    fn small_delta(&self, me: NodeId, since: LogPosition) -> Option<(Vec<u8>, LogPosition)> {
         let mut changes_max = CHANGES_PER_DELTA_MAX;
         while 0 < changes_max {
             let Tail::Delta(delta) = self.mesh.routes.read().tail(me, since, changes_max) else {
@@ -207,7 +208,7 @@ fn is_waiting(peer: &Peer) -> bool {
     !peer.state().is_gone()
 }
 
-fn acknowledged(peer: &Peer, me: NodeId) -> Position {
-    let told = peer.have.get(&me).copied().unwrap_or(Position::NONE);
+fn acknowledged(peer: &Peer, me: NodeId) -> LogPosition {
+    let told = peer.have.get(&me).copied().unwrap_or(LogPosition::NONE);
     peer.acked.max(told)
 }

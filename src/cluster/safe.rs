@@ -11,12 +11,12 @@ type Call = Box<dyn FnOnce() + Send>;
 
 /// Counts up only.
 #[derive(Default)]
-pub(super) struct Safe {
+pub(super) struct Watermark {
     through: AtomicU64,
     waiting: Mutex<BTreeMap<u64, Vec<Call>>>,
 }
 
-impl Safe {
+impl Watermark {
     /// Everything up to this number is safe, or nobody needs it.
     pub(super) fn reach(&self, number: u64) {
         if number <= self.through.fetch_max(number, Ordering::AcqRel) {
@@ -31,7 +31,7 @@ impl Safe {
     }
 }
 
-impl Keep for Safe {
+impl Keep for Watermark {
     fn has_kept(&self, number: u64) -> bool {
         number <= self.through.load(Ordering::Acquire)
     }
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn everybody_is_called_once_when_the_number_is_reached() {
-        let (safe, called) = (Safe::default(), Arc::new(AtomicU64::new(0)));
+        let (safe, called) = (Watermark::default(), Arc::new(AtomicU64::new(0)));
         let wait = |number| {
             let called = Arc::clone(&called);
             safe.on_kept(number, Box::new(move || _ = called.fetch_add(number, Ordering::Relaxed)));

@@ -11,11 +11,11 @@ use super::Cluster;
 pub use super::frame::Applicant;
 use super::mesh::Mesh;
 use super::node_id::NodeId;
-use super::routes::Position;
 use super::stamp::Stamp;
-pub use super::takeover::{Arrived, Claimed, Demand, MoveId, Wish, Yielded};
+pub use super::takeover::{Arrived, Claimed, Demand, MoveId, TakeoverReply, TakeoverRequest};
 use super::takeover::{OLD_MIN, Ticket};
-pub use super::wills::Bequest;
+pub use super::wills::WillReplica;
+use crate::log_position::LogPosition;
 use crate::session::{ClientId, Snapshot};
 
 /// Longest time for which a new connection of a client waits until the packets are handled that have arrived on the one
@@ -33,21 +33,26 @@ pub trait Sessions: Send + Sync {
     fn last_packets(&self, client: &ClientId) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
 
     /// A peer wants a session. Its connection is closed with 0x8E, unless it is newer than the wish. When it is to go on there, it stays here as well and goes on collecting messages, until the move ends.
-    fn yield_session(&self, now: Instant, wish: &Wish) -> Yielded;
+    fn yield_session(&self, now: Instant, wish: &TakeoverRequest) -> TakeoverReply;
 
     /// The move is off: the session stays, as one whose client is away.
     fn keep_session(&self, now: Instant, client: &ClientId, id: MoveId);
 
     /// The session of this epoch is elsewhere now: forgets it, withdraws its routes, and goes on collecting. Returns the
     /// position at which peers know that; `None` when there is no such session.
-    fn withdraw_session(&self, now: Instant, client: &ClientId, id: MoveId, epoch: Stamp)
-    -> Option<Position>;
+    fn withdraw_session(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        id: MoveId,
+        epoch: Stamp,
+    ) -> Option<LogPosition>;
 
     /// What has been collected since the session was yielded, or since the last call.
     fn take_collected(&self, id: MoveId) -> Snapshot;
 
     /// The same for the last time. Nothing comes any more but what these peers may have kept for this node: that is left behind by the
-    /// session, which had this epoch, and [follows](super::Cluster::strand) it.
+    /// session, which had this epoch, and [follows](super::Cluster::send_late_messages) it.
     fn end_collecting(&self, id: MoveId, epoch: Stamp, missing: BTreeSet<NodeId>) -> Snapshot;
 
     /// Peers whose messages are awaited for sessions that are elsewhere.
@@ -71,7 +76,7 @@ pub trait Sessions: Send + Sync {
         client: &ClientId,
         epoch: Stamp,
         arrived: Arrived,
-    ) -> Result<Option<Position>, NotInstalled>;
+    ) -> Result<Option<LogPosition>, NotInstalled>;
 
     /// Messages that go before those that came since the session was installed, but for those that came both ways.
     /// Returns them when the session is not here.
@@ -99,9 +104,9 @@ pub trait Sessions: Send + Sync {
     fn has_ended_before(&self, client: &ClientId, epoch: Stamp) -> bool;
 
     /// What the client leaves behind if this node dies now.
-    fn bequest(&self, now: Instant, client: &ClientId) -> Option<Bequest>;
+    fn will_replica(&self, now: Instant, client: &ClientId) -> Option<WillReplica>;
 
-    /// Publishes the Will of a client whose node is gone, as [`Bequest::bytes`] has it.
+    /// Publishes the Will of a client whose node is gone, as [`WillReplica::bytes`] has it.
     fn publish_held_will(&self, now: Instant, client: &ClientId, bytes: &[u8]);
 
     /// The client's Will was published elsewhere: it has none any more if its session still has this epoch.
@@ -186,7 +191,7 @@ impl Cluster {
     }
 
     /// These messages have come for a session that was here under this epoch: they look for it, wherever it is.
-    pub fn strand(&self, client: ClientId, epoch: Stamp, messages: Snapshot) {
+    pub fn send_late_messages(&self, client: ClientId, epoch: Stamp, messages: Snapshot) {
         self.mesh.strand(client, epoch, messages);
     }
 
@@ -202,7 +207,7 @@ impl Cluster {
 
     /// What a client of this node leaves behind from now on, if anything. Two other nodes hold it, in case that this
     /// one dies. Sent at once; nobody waits for the others to have it.
-    pub fn bequeath(&self, client: &ClientId, bequest: Option<Bequest>) {
+    pub fn replicate(&self, client: &ClientId, bequest: Option<WillReplica>) {
         self.mesh.bequeath(client, bequest);
     }
 

@@ -9,17 +9,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::stamp::Stamp;
+use crate::log_position::LogPosition;
 use crate::message::{Message, Qos};
 use crate::topic::SubscriptionFilter;
-
-/// A place in the row of messages that one node has for another. Later ones are higher, over all lives of the sender.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark {
-    /// The life in which the sender took the message.
-    pub incarnation: u64,
-    /// Its number among those that had to be kept by others in that life, from 1.
-    pub number: u64,
-}
 
 /// What a peer does with a message that it has to keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,9 +46,9 @@ impl Purpose {
 
 /// A message that a peer has to keep.
 #[derive(Clone, Debug)]
-pub struct Entrusted {
+pub struct SpooledMessage {
     /// Its place.
-    pub mark: Mark,
+    pub mark: LogPosition,
     /// The last part of its message id; the node is this one, and the incarnation that of the mark.
     pub seq: u64,
     /// What it is for.
@@ -67,7 +59,7 @@ pub struct Entrusted {
     pub message: Arc<Message>,
 }
 
-impl Entrusted {
+impl SpooledMessage {
     fn cost(&self) -> usize {
         let share = self.purpose.share().map_or(0, |share| share.text_len());
         size_of::<Self>() + self.message.bytes() + share
@@ -77,9 +69,9 @@ impl Entrusted {
 /// What a peer is to be sent.
 #[derive(Debug)]
 pub(super) struct Next<'a> {
-    pub(super) message: &'a Entrusted,
+    pub(super) message: &'a SpooledMessage,
     /// The place of the one before it that the peer does not keep yet: it must not take the one without the other.
-    pub(super) before: Mark,
+    pub(super) before: LogPosition,
     /// It is for persistent sessions only: the others of the peer were not there, or were not owed it.
     pub(super) is_late: bool,
 }
@@ -99,7 +91,7 @@ pub(super) struct Gone {
     /// Messages that waited for too long.
     pub(super) too_old: u64,
     /// Those that are on this node's disk and are not needed there any more.
-    pub(super) stored: Vec<Mark>,
+    pub(super) stored: Vec<LogPosition>,
 }
 
 /// The row of one peer.
@@ -124,7 +116,7 @@ pub(super) struct Spool {
 
 #[derive(Debug)]
 struct Entry {
-    message: Entrusted,
+    message: SpooledMessage,
     /// When it came.
     since: Instant,
     /// It came while the peer was away, or for an earlier life of it.
@@ -153,7 +145,7 @@ impl Spool {
     }
 
     /// A message of an earlier life that is on the disk. They come in their order, before all others.
-    pub(super) fn recover(&mut self, now: Instant, message: Entrusted) {
+    pub(super) fn recover(&mut self, now: Instant, message: SpooledMessage) {
         self.bytes += message.cost();
         // The life before may have sent it.
         self.add(Entry { message, since: now, is_late: true, was_sent: true, is_reserved: false });
@@ -163,7 +155,12 @@ impl Spool {
     /// Puts a message of this life behind the others. Its mark is above theirs. `is_late`: the peer is away. What has QoS 0
     /// is here only to stay behind them, and finds room in a half of it. A message of any size is taken when less than half of
     /// that is in use.
-    pub(super) fn append(&mut self, now: Instant, message: Entrusted, is_late: bool) -> Result<(), NoRoom> {
+    pub(super) fn append(
+        &mut self,
+        now: Instant,
+        message: SpooledMessage,
+        is_late: bool,
+    ) -> Result<(), NoRoom> {
         let is_fleeting = message.message.qos() == Qos::AtMostOnce;
         let bytes_max = if is_fleeting { self.bytes_max / 2 } else { self.bytes_max };
         let fits = self.bytes <= bytes_max / 2 || self.bytes + message.cost() <= bytes_max;
@@ -175,8 +172,8 @@ impl Spool {
     }
 
     /// The same for a message that was promised room.
-    pub(super) fn append_promised(&mut self, now: Instant, message: Entrusted, is_late: bool) {
-        self.last = message.mark.number;
+    pub(super) fn append_promised(&mut self, now: Instant, message: SpooledMessage, is_late: bool) {
+        self.last = message.mark.seq;
         self.bytes += message.cost();
         self.add(Entry { message, since: now, is_late, was_sent: false, is_reserved: false });
     }
@@ -205,7 +202,7 @@ impl Spool {
 
     /// The first messages for this one, while the peer is away: so many, or one and what fits into a MiB. They and what follows
     /// them are not sent until [`Spool::end_reservation`].
-    pub(super) fn reserve_shared(&mut self, share: &SubscriptionFilter, max: usize) -> Vec<Entrusted> {
+    pub(super) fn reserve_shared(&mut self, share: &SubscriptionFilter, max: usize) -> Vec<SpooledMessage> {
         if self.is_open || !self.shared.contains_key(share) {
             return Vec::new();
         }
@@ -228,7 +225,7 @@ impl Spool {
     }
 
     /// Those that were reserved up to this place are elsewhere now. Returns how many of them were here still.
-    pub(super) fn end_reservation(&mut self, through: Option<Mark>) -> usize {
+    pub(super) fn end_reservation(&mut self, through: Option<LogPosition>) -> usize {
         let before = self.entries.len();
         if let Some(through) = through {
             self.retain(|entry| !entry.is_reserved || through < entry.message.mark);
@@ -238,7 +235,7 @@ impl Spool {
     }
 
     /// The peer takes messages on a new connection, and has got as far as `taken`.
-    pub(super) fn open(&mut self, taken: Mark) {
+    pub(super) fn open(&mut self, taken: LogPosition) {
         self.sent = self.entries.partition_point(|entry| entry.message.mark <= taken);
         self.is_open = true;
     }
@@ -277,7 +274,8 @@ impl Spool {
         if self.entries[self.sent].is_reserved {
             return None;
         }
-        let before = self.sent.checked_sub(1).map_or(Mark::default(), |at| self.entries[at].message.mark);
+        let before =
+            self.sent.checked_sub(1).map_or(LogPosition::default(), |at| self.entries[at].message.mark);
         let Entry { message, is_late, .. } = &self.entries[self.sent];
         Some(Next { message, before, is_late: *is_late })
     }
@@ -298,7 +296,7 @@ impl Spool {
     }
 
     /// The peer keeps everything up to here, as far as it was sent. Returns how many messages that were.
-    pub(super) fn on_kept(&mut self, kept: Mark) -> usize {
+    pub(super) fn on_kept(&mut self, kept: LogPosition) -> usize {
         let before = self.entries.len();
         while 0 < self.sent && self.entries.front().is_some_and(|entry| entry.message.mark <= kept) {
             self.remove(0);
@@ -307,7 +305,7 @@ impl Spool {
     }
 
     /// What is to be written to this node's disk: what came before `since`. It counts as written from now on.
-    pub(super) fn store(&mut self, since: Instant) -> impl Iterator<Item = &Entrusted> {
+    pub(super) fn store(&mut self, since: Instant) -> impl Iterator<Item = &SpooledMessage> {
         let from = self.stored;
         let fresh = self.entries.iter().skip(from).take_while(|entry| entry.since <= since);
         self.stored += fresh.count();
@@ -394,7 +392,7 @@ impl Spool {
     pub(super) fn gone_through(&self) -> u64 {
         match self.entries.front().map(|entry| entry.message.mark) {
             None => self.last,
-            Some(mark) if mark.incarnation == self.incarnation => mark.number - 1,
+            Some(mark) if mark.incarnation == self.incarnation => mark.seq - 1,
             Some(_) => 0,
         }
     }
@@ -402,16 +400,16 @@ impl Spool {
     /// The number of the newest message that was written to the disk; 0 when none of this life was.
     pub(super) fn stored_through(&self) -> u64 {
         let newest = self.stored.checked_sub(1).map(|at| self.entries[at].message.mark);
-        newest.filter(|mark| mark.incarnation == self.incarnation).map_or(0, |mark| mark.number)
+        newest.filter(|mark| mark.incarnation == self.incarnation).map_or(0, |mark| mark.seq)
     }
 
     /// The place of the message that came last, if it is here.
-    pub(super) fn newest(&self) -> Mark {
-        self.entries.back().map_or(Mark::default(), |entry| entry.message.mark)
+    pub(super) fn newest(&self) -> LogPosition {
+        self.entries.back().map_or(LogPosition::default(), |entry| entry.message.mark)
     }
 
     /// The place of the first one that the peer may not have been sent on the present connection.
-    pub(super) fn first_unsent(&self) -> Option<Mark> {
+    pub(super) fn first_unsent(&self) -> Option<LogPosition> {
         let sent = if self.is_open { self.sent } else { 0 };
         self.entries.get(sent).map(|entry| entry.message.mark)
     }
@@ -438,12 +436,12 @@ impl Spool {
 
     /// Whether one more message, of which nothing is known but its topic, finds no room.
     pub(super) fn is_full_for(&self, topic_len: usize) -> bool {
-        let bytes = self.bytes + size_of::<Entrusted>() + size_of::<Message>() + topic_len;
+        let bytes = self.bytes + size_of::<SpooledMessage>() + size_of::<Message>() + topic_len;
         self.bytes_max < bytes && (self.bytes_max / 2 < self.bytes || self.bytes_max == 0)
     }
 }
 
-fn uncount(shared: &mut BTreeMap<Arc<SubscriptionFilter>, usize>, message: &Entrusted) {
+fn uncount(shared: &mut BTreeMap<Arc<SubscriptionFilter>, usize>, message: &SpooledMessage) {
     if let Some(share) = message.purpose.share()
         && let Some(count) = shared.get_mut(share)
     {
@@ -468,18 +466,18 @@ impl Entry {
 /// How far a node has got in the row that another one has for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    taken: Mark,
+    taken: LogPosition,
 }
 
 impl Progress {
     /// As it is on the disk.
-    pub(super) fn recovered(taken: Mark) -> Self {
+    pub(super) fn recovered(taken: LogPosition) -> Self {
         Self { taken }
     }
 
     /// Whether a message is to be taken that stands behind `before` in what the sender still has. Not when it was taken already,
     /// nor when that one was not: then the sender begins again further up.
-    pub(super) fn take(&mut self, mark: Mark, before: Mark) -> bool {
+    pub(super) fn take(&mut self, mark: LogPosition, before: LogPosition) -> bool {
         let is_next = self.taken < mark && before <= self.taken;
         if is_next {
             self.taken = mark;
@@ -487,7 +485,7 @@ impl Progress {
         is_next
     }
 
-    pub(super) fn taken(self) -> Mark {
+    pub(super) fn taken(self) -> LogPosition {
         self.taken
     }
 }

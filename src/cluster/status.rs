@@ -11,8 +11,9 @@ use super::hash::{FNV_OFFSET, fnv, mix};
 use super::mesh::Mesh;
 use super::node_id::NodeId;
 use super::peers::{Disagreement, Peer, PeerState};
-use super::routes::{Digest, Position, Routes};
+use super::routes::{Digest, Routes};
 use super::settings::{SECRET_BYTES_ENOUGH, Settings};
+use crate::log_position::LogPosition;
 use crate::net::clock::now;
 
 /// The state of the node that answers, once the others have had it forgotten.
@@ -204,7 +205,7 @@ fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
     // Who said goodbye owes nothing: its routes are to be gone.
     let has_left = state == PeerState::Left;
     let digest = routes.digest(id);
-    let have = digest.map_or(Position::NONE, |digest| digest.position);
+    let have = digest.map_or(LogPosition::NONE, |digest| digest.position);
     let now = now();
     NodeStatus {
         id,
@@ -273,7 +274,7 @@ pub(super) fn reachable(http: SocketAddr, mesh_address: &str) -> String {
     }
 }
 
-fn lag(claimed: Position, have: Position) -> u64 {
+fn lag(claimed: LogPosition, have: LogPosition) -> u64 {
     if claimed.incarnation == have.incarnation {
         claimed.seq.saturating_sub(have.seq)
     } else if have < claimed {
@@ -284,7 +285,7 @@ fn lag(claimed: Position, have: Position) -> u64 {
 }
 
 /// Every live node, this one included, has of every live node's log exactly what its owner claims.
-fn is_converged(me: NodeId, own: Position, peers: &[(NodeId, Peer)], routes: &Routes) -> bool {
+fn is_converged(me: NodeId, own: LogPosition, peers: &[(NodeId, Peer)], routes: &Routes) -> bool {
     let live: Vec<&(NodeId, Peer)> = peers.iter().filter(|(_, peer)| !peer.state().is_gone()).collect();
     let all_live = live.iter().all(|(_, peer)| peer.state() == PeerState::Live);
     let here =
@@ -306,16 +307,16 @@ fn is_converged(me: NodeId, own: Position, peers: &[(NodeId, Peer)], routes: &Ro
 /// How far this node is with its own log and with those of its peers.
 fn positions(
     me: NodeId,
-    own: Position,
+    own: LogPosition,
     peers: impl Iterator<Item = NodeId>,
     routes: &Routes,
-) -> Vec<(NodeId, Position)> {
+) -> Vec<(NodeId, LogPosition)> {
     let others = peers.filter_map(|id| Some((id, routes.position(id)?)));
     std::iter::once((me, own)).chain(others).collect()
 }
 
 /// One number for all positions, whatever their order. Part of the protocol.
-fn summary(positions: &[(NodeId, Position)]) -> u64 {
+fn summary(positions: &[(NodeId, LogPosition)]) -> u64 {
     let hashes = positions.iter().map(|(owner, position)| {
         let hash = fnv(FNV_OFFSET, &owner.as_u128().to_be_bytes());
         let hash = fnv(hash, &position.incarnation.to_be_bytes());
@@ -329,8 +330,8 @@ pub(super) fn agrees(here: Option<Digest>, claim: Digest) -> bool {
     here.is_some_and(|here| here == claim || claim.position < here.position)
 }
 
-fn told(peer: &Peer, owner: NodeId) -> Position {
-    peer.have.get(&owner).copied().unwrap_or(Position::NONE)
+fn told(peer: &Peer, owner: NodeId) -> LogPosition {
+    peer.have.get(&owner).copied().unwrap_or(LogPosition::NONE)
 }
 
 fn hex(digest: Digest) -> String {
@@ -343,7 +344,7 @@ mod tests {
 
     #[test]
     fn a_summary_depends_on_every_position_and_not_on_their_order() {
-        let at = |node, incarnation, seq| (NodeId::new(node), Position { incarnation, seq });
+        let at = |node, incarnation, seq| (NodeId::new(node), LogPosition { incarnation, seq });
         let all = [at(1, 1, 7), at(2, 3, 0), at(3, 1, 7)];
         assert_eq!(summary(&all), summary(&[all[2], all[0], all[1]]));
         assert_eq!(summary(&all), 0xb421_64b6_306d_906a, "part of the protocol");

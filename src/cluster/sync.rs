@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::node_id::NodeId;
-use super::routes::{Digest, Position, Routes};
+use super::routes::{Digest, Routes};
+use crate::log_position::LogPosition;
 
 /// How patient anti-entropy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +52,7 @@ pub enum Action {
         owner: NodeId,
         /// What this table has. `None`: the contents disagree with the owner's digest at the same position, which is a
         /// bug; raise the alarm, count it, and ask for a snapshot.
-        since: Option<Position>,
+        since: Option<LogPosition>,
     },
 }
 
@@ -60,14 +61,14 @@ pub enum Action {
 struct Peer {
     linked: bool,
     own: Option<Digest>,
-    have: BTreeMap<NodeId, Position>,
+    have: BTreeMap<NodeId, LogPosition>,
 }
 
 /// One owner of whose log this table lacks something.
 #[derive(Debug)]
 struct Lag {
     /// What the table had when it was last looked at.
-    seen: Position,
+    seen: LogPosition,
     /// Since when there has been no progress; `None`: the last pull brought some, so go on at once.
     stuck_since: Option<Instant>,
     pull: Option<Pull>,
@@ -126,13 +127,13 @@ impl AntiEntropy {
     }
 
     /// What a peer claims to have of other owners' logs; takes the place of what it claimed before.
-    pub fn on_claims(&mut self, now: Instant, peer: NodeId, have: &[(NodeId, Position)]) {
+    pub fn on_claims(&mut self, now: Instant, peer: NodeId, have: &[(NodeId, LogPosition)]) {
         self.peers.entry(peer).or_default().have = have.iter().copied().collect();
         self.changed = Some(now);
     }
 
     /// A single claim beside the others: what a delta that left a gap showed to exist.
-    pub fn on_claim(&mut self, now: Instant, peer: NodeId, owner: NodeId, position: Position) {
+    pub fn on_claim(&mut self, now: Instant, peer: NodeId, owner: NodeId, position: LogPosition) {
         let claim = self.peers.entry(peer).or_default().have.entry(owner).or_insert(position);
         *claim = position.max(*claim);
         self.changed = Some(now);
@@ -195,7 +196,7 @@ impl AntiEntropy {
     /// Changes of an owner's log that exist and are not in the table; at least 1 when a whole life is missing.
     #[must_use]
     pub fn lag(&self, owner: NodeId, routes: &Routes) -> u64 {
-        let have = routes.position(owner).unwrap_or(Position::NONE);
+        let have = routes.position(owner).unwrap_or(LogPosition::NONE);
         let target = self.target(owner);
         if target <= have {
             0
@@ -213,14 +214,14 @@ impl AntiEntropy {
     }
 
     /// The furthest position of an owner's log that anyone claims to have.
-    fn target(&self, owner: NodeId) -> Position {
+    fn target(&self, owner: NodeId) -> LogPosition {
         let own = self.peers.get(&owner).and_then(|peer| peer.own).map(|digest| digest.position);
         let claims = self.peers.values().filter_map(|peer| peer.have.get(&owner).copied());
-        claims.chain(own).max().unwrap_or(Position::NONE)
+        claims.chain(own).max().unwrap_or(LogPosition::NONE)
     }
 
     fn look_at(&mut self, now: Instant, owner: NodeId, routes: &Routes) -> Option<Action> {
-        let have = routes.position(owner).unwrap_or(Position::NONE);
+        let have = routes.position(owner).unwrap_or(LogPosition::NONE);
         let own = self.peers.get(&owner).and_then(|peer| peer.own);
         let is_wrong = own.is_some_and(|own| own.position == have && routes.digest(owner) != Some(own));
         let is_behind = have < self.target(owner);
@@ -265,13 +266,13 @@ fn choose(
     peers: &BTreeMap<NodeId, Peer>,
     lag: &Lag,
     owner: NodeId,
-    have: Position,
+    have: LogPosition,
     owner_only: bool,
 ) -> Option<(NodeId, Option<Failures>)> {
     let candidates = peers.iter().filter(|(_, peer)| peer.linked).filter_map(|(&id, peer)| {
         if id == owner {
             // The owner has everything that anybody claims to have of it.
-            return Some((id, Position { incarnation: u64::MAX, seq: u64::MAX }));
+            return Some((id, LogPosition { incarnation: u64::MAX, seq: u64::MAX }));
         }
         let claimed = *peer.have.get(&owner)?;
         (!owner_only && have < claimed).then_some((id, claimed))
@@ -283,11 +284,11 @@ fn choose(
 }
 
 impl Lag {
-    fn new(now: Instant, have: Position) -> Self {
+    fn new(now: Instant, have: LogPosition) -> Self {
         Self { seen: have, stuck_since: Some(now), pull: None, failures: BTreeMap::new(), wake: None }
     }
 
-    fn note_progress(&mut self, now: Instant, have: Position) {
+    fn note_progress(&mut self, now: Instant, have: LogPosition) {
         if self.seen == have {
             return;
         }

@@ -70,12 +70,12 @@ impl Rejection {
 }
 
 /// Counts rejections and logs a few of them.
-pub(super) struct Rejections {
+pub(super) struct RejectionCounters {
     counters: [Counter; REASONS.len()],
     gates: Mutex<[LogGate; REASONS.len()]>,
 }
 
-impl Rejections {
+impl RejectionCounters {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let counters =
             REASONS.map(|reason| metrics.cluster_rejected.get_or_create(&ReasonLabel { reason }).clone());
@@ -134,7 +134,7 @@ pub(super) struct SealedSocket {
     sealer: Sealer,
     opener: Opener,
     inspector: Inspector,
-    rejections: Arc<Rejections>,
+    rejections: Arc<RejectionCounters>,
     /// One byte more than a datagram may have, to notice those that are longer.
     buffer: Box<[u8; DATAGRAM_BYTES_MAX + 1]>,
     errors_in_a_row: u32,
@@ -147,7 +147,7 @@ impl SealedSocket {
         sealer: Sealer,
         opener: Opener,
         inspector: Inspector,
-        rejections: Arc<Rejections>,
+        rejections: Arc<RejectionCounters>,
     ) -> Self {
         Self {
             socket,

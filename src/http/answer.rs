@@ -64,7 +64,7 @@ async fn ready(Shared(state): Shared<State>) -> Response {
     let ready = obstacles.is_empty();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     // What is wrong with the flock is told and keeps nobody away: both sides of a partition serve.
-    let flock = state.cluster.as_ref().map(|cluster| cluster.status());
+    let flock = state.cluster.as_ref().map(|cluster| cluster.admin().status());
     let body = json!({
         "ready": ready,
         "reasons": obstacles,
@@ -98,7 +98,7 @@ fn wants_plain_metrics(headers: &HeaderMap) -> bool {
 }
 
 async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
-    Json(state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.status()))
+    Json(state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status()))
 }
 
 /// A node without a cluster is its own flock: nothing can be behind.

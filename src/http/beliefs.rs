@@ -8,13 +8,13 @@ use serde::Deserialize;
 
 use super::State;
 use super::answer::refuse;
-use crate::cluster::{Beliefs, NodeId};
+use crate::cluster::{NodeId, RouteViews};
 
 /// GET /api/v1/cluster/beliefs
-pub(super) async fn beliefs(Shared(state): Shared<State>) -> Json<Beliefs> {
+pub(super) async fn beliefs(Shared(state): Shared<State>) -> Json<RouteViews> {
     Json(state.cluster.as_ref().map_or_else(
-        || Beliefs { id: state.identity.id, name: state.identity.name.clone(), owners: Vec::new() },
-        |cluster| cluster.beliefs(),
+        || RouteViews { id: state.identity.id, name: state.identity.name.clone(), owners: Vec::new() },
+        |cluster| cluster.route_inspector().route_views(),
     ))
 }
 
@@ -34,7 +34,7 @@ pub(super) async fn of_owner(
         return refuse(StatusCode::BAD_REQUEST, "a node id has 32 hex digits");
     };
     let cluster = state.cluster.clone();
-    let page = cluster.and_then(|cluster| cluster.routes_of(owner, after));
+    let page = cluster.and_then(|cluster| cluster.route_inspector().routes_of(owner, after));
     match page {
         Some(page) => Json(page).into_response(),
         None => refuse(StatusCode::NOT_FOUND, "nothing of this owner is held here"),

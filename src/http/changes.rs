@@ -148,7 +148,7 @@ pub(super) async fn join(
     body: Body<Join>,
 ) -> Result<Response, Refusal> {
     let Join { address } = permit(&state, &headers, body)?;
-    let joined = cluster(&state)?.join(&address).await.map_err(|error| {
+    let joined = cluster(&state)?.membership().join(&address).await.map_err(|error| {
         let status = match error {
             JoinError::Probe { .. } | JoinError::NoGossip { .. } => StatusCode::BAD_GATEWAY,
             JoinError::Full | JoinError::Forgotten => StatusCode::CONFLICT,
@@ -211,7 +211,7 @@ pub(super) async fn drain(
     let Drain {} = permit(&state, &headers, body)?;
     let cluster = cluster(&state)?;
     let order = &state.changes.drain;
-    if order.report().is_none() && cluster.heirs().is_empty() {
+    if order.report().is_none() && cluster.membership().heirs().is_empty() {
         let error =
             "there is no live peer that takes over what this node has: wait for one, or let the node leave";
         return Err(Refusal(StatusCode::CONFLICT, error.to_owned()));

@@ -47,7 +47,7 @@ pub(super) async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQu
     let _turn = state.questions.acquire().await;
     let explanation = state.broker.explain(clock::now(), &question);
     let (id, name) = (state.identity.id, state.identity.name.clone());
-    let forgotten = state.cluster.as_ref().is_some_and(|cluster| cluster.is_forgotten());
+    let forgotten = state.cluster.as_ref().is_some_and(|cluster| cluster.membership().is_forgotten());
     Json(Answer { id, name, forgotten, explanation }).into_response()
 }
 

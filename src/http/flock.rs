@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::State;
 use super::changes::Refusal;
 use super::query::Query;
-use crate::cluster::{Cluster, NodeId, NodeStatus, Question};
+use crate::cluster::{Cluster, NodeId, NodeStatus, RemoteQuery};
 use crate::net::ask::{Answer, AskError, Method, ask};
 
 /// Parameters that say who is asked.
@@ -86,7 +86,7 @@ impl Audience {
             }
             Some(_) => return Err(Refusal::wrong("scope is flock or node")),
         }
-        let nodes = state.cluster.as_ref().map(|cluster| cluster.status().nodes).unwrap_or_default();
+        let nodes = state.cluster.as_ref().map(|cluster| cluster.admin().status().nodes).unwrap_or_default();
         let others = nodes.into_iter().filter(|node| !node.is_self);
         let asked = others.filter(|node| wanted.is_none_or(|wanted| names(wanted, node.id, &node.name)));
         let mut audience = Self::new(state, is_own, true);
@@ -211,7 +211,7 @@ fn names(text: &str, id: NodeId, name: &str) -> bool {
 }
 
 fn can_ask(state: &State, peer: NodeId) -> bool {
-    state.cluster.as_ref().is_some_and(|cluster| cluster.can_ask(peer))
+    state.cluster.as_ref().is_some_and(|cluster| cluster.queries().can_ask(peer))
 }
 
 /// What a peer answers, or why it does not. It is asked over its link, and at its HTTP address where that cannot be.
@@ -222,9 +222,9 @@ pub(super) async fn ask_one(
     path: String,
 ) -> Result<(StatusCode, Value), String> {
     match &state.cluster {
-        Some(cluster) if cluster.can_ask(peer.id) => {
+        Some(cluster) if cluster.queries().can_ask(peer.id) => {
             let (removes, may_change) = (method == Method::DELETE, state.changes.allowed);
-            ask_linked(cluster, peer, Question { removes, may_change, path }).await
+            ask_linked(cluster, peer, RemoteQuery { removes, may_change, path }).await
         }
         _ => ask_over_http(peer, method, path).await,
     }
@@ -233,9 +233,10 @@ pub(super) async fn ask_one(
 async fn ask_linked(
     cluster: &Cluster,
     peer: &NodeStatus,
-    question: Question,
+    question: RemoteQuery,
 ) -> Result<(StatusCode, Value), String> {
-    let Ok(answer) = tokio::time::timeout(PEER_TIME_MAX, cluster.ask(peer.id, question)).await else {
+    let Ok(answer) = tokio::time::timeout(PEER_TIME_MAX, cluster.queries().ask(peer.id, question)).await
+    else {
         return Err(format!("no answer within {} s", PEER_TIME_MAX.as_secs()));
     };
     let answer = answer.ok_or("the link to it broke off")?;

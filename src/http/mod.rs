@@ -79,10 +79,10 @@ impl State {
     ) -> Self {
         let (asked, storing) = (cluster.clone(), Arc::clone(&broker));
         let of_cluster = move || match &asked {
-            Some(cluster) if cluster.is_forgotten() => {
+            Some(cluster) if cluster.membership().is_forgotten() => {
                 vec![FORGOTTEN_ADVICE.to_owned()]
             }
-            Some(cluster) if cluster.is_draining() => {
+            Some(cluster) if cluster.membership().is_draining() => {
                 vec!["this node is being drained: it takes no clients any more".to_owned()]
             }
             Some(cluster) if !cluster.is_ready() => {
@@ -157,7 +157,7 @@ impl Server {
     pub fn start(self, state: State, tasks: &Tasks) {
         let state = State { readers: Readers::new(tasks.clone()), ..state };
         if let Some(cluster) = &state.cluster {
-            cluster.set_answerer(Arc::new(Desk::new(&state, tasks.clone())));
+            cluster.queries().set_handler(Arc::new(Desk::new(&state, tasks.clone())));
         }
         let token = state.changes.token.clone();
         // Whoever has the token may change something wherever the node listens.

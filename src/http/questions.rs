@@ -17,7 +17,7 @@ use super::answer::router;
 use super::changes::{Changes, Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
-use crate::cluster::{Answer, Answerer, Question};
+use crate::cluster::{Answer, QueryHandler, RemoteQuery};
 use crate::tasks::Tasks;
 
 /// Another node's answers are below this, by its id.
@@ -47,8 +47,8 @@ impl Desk {
     }
 }
 
-impl Answerer for Desk {
-    fn answer(&self, question: Question, reply: Box<dyn FnOnce(Answer) + Send>) {
+impl QueryHandler for Desk {
+    fn answer(&self, question: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>) {
         let Ok(place) = Arc::clone(&self.free).try_acquire_owned() else {
             return reply(refusal(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once"));
         };
@@ -63,7 +63,7 @@ impl Answerer for Desk {
     }
 }
 
-async fn look_up(answers: TowerToHyperService<Router>, question: Question) -> Answer {
+async fn look_up(answers: TowerToHyperService<Router>, question: RemoteQuery) -> Answer {
     let method = if question.removes { Method::DELETE } else { Method::GET };
     let Ok(request) = Request::builder().method(method).uri(&question.path).body(Body::empty()) else {
         return refusal(StatusCode::BAD_REQUEST, "that is no path");
@@ -97,7 +97,7 @@ pub(super) async fn elsewhere(
     if format!("/api/v1/{path}").starts_with(PREFIX) {
         return Err(Refusal::wrong("a node is asked by one other, not by way of several"));
     }
-    let nodes = state.cluster.as_ref().map(|cluster| cluster.status().nodes).unwrap_or_default();
+    let nodes = state.cluster.as_ref().map(|cluster| cluster.admin().status().nodes).unwrap_or_default();
     let Some(peer) = nodes.iter().find(|peer| !peer.is_self && peer.id.to_string() == node) else {
         return Err(Refusal::new(
             StatusCode::NOT_FOUND,

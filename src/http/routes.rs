@@ -50,7 +50,8 @@ pub(super) async fn routes(
     }
     let limit = page(&query)?.limit();
     let after = query.get("after").unwrap_or_default().to_owned();
-    let (routes, next) = state.readers.read(move || cluster.routes_after(&after, limit)).await?;
+    let (routes, next) =
+        state.readers.read(move || cluster.route_inspector().routes_after(&after, limit)).await?;
     Ok(Json(json!({ "routes": routes, "next": next })).into_response())
 }
 
@@ -67,7 +68,7 @@ struct Table {
 impl Table {
     /// Writes the next piece, which may be empty, or the end.
     fn read_on(&mut self) {
-        let Some(routes) = self.cluster.next_routes(&mut self.cursor) else {
+        let Some(routes) = self.cluster.route_inspector().next_routes(&mut self.cursor) else {
             self.text.extend_from_slice(if self.has_rows { b"]}" } else { br#"{"routes":[]}"# });
             self.is_over = true;
             return;

@@ -46,6 +46,7 @@ pub use writer::Writer;
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::log_position::LogPosition;
 use crate::message::Message;
 use crate::session::{Change, ClientId, Snapshot};
 use crate::topic::{SubscriptionFilter, TopicName};
@@ -68,22 +69,13 @@ pub struct Stamp {
     pub node: u128,
 }
 
-/// Where a message stands among those that one node has for another. Later ones are higher.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    /// The life of the node that has it.
-    pub incarnation: u64,
-    /// Its number in that life.
-    pub number: u64,
-}
-
 /// A message that another node has to get and does not keep yet.
 #[derive(Clone, Debug)]
 pub struct Spooled {
     /// The other node's Node Id.
     pub peer: u128,
     /// Its place.
-    pub place: Place,
+    pub place: LogPosition,
     /// The number in its message id.
     pub seq: u64,
     /// With which it was retained, if it was.
@@ -197,21 +189,21 @@ pub enum Write {
         /// The other node's Node Id.
         peer: u128,
         /// Its place.
-        place: Place,
+        place: LogPosition,
     },
     /// This node has taken everything up to here that another one has entrusted to it.
     Taken {
         /// That node's Node Id.
         from: u128,
         /// The place.
-        place: Place,
+        place: LogPosition,
     },
     /// What the persistent sessions of another node want has changed.
     Wanted {
         /// That node's Node Id.
         peer: u128,
         /// How far that node has got with its changes.
-        place: Place,
+        place: LogPosition,
         /// Each subscription, and whether it is there now; in the order of the changes.
         changes: Vec<(SubscriptionFilter, bool)>,
     },
@@ -220,7 +212,7 @@ pub enum Write {
         /// That node's Node Id.
         peer: u128,
         /// How far.
-        before: Place,
+        before: LogPosition,
     },
     /// Somebody may not connect, or may again.
     Banned(Ban),

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::engine::EngineError;
-use super::{Ban, Moment, Place, Spooled, Stamp};
+use super::{Ban, Moment, Spooled, Stamp};
+use crate::log_position::LogPosition;
 use crate::message::{Message, MessageId, Publication, Qos};
 use crate::session::Queued;
 use crate::topic::{SubscriptionFilter, TopicRef};
@@ -204,8 +205,8 @@ pub(super) fn ban_key(who: &str) -> Vec<u8> {
     fitting([&[BANNED], who.as_bytes()].concat())
 }
 
-pub(super) fn spooled_key(peer: u128, place: Place) -> Vec<u8> {
-    let Place { incarnation, number } = place;
+pub(super) fn spooled_key(peer: u128, place: LogPosition) -> Vec<u8> {
+    let LogPosition { incarnation, seq: number } = place;
     [&[SPOOLED], &peer.to_be_bytes()[..], &incarnation.to_be_bytes(), &number.to_be_bytes()].concat()
 }
 
@@ -225,14 +226,14 @@ pub(super) fn split_node_key(key: &[u8]) -> Result<(u128, &[u8]), Malformed> {
 }
 
 /// A place, as it stands in a key or a value.
-pub(super) fn place_of(bytes: &[u8]) -> Result<Place, Malformed> {
+pub(super) fn place_of(bytes: &[u8]) -> Result<LogPosition, Malformed> {
     let (incarnation, number) = bytes.split_first_chunk().ok_or(Malformed("place"))?;
     let number = number.try_into().map_err(|_| Malformed("place"))?;
-    Ok(Place { incarnation: u64::from_be_bytes(*incarnation), number: u64::from_be_bytes(number) })
+    Ok(LogPosition { incarnation: u64::from_be_bytes(*incarnation), seq: u64::from_be_bytes(number) })
 }
 
-pub(super) fn encode_place(place: Place) -> Vec<u8> {
-    [place.incarnation.to_be_bytes(), place.number.to_be_bytes()].concat()
+pub(super) fn encode_place(place: LogPosition) -> Vec<u8> {
+    [place.incarnation.to_be_bytes(), place.seq.to_be_bytes()].concat()
 }
 
 impl<'a> SpooledRecord<'a> {

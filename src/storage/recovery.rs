@@ -14,7 +14,8 @@ use super::record::{
 use super::scribe::{Scribe, read_copy};
 use super::upgrade::{OLDEST_FORMAT, upgrade};
 use super::wills::{self, LAST_WILL, LastWill, SPENT_WILL, SpentWill};
-use super::{Ban, Later, Moment, Place, Spooled, Stamp};
+use super::{Ban, Later, Moment, Spooled, Stamp};
+use crate::log_position::LogPosition;
 use crate::message::{Outline, StoredMessage, stays_in_memory};
 use crate::session::{ClientId, Snapshot};
 use crate::topic::{SubscriptionFilter, TopicName};
@@ -33,7 +34,7 @@ pub struct Recovered {
     /// Messages that wait for other nodes, those of each in their order.
     pub spooled: Vec<Spooled>,
     /// How far this node has got with what others have entrusted to it, by their Node Ids.
-    pub taken: Vec<(u128, Place)>,
+    pub taken: Vec<(u128, LogPosition)>,
     /// What the persistent sessions of other nodes want, by their Node Ids.
     pub wanted: Vec<(u128, SubscriptionFilter)>,
     /// Who may not connect, with those who may again.

@@ -8,7 +8,8 @@ use super::batch::Batch;
 use super::disk::Disk;
 use super::engine::{Engine, Memory};
 use super::scribe::Scribe;
-use super::{Ban, Moment, Place, Stamp, Write, recovery};
+use super::{Ban, Moment, Stamp, Write, recovery};
+use crate::log_position::LogPosition;
 use crate::message::{Publication, Qos};
 use crate::net::clock;
 use crate::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
@@ -87,7 +88,7 @@ fn what_other_nodes_want_is_known_again() {
         let wanted = recovery::load(&mut disk, moment, &mut Scribe::default()).unwrap().wanted;
         wanted.into_iter().map(|(peer, filter)| format!("{peer} {filter}")).collect::<Vec<_>>()
     };
-    let at = |incarnation, number| Place { incarnation, number };
+    let at = |incarnation, number| LogPosition { incarnation, seq: number };
     let changes = |peer, place, changes: &[(&str, bool)]| {
         let filter = |text: &str| SubscriptionFilter::parse(text).unwrap();
         let changes = changes.iter().map(|(text, is_wanted)| (filter(text), *is_wanted)).collect();
@@ -127,7 +128,7 @@ fn the_longest_texts_find_room_in_keys() {
         publisher: None,
     };
     let filter = TopicFilter::parse(&long).unwrap();
-    let place = Place { incarnation: 1, number: 1 };
+    let place = LogPosition { incarnation: 1, seq: 1 };
     let ban = Ban {
         who: format!("client:{long}"),
         stamp: Stamp { time: 1, node: 1 },

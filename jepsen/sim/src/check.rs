@@ -21,7 +21,7 @@ pub fn convergence(slots: &[Arc<Slot>], down: &BTreeSet<NodeAt>) -> Result<(), S
     for slot in &up {
         let node = slot.node;
         let running = slot.running().ok_or_else(|| format!("node{node} is not up"))?;
-        let status = running.cluster.status();
+        let status = running.cluster.admin().status();
         let strange = status.nodes.iter().find(|it| it.state != "live");
         if let Some(it) = strange {
             return Err(format!("node{node} sees {} as {} ({})", it.name, it.state, it.reason));
@@ -75,7 +75,7 @@ pub fn routes(slots: &[Arc<Slot>], history: &History, roamers: &Roamers) -> Resu
     }
     for slot in slots {
         let Some(running) = slot.running() else { continue };
-        let listing = running.cluster.routes();
+        let listing = running.cluster.route_inspector().routes();
         let mut found: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for route in &listing {
             // One filter has two routes where some of its sessions outlive their connections and others do not.

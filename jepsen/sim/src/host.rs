@@ -173,7 +173,7 @@ impl Running {
 
     /// Copies to peers that wait for their acknowledgement.
     pub fn unacknowledged(&self) -> u64 {
-        self.cluster.status().nodes.iter().map(|node| node.unacked).sum()
+        self.cluster.admin().status().nodes.iter().map(|node| node.unacked).sum()
     }
 
     /// The stamp of what it has for a topic, and whether that is a deletion.
@@ -201,14 +201,14 @@ impl Running {
 
     /// Peers to which this node has a link, in the lives that it knows.
     pub fn linked(&self) -> BTreeSet<Life> {
-        let peers = self.cluster.status().nodes;
+        let peers = self.cluster.admin().status().nodes;
         let linked = peers.into_iter().filter(|node| node.link == "up");
         linked.map(|node| Life { node: node_of(node.id), incarnation: node.incarnation }).collect()
     }
 
     /// What it thinks of the others.
     pub fn view(&self) -> View {
-        let peers = self.cluster.status().nodes;
+        let peers = self.cluster.admin().status().nodes;
         let peers = peers.into_iter().filter(|node| !node.is_self);
         peers.map(|node| (node_of(node.id), (node.incarnation, node.state))).collect()
     }
@@ -332,7 +332,7 @@ fn listen(running: &Running, sessions: &Arc<session::Settings>) -> Sender<Server
 /// Says goodbye, and sees to it that nothing stays behind for a peer whose link worked all along.
 async fn leave(slot: &Slot, running: &Running) {
     let waiting = || {
-        let nodes = running.cluster.status().nodes;
+        let nodes = running.cluster.admin().status().nodes;
         let linked = nodes.into_iter().filter(|node| node.link == "up");
         linked.map(|node| (node.id, node.unacked)).collect::<BTreeMap<NodeId, u64>>()
     };
@@ -352,7 +352,7 @@ async fn leave(slot: &Slot, running: &Running) {
 
 fn forget(slot: &Slot, running: &Running, node: NodeAt, force: bool, at: Duration) {
     // It may have come back meanwhile, and then the operator is told so.
-    if let Ok(forgotten) = running.cluster.forget(&id_of(node).to_string(), force) {
+    if let Ok(forgotten) = running.cluster.membership().forget(&id_of(node).to_string(), force) {
         let floor = Life { node, incarnation: forgotten.incarnation };
         let mut history = slot.history.lock();
         history.mark(at, &[4, slot.node as u64, node as u64, floor.incarnation]);

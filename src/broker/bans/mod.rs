@@ -149,7 +149,7 @@ impl Broker {
                     // No two nodes say the same, should they have stood alone both.
                     stamp.node = cluster.identity().id;
                 }
-                stamp = cluster.recover_stamp(stamp);
+                stamp = cluster.context().recover_stamp(stamp);
             }
             // What a later release has banned means nothing to this one.
             if let Ok(who) = who.parse() {
@@ -160,7 +160,7 @@ impl Broker {
     }
 
     fn stamp_of_ban(&self) -> Stamp {
-        self.cluster.as_ref().map_or(ALONE, |cluster| cluster.stamp())
+        self.cluster.as_ref().map_or(ALONE, |cluster| cluster.context().stamp())
     }
 
     fn set_ban(&self, who: Banned, word: Word) -> Result<(), TooManyBans> {
@@ -182,7 +182,7 @@ impl Broker {
 
     fn tell_bans(&self) {
         if let Some(cluster) = &self.cluster {
-            cluster.tell_bans();
+            cluster.bans().tell_bans();
         }
     }
 

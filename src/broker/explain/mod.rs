@@ -22,7 +22,7 @@ use super::Broker;
 use super::across::Foreseen;
 use super::client::Client;
 use super::publish::Destination;
-use crate::cluster::{GroupState, Hop, View};
+use crate::cluster::{GroupState, Hop, NodeLoad};
 use crate::codec::{Qos, ReasonCode};
 use crate::message::Publication;
 use crate::session::{Ahead, ClientId, Session};
@@ -142,8 +142,11 @@ impl Broker {
             None => self.subscriptions.explain(&publication, None, LISTED_MAX),
         };
         let goes_on = way.refused.is_none() && !question.is_forwarded;
-        let nodes =
-            self.cluster.as_ref().filter(|_| goes_on).map(|cluster| cluster.explain(topic, question.qos));
+        let nodes = self
+            .cluster
+            .as_ref()
+            .filter(|_| goes_on)
+            .map(|cluster| cluster.admin().explain(topic, question.qos));
         let mut nodes = nodes.unwrap_or_default();
         let foreseen = if goes_on { self.foresee(&publication) } else { Vec::new() };
         let groups = self.groups(&foreseen, &mut nodes);
@@ -268,7 +271,7 @@ impl Broker {
                 hop.why = if hop.forwarded { format!("{}; {given}", hop.why) } else { given };
                 hop.forwarded = true;
             }
-            let node = |view: &View| {
+            let node = |view: &NodeLoad| {
                 let GroupState { ready, busy, away, full, .. } = view.state;
                 GroupNode { id: view.node, ready, busy, away, full }
             };

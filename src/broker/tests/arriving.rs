@@ -6,7 +6,7 @@ use super::{Node, Peer, Settings, secs};
 use crate::broker::publish::Burst;
 use crate::broker::subscriptions::Sharing;
 use crate::cluster::Applicant;
-use crate::cluster::{MoveId, NodeId, Sessions as _, Stamp, Wish, Yielded};
+use crate::cluster::{MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
 use crate::codec::Qos;
 use crate::message::{MessageId, Publication};
 use crate::metrics::DropReason;
@@ -37,8 +37,15 @@ fn move_session(from: &Node, to: &Node) {
     let (now, client) = (from.clock.now(), ClientId::parse("c", 10).unwrap());
     let epoch = Stamp { time: 100, node: THERE };
     let id = MoveId { to: THERE, request: 1 };
-    let wish = Wish { id, client: client.clone(), clean: false, joins: false, epoch, by: Applicant::Unsaid };
-    let Yielded::Session(snapshot, was) = from.broker.yield_session(now, &wish) else {
+    let wish = TakeoverRequest {
+        id,
+        client: client.clone(),
+        clean: false,
+        joins: false,
+        epoch,
+        by: Applicant::Unsaid,
+    };
+    let TakeoverReply::Session(snapshot, was) = from.broker.yield_session(now, &wish) else {
         panic!("there is a session")
     };
     to.broker.install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();

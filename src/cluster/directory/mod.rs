@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use self::question::Question;
 use self::records::Heard;
-use super::frame::DirectoryFrame;
+use super::frame::RegistryFrame;
 use super::hash::{FNV_OFFSET, fnv, mix};
 use super::node_id::NodeId;
 use super::rendezvous::first_nodes;
@@ -42,9 +42,9 @@ pub enum Action {
         /// To this peer.
         to: NodeId,
         /// The frame.
-        frame: DirectoryFrame,
+        frame: RegistryFrame,
     },
-    /// Send these sessions, and the view behind them; see [`DirectoryFrame::telling`].
+    /// Send these sessions, and the view behind them; see [`RegistryFrame::telling`].
     Tell {
         /// To this peer.
         to: NodeId,
@@ -182,7 +182,7 @@ impl Directory {
     pub fn on_open(&mut self, now: Instant, peer: NodeId, takes_part: bool, out: &mut Vec<Action>) {
         self.linked.insert(peer, Linked { takes_part, seen: 0 });
         if takes_part && let Some(number) = self.heard.get(&peer).and_then(Heard::told_number) {
-            out.push(Action::Send { to: peer, frame: DirectoryFrame::Seen { number } });
+            out.push(Action::Send { to: peer, frame: RegistryFrame::Seen { number } });
         }
         self.on_links_changed(now, out);
     }
@@ -205,7 +205,7 @@ impl Directory {
             self.telling = Telling::No;
             self.number += 1;
             // Nobody relies on what was told before; and whoever is asked later than it hears this knows that.
-            let frame = DirectoryFrame::View { number: self.number, view: 0 };
+            let frame = RegistryFrame::View { number: self.number, view: 0 };
             self.send_all(&frame, out);
             self.hear(self.me, frame);
         }
@@ -223,7 +223,7 @@ impl Directory {
         }
     }
 
-    fn send_all(&self, frame: &DirectoryFrame, out: &mut Vec<Action>) {
+    fn send_all(&self, frame: &RegistryFrame, out: &mut Vec<Action>) {
         let takers = self.linked.iter().filter(|(_, it)| it.takes_part);
         out.extend(takers.map(|(to, _)| Action::Send { to: *to, frame: frame.clone() }));
     }
@@ -236,7 +236,7 @@ impl Directory {
         // Anew, also when the one before was never begun.
         self.number += 1;
         self.telling = Telling::Begun;
-        self.hear(self.me, DirectoryFrame::View { number: self.number, view: 0 });
+        self.hear(self.me, RegistryFrame::View { number: self.number, view: 0 });
         Some(self.number)
     }
 
@@ -263,7 +263,7 @@ impl Directory {
         }
         for (to, sessions) in shares {
             if to == self.me {
-                for frame in DirectoryFrame::telling(number, view, sessions) {
+                for frame in RegistryFrame::telling(number, view, sessions) {
                     self.hear(to, frame);
                 }
             } else {
@@ -280,18 +280,18 @@ impl Directory {
             return;
         }
         let sessions = vec![(client.clone(), epoch)];
-        self.tell_registrars(client, &DirectoryFrame::Records { number, sessions }, out);
+        self.tell_registrars(client, &RegistryFrame::Records { number, sessions }, out);
     }
 
     /// A session that was here under this epoch, or was claimed so, is not.
     pub fn forget(&mut self, client: &ClientId, epoch: Stamp, out: &mut Vec<Action>) {
         if self.telling != Telling::No {
-            let frame = DirectoryFrame::Gone { number: self.number, client: client.clone(), epoch };
+            let frame = RegistryFrame::Gone { number: self.number, client: client.clone(), epoch };
             self.tell_registrars(client, &frame, out);
         }
     }
 
-    fn tell_registrars(&mut self, client: &ClientId, frame: &DirectoryFrame, out: &mut Vec<Action>) {
+    fn tell_registrars(&mut self, client: &ClientId, frame: &RegistryFrame, out: &mut Vec<Action>) {
         for to in self.registrars(client) {
             if to == self.me {
                 self.hear(to, frame.clone());
@@ -306,35 +306,35 @@ impl Directory {
     }
 
     /// A frame of a peer arrived.
-    pub fn on_frame(&mut self, from: NodeId, frame: DirectoryFrame, out: &mut Vec<Action>) {
+    pub fn on_frame(&mut self, from: NodeId, frame: RegistryFrame, out: &mut Vec<Action>) {
         match frame {
-            DirectoryFrame::Seen { number } => {
+            RegistryFrame::Seen { number } => {
                 if let Some(peer) = self.linked.get_mut(&from) {
                     peer.seen = peer.seen.max(number);
                 }
             }
-            DirectoryFrame::Where { number, request, client, epoch } => {
+            RegistryFrame::Where { number, request, client, epoch } => {
                 let sessions = vec![(client.clone(), epoch)];
-                self.hear(from, DirectoryFrame::Records { number, sessions });
+                self.hear(from, RegistryFrame::Records { number, sessions });
                 let is_same_view = self.heard.get(&from).is_some_and(|heard| heard.is_in(number, self.view));
                 let is_all = is_same_view && self.knows_all();
-                let frame = DirectoryFrame::Known { request, is_all, owners: self.owners(&client, from) };
+                let frame = RegistryFrame::Known { request, is_all, owners: self.owners(&client, from) };
                 out.push(Action::Send { to: from, frame });
             }
-            DirectoryFrame::Known { request, is_all, owners } => {
+            RegistryFrame::Known { request, is_all, owners } => {
                 self.on_known(from, request, is_all, owners, out);
             }
             told => {
-                let is_view = matches!(told, DirectoryFrame::View { .. });
+                let is_view = matches!(told, RegistryFrame::View { .. });
                 self.hear(from, told);
                 if is_view && let Some(number) = self.heard.get(&from).and_then(Heard::told_number) {
-                    out.push(Action::Send { to: from, frame: DirectoryFrame::Seen { number } });
+                    out.push(Action::Send { to: from, frame: RegistryFrame::Seen { number } });
                 }
             }
         }
     }
 
-    fn hear(&mut self, from: NodeId, frame: DirectoryFrame) {
+    fn hear(&mut self, from: NodeId, frame: RegistryFrame) {
         self.heard.entry(from).or_default().on_frame(frame);
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use super::{Action, Claimed, Directory, Fallback, Located, Start, Telling};
-use crate::cluster::frame::DirectoryFrame;
+use crate::cluster::frame::RegistryFrame;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
@@ -51,13 +51,13 @@ impl Directory {
         for registrar in self.registrars(client) {
             if registrar == self.me {
                 let sessions = vec![(client.clone(), epoch)];
-                self.hear(registrar, DirectoryFrame::Records { number, sessions });
+                self.hear(registrar, RegistryFrame::Records { number, sessions });
                 question.owners.extend(self.owners(client, registrar));
                 // Whoever is settled has heard everybody, but may have had no room for all.
                 question.give_up_unless(self.knows_all(), Fallback::Incomplete, request, out);
             } else {
                 question.waiting.insert(registrar);
-                let frame = DirectoryFrame::Where { number, request, client: client.clone(), epoch };
+                let frame = RegistryFrame::Where { number, request, client: client.clone(), epoch };
                 out.push(Action::Send { to: registrar, frame });
             }
         }

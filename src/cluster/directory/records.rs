@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::RECORDS_MAX;
-use crate::cluster::frame::DirectoryFrame;
+use crate::cluster::frame::RegistryFrame;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
 
@@ -22,10 +22,10 @@ pub(super) struct Heard {
 }
 
 impl Heard {
-    pub(super) fn on_frame(&mut self, frame: DirectoryFrame) {
-        let (DirectoryFrame::View { number, .. }
-        | DirectoryFrame::Records { number, .. }
-        | DirectoryFrame::Gone { number, .. }) = &frame
+    pub(super) fn on_frame(&mut self, frame: RegistryFrame) {
+        let (RegistryFrame::View { number, .. }
+        | RegistryFrame::Records { number, .. }
+        | RegistryFrame::Gone { number, .. }) = &frame
         else {
             return;
         };
@@ -36,14 +36,14 @@ impl Heard {
             *self = Self { number: *number, ..Self::default() };
         }
         match frame {
-            DirectoryFrame::View { view, .. } => {
+            RegistryFrame::View { view, .. } => {
                 self.view = view;
                 self.ended.clear();
             }
-            DirectoryFrame::Records { sessions, .. } => {
+            RegistryFrame::Records { sessions, .. } => {
                 sessions.into_iter().for_each(|(client, epoch)| self.add(client, epoch));
             }
-            DirectoryFrame::Gone { client, epoch, .. } => self.remove(client, epoch),
+            RegistryFrame::Gone { client, epoch, .. } => self.remove(client, epoch),
             _ => {}
         }
     }

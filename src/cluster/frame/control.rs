@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::ban::{WireBan, into_bans};
-use super::directory::{DirectoryFrame, KINDS as DIRECTORY_KINDS};
+use super::directory::{KINDS as DIRECTORY_KINDS, RegistryFrame};
 use super::group::{GroupStates, WireGroupStates};
-use super::question::{KINDS as QUESTION_KINDS, QuestionFrame};
+use super::question::{KINDS as QUESTION_KINDS, QueryFrame};
 use super::retained::{
     PrivateFetch, PrivateSubscribe, RetainedDigest, WirePrivateFetch, WirePrivateSubscribe,
     WireRetainedDigest,
@@ -21,7 +21,8 @@ use crate::cluster::bans::Ban;
 use crate::cluster::forgotten::{FORGOTTEN_MAX, Floor};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::past::EarlierLife;
-use crate::cluster::routes::{Delta, Digest, Position};
+use crate::cluster::routes::{Delta, Digest};
+use crate::log_position::LogPosition;
 
 const HELLO: u8 = 0x01;
 const HELLO_REPLY: u8 = 0x02;
@@ -62,7 +63,7 @@ pub enum Control {
     /// A piece of a log: pushed by its owner, or the answer to a pull.
     Delta(Delta),
     /// The sender's table is at this position of the receiver's own log. Cumulative.
-    Ack(Position),
+    Ack(LogPosition),
     /// A snapshot starts.
     SnapshotBegin(SnapshotBegin),
     /// Some of its routes.
@@ -86,7 +87,7 @@ pub enum Control {
         /// Whose log.
         owner: NodeId,
         /// What the asking node has; `None` asks for a snapshot in any case.
-        since: Option<Position>,
+        since: Option<LogPosition>,
     },
     /// The asked node has nothing newer, or cannot answer now.
     PullRefused {
@@ -106,7 +107,7 @@ pub enum Control {
     /// the feature.
     PrivateSubscribe(PrivateSubscribe),
     /// Something about where sessions are. Only for peers with the feature.
-    Directory(DirectoryFrame),
+    Directory(RegistryFrame),
     /// How the sender's members of shared subscriptions stand. Only for peers with the feature.
     GroupStates(GroupStates),
     /// Asks for what a new subscription matches; the answer comes as for [`Control::PrivateSubscribe`]. Only for peers
@@ -115,7 +116,7 @@ pub enum Control {
     /// Something about Wills. Only for peers with the feature.
     Will(WillFrame),
     /// Something that people ask. Only for peers with the feature.
-    Question(QuestionFrame),
+    Question(QueryFrame),
     /// Who may not connect. Only for peers with the feature.
     Bans(Vec<Ban>),
 }
@@ -132,14 +133,14 @@ impl From<WillFrame> for Control {
     }
 }
 
-impl From<QuestionFrame> for Control {
-    fn from(frame: QuestionFrame) -> Self {
+impl From<QueryFrame> for Control {
+    fn from(frame: QueryFrame) -> Self {
         Self::Question(frame)
     }
 }
 
-impl From<DirectoryFrame> for Control {
-    fn from(frame: DirectoryFrame) -> Self {
+impl From<RegistryFrame> for Control {
+    fn from(frame: RegistryFrame) -> Self {
         Self::Directory(frame)
     }
 }
@@ -266,7 +267,7 @@ pub fn decode_control(frame: &[u8]) -> Result<Control, FrameError> {
         PONG => Control::Pong(get(body)?),
         PULL => {
             let wire = get::<WirePull>(body)?;
-            Control::Pull { owner: wire.owner, since: wire.since.map(Position::from) }
+            Control::Pull { owner: wire.owner, since: wire.since.map(LogPosition::from) }
         }
         PULL_REFUSED => Control::PullRefused { owner: get(body)? },
         BYE => {
@@ -281,9 +282,9 @@ pub fn decode_control(frame: &[u8]) -> Result<Control, FrameError> {
             Control::Forgotten(floors)
         }
         kind if is_session_kind(kind) => Control::Session(SessionFrame::decode(kind, body)?),
-        kind if DIRECTORY_KINDS.contains(&kind) => Control::Directory(DirectoryFrame::decode(kind, body)?),
+        kind if DIRECTORY_KINDS.contains(&kind) => Control::Directory(RegistryFrame::decode(kind, body)?),
         kind if WILL_KINDS.contains(&kind) => Control::Will(WillFrame::decode(kind, body)?),
-        kind if QUESTION_KINDS.contains(&kind) => Control::Question(QuestionFrame::decode(kind, body)?),
+        kind if QUESTION_KINDS.contains(&kind) => Control::Question(QueryFrame::decode(kind, body)?),
         BANS => Control::Bans(into_bans(get(body)?)?),
         RETAINED_DIGEST => Control::RetainedDigest(get::<WireRetainedDigest>(body)?.into_digest()?),
         PRIVATE_SUBSCRIBE => Control::PrivateSubscribe(get::<WirePrivateSubscribe>(body)?.into_ask()?),

@@ -7,8 +7,8 @@ use super::group::{Order, SETTLED_MAX, SettledOrders};
 use super::retained::{RETAIN_HEAD_LEN, Retain, RetainMoved};
 use super::{DATA_FRAME_LEN_MAX, FRAME_VERSION, FrameError, HEADER_LEN, LENGTH_LEN, append, open};
 use crate::cluster::node_id::NodeId;
-use crate::cluster::spool::Mark;
 use crate::cluster::stamp::Stamp;
+use crate::log_position::LogPosition;
 use crate::message::{DeliveryOutcome, Expired, Publication, Qos, Room};
 use crate::topic::{ShareName, TopicFilter, TopicRef};
 
@@ -264,8 +264,8 @@ impl Kept {
 
 const MARK_LEN: usize = 16;
 
-fn encode_mark(mark: Mark) -> [u8; MARK_LEN] {
-    ((u128::from(mark.incarnation) << 64) | u128::from(mark.number)).to_be_bytes()
+fn encode_mark(mark: LogPosition) -> [u8; MARK_LEN] {
+    ((u128::from(mark.incarnation) << 64) | u128::from(mark.seq)).to_be_bytes()
 }
 
 impl SettledOrders {
@@ -481,12 +481,12 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    fn mark(&mut self) -> Result<Mark, FrameError> {
-        Ok(Mark { incarnation: self.u64()?, number: self.u64()? })
+    fn mark(&mut self) -> Result<LogPosition, FrameError> {
+        Ok(LogPosition { incarnation: self.u64()?, seq: self.u64()? })
     }
 
     /// The place of a message, and that of the one before it.
-    fn marks(&mut self) -> Result<(Mark, Mark), FrameError> {
+    fn marks(&mut self) -> Result<(LogPosition, LogPosition), FrameError> {
         let (mark, before) = (self.mark()?, self.mark()?);
         if mark <= before {
             return Err(FrameError::Body("order of messages"));

@@ -22,7 +22,7 @@ const KNOWN: u8 = 0x35;
 /// What nodes say to each other about where sessions are. `number` is that of the sender's present telling: each one
 /// takes the place of all that was told under lower numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DirectoryFrame {
+pub enum RegistryFrame {
     /// The receiver was told everything that concerns it among these nodes.
     View {
         /// Of the sender.
@@ -73,7 +73,7 @@ pub enum DirectoryFrame {
     },
 }
 
-impl DirectoryFrame {
+impl RegistryFrame {
     /// Appends the frame.
     pub(super) fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         let put = |out: &mut Vec<u8>, kind, body: &mut dyn FnMut(&mut Vec<u8>) -> Result<(), FrameError>| {

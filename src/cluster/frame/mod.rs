@@ -22,10 +22,10 @@ mod will;
 
 pub use self::control::{Control, decode_control};
 pub use self::data::{Data, Publish, decode_data, encode_data_ack, encode_retain_done};
-pub use self::directory::DirectoryFrame;
+pub use self::directory::RegistryFrame;
 pub use self::entrust::{Entrust, EntrustShared, Kept};
 pub use self::group::{GroupStates, Order, SETTLED_MAX, STATES_MAX, SettledOrders};
-pub use self::question::QuestionFrame;
+pub use self::question::QueryFrame;
 pub use self::retained::{
     FINGERPRINTS_MAX, PrivateFetch, PrivateSubscribe, Retain, RetainMoved, RetainedDigest,
 };
@@ -33,7 +33,7 @@ pub use self::session::{Applicant, PIECE_BYTES_MAX, SessionFrame};
 pub use self::snapshot::{
     Assembly, AssemblyError, SNAPSHOT_KEYS_MAX, SnapshotBegin, SnapshotChunk, SnapshotFrames, SnapshotResume,
 };
-pub use self::will::{FireStep, WILL_BYTES_MAX, WillFrame};
+pub use self::will::{PublishVote, WILL_BYTES_MAX, WillFrame};
 
 use thiserror::Error;
 

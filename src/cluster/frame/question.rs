@@ -2,7 +2,7 @@
 
 use super::control::{get, write};
 use super::{CONTROL_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, append};
-use crate::cluster::questions::{Answer, Question};
+use crate::cluster::questions::{Answer, RemoteQuery};
 
 /// The kinds of these frames.
 pub(super) const KINDS: std::ops::RangeInclusive<u8> = ASK..=ANSWER;
@@ -14,13 +14,13 @@ const ANSWER: u8 = 0x3d;
 
 /// What nodes say to each other for people who ask one of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum QuestionFrame {
+pub enum QueryFrame {
     /// The sender wants to know something of the receiver.
     Ask {
         /// Of the sender.
         number: u64,
         /// What.
-        question: Question,
+        question: RemoteQuery,
     },
     /// A piece of the answer; the pieces come in their order.
     Answer {
@@ -35,7 +35,7 @@ pub enum QuestionFrame {
     },
 }
 
-impl QuestionFrame {
+impl QueryFrame {
     /// Appends the frame.
     ///
     /// # Errors
@@ -43,7 +43,7 @@ impl QuestionFrame {
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         match self {
             Self::Ask { number, question } => {
-                let Question { removes, may_change, path } = question;
+                let RemoteQuery { removes, may_change, path } = question;
                 if PATH_BYTES_MAX < path.len() {
                     return Err(FrameError::Body("too long a path"));
                 }
@@ -69,7 +69,7 @@ impl QuestionFrame {
                 if PATH_BYTES_MAX < path.len() {
                     return Err(FrameError::Body("too long a path"));
                 }
-                Ok(Self::Ask { number, question: Question { removes, may_change, path: path.to_owned() } })
+                Ok(Self::Ask { number, question: RemoteQuery { removes, may_change, path: path.to_owned() } })
             }
             ANSWER => {
                 let ((number, status, is_last), bytes) =
@@ -104,10 +104,10 @@ mod tests {
     fn check(len: usize, expected: &[(usize, bool)]) {
         let body: Vec<u8> = (0..len).map(|n| n as u8).collect();
         let (mut pieces, mut joined) = (Vec::new(), Vec::new());
-        for frame in QuestionFrame::pieces(7, Answer { status: 200, body: body.clone() }) {
+        for frame in QueryFrame::pieces(7, Answer { status: 200, body: body.clone() }) {
             let mut encoded = Vec::new();
             frame.encode(&mut encoded).unwrap();
-            let QuestionFrame::Answer { number: 7, status: 200, is_last, bytes } = frame else {
+            let QueryFrame::Answer { number: 7, status: 200, is_last, bytes } = frame else {
                 panic!("{frame:?}")
             };
             pieces.push((bytes.len(), is_last));

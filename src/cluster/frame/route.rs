@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::FrameError;
 use crate::cluster::node_id::NodeId;
-use crate::cluster::routes::{Change, Delta, Digest, Position, RouteKey};
+use crate::cluster::routes::{Change, Delta, Digest, RouteKey};
+use crate::log_position::LogPosition;
 use crate::topic::{ShareName, TopicFilter};
 
 const FLAG_DURABLE: u8 = 1;
@@ -77,13 +78,13 @@ impl<'a> WireRoute<'a> {
     }
 }
 
-impl From<Position> for WirePosition {
-    fn from(position: Position) -> Self {
+impl From<LogPosition> for WirePosition {
+    fn from(position: LogPosition) -> Self {
         Self { incarnation: position.incarnation, seq: position.seq }
     }
 }
 
-impl From<WirePosition> for Position {
+impl From<WirePosition> for LogPosition {
     fn from(wire: WirePosition) -> Self {
         Self { incarnation: wire.incarnation, seq: wire.seq }
     }

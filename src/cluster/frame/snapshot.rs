@@ -8,7 +8,8 @@ use super::control::{Control, get, write};
 use super::route::WireRoute;
 use super::{CONTROL_FRAME_LEN_MAX, FrameError, ROUTE_LEN_MAX};
 use crate::cluster::node_id::NodeId;
-use crate::cluster::routes::{DELTA_BYTES_MAX, Digest, Position, RouteKey, Snapshot, add_hashes};
+use crate::cluster::routes::{DELTA_BYTES_MAX, Digest, RouteKey, Snapshot, add_hashes};
+use crate::log_position::LogPosition;
 
 /// Routes of one owner that a snapshot may have.
 pub const SNAPSHOT_KEYS_MAX: u64 = 16 * 1_024 * 1_024;
@@ -128,7 +129,7 @@ impl SnapshotFrames {
 
     /// Where they lead to.
     #[must_use]
-    pub fn leads_to(&self) -> Position {
+    pub fn leads_to(&self) -> LogPosition {
         self.digest.position
     }
 

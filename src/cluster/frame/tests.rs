@@ -10,8 +10,9 @@ use super::*;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::past::EarlierLife;
 use crate::cluster::retained::BUCKETS;
-use crate::cluster::routes::{Change, Delta, Digest, Position, RouteKey, Snapshot};
+use crate::cluster::routes::{Change, Delta, Digest, RouteKey, Snapshot};
 use crate::cluster::stamp::Stamp;
+use crate::log_position::LogPosition;
 use crate::message::{Publication, Qos};
 use crate::net::clock;
 use crate::session::ClientId;
@@ -19,7 +20,7 @@ use crate::topic::{ShareName, TopicFilter, TopicRef};
 
 const OWNER: NodeId = NodeId::new(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
 const OWNER_HEX: &str = "0123456789abcdef0123456789abcdef";
-const AT: Position = Position { incarnation: 3, seq: 300 };
+const AT: LogPosition = LogPosition { incarnation: 3, seq: 300 };
 
 fn key(share: Option<&str>, filter: &str, durable: bool) -> RouteKey {
     let share = share.map(|share| ShareName::parse(share).unwrap());
@@ -60,7 +61,7 @@ fn control_frames_have_these_bytes() {
     check_control(
         &Control::HelloReply {
             own: digest,
-            have: Some(Digest { position: Position::NONE, count: 0, hash: 0 }),
+            have: Some(Digest { position: LogPosition::NONE, count: 0, hash: 0 }),
         },
         "0000000d 01 02  03 ac02 02 8001  01 00 00 00 00",
     );
@@ -459,8 +460,8 @@ fn any_key() -> impl Strategy<Value = RouteKey> {
     (filter, share, any::<bool>()).prop_map(|(filter, share, durable)| RouteKey { filter, share, durable })
 }
 
-fn any_position() -> impl Strategy<Value = Position> {
-    (any::<u64>(), any::<u64>()).prop_map(|(incarnation, seq)| Position { incarnation, seq })
+fn any_position() -> impl Strategy<Value = LogPosition> {
+    (any::<u64>(), any::<u64>()).prop_map(|(incarnation, seq)| LogPosition { incarnation, seq })
 }
 
 fn any_digest() -> impl Strategy<Value = Digest> {

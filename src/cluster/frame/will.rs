@@ -62,13 +62,13 @@ pub enum WillFrame {
         /// The epoch of its session.
         epoch: Stamp,
         /// What about it.
-        step: FireStep,
+        step: PublishVote,
     },
 }
 
 /// A step towards the publication of a Will by one of its holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FireStep {
+pub enum PublishVote {
     /// May the sender publish it?
     Ask,
     /// The receiver may: the sender will not.
@@ -137,7 +137,7 @@ impl WillFrame {
             REVOKE => Self::Revoke { client: client_id(get(body)?)? },
             SWEEP => Self::Sweep { number: get(body)? },
             FIRE => {
-                let (owner, client, epoch, step) = get::<(NodeId, &str, Stamp, FireStep)>(body)?;
+                let (owner, client, epoch, step) = get::<(NodeId, &str, Stamp, PublishVote)>(body)?;
                 Self::Fire { owner, client: client_id(client)?, epoch, step }
             }
             _ => return Err(FrameError::Kind(kind)),

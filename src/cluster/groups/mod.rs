@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-pub use self::orders::{Ended, Lost, Orders};
-pub use self::states::{Roll, States, View};
+pub use self::orders::{Ended, Lost, SharedDeliveries};
+pub use self::states::{GroupSnapshot, NodeLoad, States};
 use super::node_id::NodeId;
 use crate::message::{Message, Qos, Receipt, Room};
 use crate::topic::SubscriptionFilter;
@@ -93,7 +93,7 @@ impl GroupState {
 
 /// A group that has members at other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Elsewhere {
+pub struct RemoteGroup {
     /// The shared subscription.
     pub share: Arc<SubscriptionFilter>,
     /// The other nodes: live, with a route, and able to be given messages for their members.
@@ -104,9 +104,9 @@ pub struct Elsewhere {
 
 /// Who was asked to take a message, and had no place as good as that.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tried(SmallVec<[(NodeId, Room); 2]>);
+pub struct Rejections(SmallVec<[(NodeId, Room); 2]>);
 
-impl Tried {
+impl Rejections {
     /// The node has no place as good as `room`.
     pub fn note(&mut self, node: NodeId, room: Room) {
         match self.0.iter_mut().find(|(known, _)| *known == node) {
@@ -130,13 +130,13 @@ impl Tried {
 
 /// A message for a member of a group, whoever that will be.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct SharedDelivery {
     /// The group.
     pub share: Arc<SubscriptionFilter>,
     /// The message.
     pub message: Arc<Message>,
     /// Who did not take it.
-    pub tried: Tried,
+    pub tried: Rejections,
     /// Of the node that had it before: held until somebody else has seen to it.
     pub receipt: Option<Arc<Receipt>>,
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::Order;
+use super::SharedDelivery;
 use crate::cluster::node_id::NodeId;
 use crate::message::{DeliveryOutcome, Qos, Room};
 use crate::topic::SubscriptionFilter;
@@ -14,19 +14,19 @@ const ORDER_BYTES: usize = 256;
 
 /// Orders that other nodes have, and those that somebody else is to get.
 #[derive(Debug)]
-pub struct Orders {
+pub struct SharedDeliveries {
     /// Bytes that one node may have at a time.
     node_bytes_max: usize,
     next: u64,
     open: BTreeMap<(NodeId, u64), Open>,
     bytes: BTreeMap<NodeId, usize>,
     /// To be chosen for again.
-    returned: VecDeque<Order>,
+    returned: VecDeque<SharedDelivery>,
 }
 
 #[derive(Debug)]
 struct Open {
-    order: Order,
+    order: SharedDelivery,
     /// The least place that was asked for.
     least: Room,
     /// The number of its frame on the link.
@@ -53,7 +53,7 @@ pub struct Lost {
     pub given_up: usize,
 }
 
-impl Orders {
+impl SharedDeliveries {
     /// None, the first of which gets this number.
     #[must_use]
     pub fn new(first: u64, node_bytes_max: usize) -> Self {
@@ -75,9 +75,9 @@ impl Orders {
         &mut self,
         node: NodeId,
         least: Room,
-        order: Order,
-        send: impl FnOnce(u64, &Order) -> Option<u64>,
-    ) -> Result<(), Order> {
+        order: SharedDelivery,
+        send: impl FnOnce(u64, &SharedDelivery) -> Option<u64>,
+    ) -> Result<(), SharedDelivery> {
         let (cost, taken) = (cost(&order), self.bytes(node));
         // One of any size when the node has few.
         if self.node_bytes_max / 2 < taken && self.node_bytes_max < taken + cost {
@@ -140,7 +140,7 @@ impl Orders {
     }
 
     /// Some of the orders that somebody else is to get, oldest first.
-    pub fn take_returned(&mut self, max: usize) -> Vec<Order> {
+    pub fn take_returned(&mut self, max: usize) -> Vec<SharedDelivery> {
         let count = max.min(self.returned.len());
         self.returned.drain(..count).collect()
     }
@@ -163,6 +163,6 @@ impl Orders {
     }
 }
 
-fn cost(order: &Order) -> usize {
+fn cost(order: &SharedDelivery) -> usize {
     ORDER_BYTES + order.message.bytes()
 }

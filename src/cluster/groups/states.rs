@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Elsewhere, GroupState};
+use super::{GroupState, RemoteGroup};
 use crate::cluster::node_id::NodeId;
 use crate::message::{Qos, Room};
 use crate::topic::SubscriptionFilter;
@@ -14,7 +14,7 @@ const GONE_MAX: usize = 16_384;
 
 /// One node that has members of a group, as far as is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct NodeLoad {
     /// The node.
     pub node: NodeId,
     /// Its members.
@@ -23,9 +23,9 @@ pub struct View {
 
 /// What a choice of a node is made from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Roll {
+pub struct GroupSnapshot {
     /// The nodes, in the order of their ids.
-    pub views: Vec<View>,
+    pub views: Vec<NodeLoad>,
     /// Counts the messages of the group, those of one lane: each has one more than the last.
     pub ticket: u32,
 }
@@ -178,7 +178,7 @@ impl States {
     }
 
     /// The nodes of a group as they stand, and the number of the message in its lane.
-    pub fn roll(&mut self, group: &Elsewhere, has_own: bool, lane: usize) -> Roll {
+    pub fn roll(&mut self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         let roll = self.look(group, has_own, lane);
         if let Some(known) = self.groups.get_mut(&*group.share) {
             let ticket = &mut known.tickets[lane % LANES];
@@ -193,16 +193,16 @@ impl States {
 
     /// The same without taking a number.
     #[must_use]
-    pub fn look(&self, group: &Elsewhere, has_own: bool, lane: usize) -> Roll {
+    pub fn look(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         let known = self.groups.get(&*group.share);
         let state = |node: NodeId| {
             let state = known.and_then(|known| known.nodes.get(&node));
-            View { node, state: state.copied().unwrap_or(GroupState::UNKNOWN) }
+            NodeLoad { node, state: state.copied().unwrap_or(GroupState::UNKNOWN) }
         };
         let own = has_own.then_some(self.me);
-        let mut views: Vec<View> = group.nodes.iter().copied().chain(own).map(state).collect();
+        let mut views: Vec<NodeLoad> = group.nodes.iter().copied().chain(own).map(state).collect();
         views.sort_by_key(|view| view.node);
-        Roll { views, ticket: known.map_or(0, |known| known.tickets[lane % LANES]) }
+        GroupSnapshot { views, ticket: known.map_or(0, |known| known.tickets[lane % LANES]) }
     }
 
     /// The node was given a message.
@@ -260,7 +260,7 @@ impl States {
 
     /// Whether any of these nodes is believed to have a member that is connected.
     #[must_use]
-    pub fn has_connected(&self, group: &Elsewhere) -> bool {
+    pub fn has_connected(&self, group: &RemoteGroup) -> bool {
         let roll = self.look(group, false, 0);
         roll.views.iter().any(|view| Room::Queue <= view.state.best(Qos::AtLeastOnce))
     }

@@ -18,8 +18,8 @@ fn share(text: &str) -> SubscriptionFilter {
     SubscriptionFilter::parse(text).unwrap()
 }
 
-fn group(nodes: impl IntoIterator<Item = u128>) -> Elsewhere {
-    Elsewhere {
+fn group(nodes: impl IntoIterator<Item = u128>) -> RemoteGroup {
+    RemoteGroup {
         share: Arc::new(share("$share/g/a")),
         nodes: nodes.into_iter().map(node).collect(),
         away: None,
@@ -30,7 +30,7 @@ fn ready(ready: u32) -> GroupState {
     GroupState { ready, ..GroupState::default() }
 }
 
-fn order(payload: &[u8], qos: Qos) -> Order {
+fn order(payload: &[u8], qos: Qos) -> SharedDelivery {
     let publication = Publication {
         topic: TopicRef::parse("a").unwrap(),
         payload,
@@ -41,7 +41,12 @@ fn order(payload: &[u8], qos: Qos) -> Order {
         publisher: None,
     };
     let message = publication.to_message();
-    Order { share: Arc::new(share("$share/g/a")), message, tried: Tried::default(), receipt: None }
+    SharedDelivery {
+        share: Arc::new(share("$share/g/a")),
+        message,
+        tried: Rejections::default(),
+        receipt: None,
+    }
 }
 
 /// The states that a choice at node 1 would be made from.
@@ -146,7 +151,7 @@ fn rooms_are_those_of_the_best_members() {
 
 #[test]
 fn what_was_sent_at_qos_2_to_a_node_that_is_gone_is_for_nobody_else() {
-    let mut orders = Orders::new(1, 100_000);
+    let mut orders = SharedDeliveries::new(1, 100_000);
     let mut give =
         |qos, frame| orders.give(node(2), Room::Now, order(b"m", qos), |_, _| Some(frame)).unwrap();
     give(Qos::AtLeastOnce, 1);
@@ -163,7 +168,7 @@ fn what_was_sent_at_qos_2_to_a_node_that_is_gone_is_for_nobody_else() {
 
 #[test]
 fn a_node_has_so_many_orders_and_no_more() {
-    let mut orders = Orders::new(1, 2_000);
+    let mut orders = SharedDeliveries::new(1, 2_000);
     let mut given = 0;
     while orders.give(node(2), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok() {
         given += 1;
@@ -211,7 +216,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 struct Net {
-    orders: Orders,
+    orders: SharedDeliveries,
     /// What each node was given and has not answered, oldest first.
     held: BTreeMap<u128, Vec<(u64, u32)>>,
     frames: BTreeMap<u128, u64>,
@@ -226,7 +231,7 @@ struct Net {
 
 impl Net {
     /// Asks the nodes in turn, for less each time.
-    fn place(&mut self, mut order: Order) {
+    fn place(&mut self, mut order: SharedDelivery) {
         let number = u32::from_be_bytes(order.message.payload().try_into().unwrap());
         for least in Room::DOWNWARDS {
             for to in 2..5_u128 {
@@ -250,7 +255,8 @@ impl Net {
     }
 
     fn place_returned(&mut self) {
-        let returned: SmallVec<[Order; 4]> = self.orders.take_returned(usize::MAX).into_iter().collect();
+        let returned: SmallVec<[SharedDelivery; 4]> =
+            self.orders.take_returned(usize::MAX).into_iter().collect();
         returned.into_iter().for_each(|order| self.place(order));
     }
 }
@@ -261,7 +267,7 @@ proptest! {
     #[test]
     fn each_message_is_done_once_whoever_dies_or_refuses(steps in steps()) {
         let mut net = Net {
-            orders: Orders::new(7, 1 << 20),
+            orders: SharedDeliveries::new(7, 1 << 20),
             held: BTreeMap::new(),
             frames: BTreeMap::new(),
             done: BTreeMap::new(),

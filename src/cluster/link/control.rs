@@ -25,7 +25,8 @@ use crate::cluster::frame::{
 use crate::cluster::mesh::Mesh;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::retained::{Answer, FetchAnswer};
-use crate::cluster::routes::{Digest, Position, Snapshot, Tail};
+use crate::cluster::routes::{Digest, Snapshot, Tail};
+use crate::log_position::LogPosition;
 use crate::net::clock::now;
 
 /// Changes in one delta at most.
@@ -168,7 +169,7 @@ impl Told {
 /// slow link costs no memory; when it falls behind what the log keeps, a snapshot follows.
 struct Push<'a> {
     link: &'a Link,
-    position: Position,
+    position: LogPosition,
     snapshot: Option<Outgoing>,
 }
 
@@ -178,9 +179,9 @@ impl<'a> Push<'a> {
         let own = mesh.own_digest();
         let position = match have {
             // The same position with other contents is a bug somewhere: repair it with everything.
-            Some(have) if have.position == own.position && have != own => Position::NONE,
+            Some(have) if have.position == own.position && have != own => LogPosition::NONE,
             Some(have) if have.position <= own.position => have.position,
-            Some(_) | None => Position::NONE,
+            Some(_) | None => LogPosition::NONE,
         };
         // The log is the shorter way, where it leads there.
         let needs_all =
@@ -378,7 +379,7 @@ async fn greet_back(
     partial: &mut Option<Assembly>,
     reader: &mut Reader<impl AsyncRead + Unpin>,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
-) -> Result<Position, LinkError> {
+) -> Result<LogPosition, LinkError> {
     loop {
         match next_frame(mesh, reader)? {
             Some(Control::Hello { own }) => {
@@ -392,7 +393,7 @@ async fn greet_back(
                     send(writer, &Control::SnapshotResume(assembly.standing())).await?;
                 }
                 send(writer, &Control::HelloReply { own: mesh.own_digest(), have }).await?;
-                return Ok(have.map_or(Position::NONE, |have| have.position));
+                return Ok(have.map_or(LogPosition::NONE, |have| have.position));
             }
             Some(other) => return Err(LinkError::Misplaced(name(&other))),
             None => reader.fill().await?,
@@ -482,7 +483,7 @@ async fn take(mesh: &Mesh, snapshot: Snapshot, answers: &Mutex<Answers>, wake: &
 async fn write_answers(
     mesh: &Arc<Mesh>,
     link: &Link,
-    mut acked: Position,
+    mut acked: LogPosition,
     answers: &Mutex<Answers>,
     wake: &Notify,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
@@ -500,7 +501,7 @@ async fn write_answers(
             Control::Pong(number).encode(&mut out)?;
         }
         // The routes may have come another way too, so the table says what there is to acknowledge.
-        let position = mesh.routes.read().position(link.peer).unwrap_or(Position::NONE);
+        let position = mesh.routes.read().position(link.peer).unwrap_or(LogPosition::NONE);
         if position != acked || repeat_ack {
             acked = position;
             Control::Ack(position).encode(&mut out)?;

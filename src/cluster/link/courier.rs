@@ -21,17 +21,17 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Closed while there is no connection to a peer that understands it; then everything is refused.
 #[derive(Default)]
-pub(in crate::cluster) struct Courier(Mutex<Bag>);
+pub(in crate::cluster) struct SessionSender(Mutex<SendQueue>);
 
 #[derive(Default)]
-struct Bag {
+struct SendQueue {
     is_open: bool,
     /// The peer reads every record that a session may have.
     reads_all: bool,
     frames: VecDeque<Control>,
-    parcels: VecDeque<Parcel>,
+    parcels: VecDeque<Transfer>,
     /// Those whose next messages are being read, each by the number of its reading.
-    incomplete: Vec<(u64, Parcel)>,
+    incomplete: Vec<(u64, Transfer)>,
     /// The number of the last reading; it outlives connections, so that no answer is taken for another one.
     last_reading: u64,
     /// What is to be read for them.
@@ -41,14 +41,14 @@ struct Bag {
 
 /// Messages that a session needs on its way and that are only on the disk.
 pub(in crate::cluster) struct Missing {
-    /// For [`Courier::supply`].
+    /// For [`SessionSender::supply`].
     pub(in crate::cluster) reading: u64,
     /// The session's number there.
     pub(in crate::cluster) session: u64,
     pub(in crate::cluster) places: Vec<u64>,
 }
 
-struct Parcel {
+struct Transfer {
     request: u64,
     /// The session's; `None` for a tail.
     epoch: Option<Stamp>,
@@ -56,17 +56,17 @@ struct Parcel {
     snapshot: Box<Snapshot>,
 }
 
-impl Courier {
+impl SessionSender {
     /// A connection is there, to a peer that reads every record of a session, or to an older one.
     pub(super) fn open(&self, reads_all: bool) {
         let mut bag = self.0.lock();
-        *bag = Bag { is_open: true, reads_all, last_reading: bag.last_reading, ..Bag::default() };
+        *bag = SendQueue { is_open: true, reads_all, last_reading: bag.last_reading, ..SendQueue::default() };
     }
 
     /// It is gone, and what waited with it; it is said again when the next one comes.
     pub(super) fn close(&self) {
         let mut bag = self.0.lock();
-        *bag = Bag { last_reading: bag.last_reading, ..Bag::default() };
+        *bag = SendQueue { last_reading: bag.last_reading, ..SendQueue::default() };
     }
 
     pub(in crate::cluster) fn is_open(&self) -> bool {
@@ -98,7 +98,7 @@ impl Courier {
         bag.parcels.retain(|parcel| parcel.request != request);
         bag.incomplete.retain(|(_, parcel)| parcel.request != request);
         if bag.is_open {
-            bag.parcels.push_back(Parcel { request, epoch, has_begun: false, snapshot });
+            bag.parcels.push_back(Transfer { request, epoch, has_begun: false, snapshot });
         }
     }
 
@@ -176,7 +176,7 @@ impl Courier {
         }
     }
 
-    fn give_back(&self, parcel: Parcel) {
+    fn give_back(&self, parcel: Transfer) {
         let mut bag = self.0.lock();
         if bag.is_open && !bag.has(parcel.request) {
             bag.parcels.push_back(parcel);
@@ -184,7 +184,7 @@ impl Courier {
     }
 }
 
-impl Bag {
+impl SendQueue {
     fn has(&self, request: u64) -> bool {
         let incomplete = self.incomplete.iter().map(|(_, parcel)| parcel);
         self.parcels.iter().chain(incomplete).any(|parcel| parcel.request == request)

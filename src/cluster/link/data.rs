@@ -17,15 +17,15 @@ use tracing::error;
 use super::handshake::{FEATURE_ENTRUST, Hello};
 use super::stream::{Reader, Writer};
 use super::{Link, LinkError};
-use crate::cluster::depot::Depot;
+use crate::cluster::depot::PeerQueue;
 use crate::cluster::frame::{
     DATA_FRAME_LEN_MAX, Data, Entrust, EntrustShared, Kept, Order, Publish, Retain, RetainMoved,
     SettledOrders, decode_data, encode_data_ack, peek,
 };
 use crate::cluster::mesh::{Mesh, is_fetch};
 use crate::cluster::retained::Arrival;
-use crate::cluster::spool::Mark;
 use crate::cluster::{Inbound, InboundBurst};
+use crate::log_position::LogPosition;
 use crate::message::{MessageId, Receipt};
 use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
@@ -57,7 +57,7 @@ pub(super) async fn run_dialed(
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> LinkError {
     if !link.knows_entrusting() {
-        mesh.on_kept(link, Kept { taken: Mark::default(), kept: Mark::default() }, true);
+        mesh.on_kept(link, Kept { taken: LogPosition::default(), kept: LogPosition::default() }, true);
     }
     tokio::select! {
         Err(error) = read_acks(mesh, link, reader) => error,
@@ -251,7 +251,7 @@ async fn read_publishes(
 async fn write_acks(
     taken: &Progress,
     wake: &Notify,
-    depot: Option<&Depot>,
+    depot: Option<&PeerQueue>,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> Result<Infallible, LinkError> {
     let (mut acked, mut told) = (0, None);
@@ -374,7 +374,7 @@ impl Intake<'_> {
     }
 
     /// Whether a message that this node has to keep is to be taken: each once, whatever happened to either node.
-    fn takes(&mut self, mark: Mark, before: Mark) -> bool {
+    fn takes(&mut self, mark: LogPosition, before: LogPosition) -> bool {
         if !self.counts() {
             return false;
         }
@@ -399,8 +399,8 @@ impl Intake<'_> {
         let id = MessageId { node: from.as_u128(), incarnation: mark.incarnation, seq: publish.seq };
         let share = Arc::new(SubscriptionFilter::new(Some(share.clone()), filter.clone()));
         self.hand_over(|now, burst| {
-            burst.on_entrusted(from, *mark, false);
-            burst.on_entrusted_to_group(now, id, &share, &publish.publication(now));
+            burst.on_spooled(from, *mark, false);
+            burst.on_spooled_for_group(now, id, &share, &publish.publication(now));
         });
     }
 
@@ -413,7 +413,7 @@ impl Intake<'_> {
         let id = MessageId { node: from.as_u128(), incarnation: mark.incarnation, seq: publish.seq };
         let stamp = stamp.filter(|stamp| self.mesh.observe(from, *stamp));
         self.hand_over(|now, burst| {
-            burst.on_entrusted(from, *mark, *is_late);
+            burst.on_spooled(from, *mark, *is_late);
             match stamp {
                 Some(stamp) => {
                     burst.on_retain(now, from, id, Arrival::Live, stamp, &publish.publication(now));
@@ -441,12 +441,12 @@ impl Intake<'_> {
         }
         self.messages += 1;
         let desk = self.link.desk();
-        desk.on_order(order.number);
+        desk.on_shared_delivery(order.number);
         let receipt = Receipt::new(desk, order.number);
         let share = Arc::new(SubscriptionFilter::new(Some(order.share.clone()), order.filter.clone()));
         let (id, least) = (self.id(order.publish.seq), order.least);
         self.hand_over(|now, burst| {
-            burst.on_order(now, id, &share, least, receipt, &order.publish.publication(now));
+            burst.on_shared_delivery(now, id, &share, least, receipt, &order.publish.publication(now));
         });
     }
 

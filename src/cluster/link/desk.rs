@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use crate::message::{DeliveryOutcome, Settle};
 
 /// The orders of one life of one peer. Written to by whoever lets go of an order, with whatever locked.
-pub(in crate::cluster) struct Desk {
+pub(in crate::cluster) struct DeliveryReceipts {
     state: Mutex<State>,
     bell: Box<dyn Fn() + Send + Sync>,
 }
@@ -20,14 +20,14 @@ struct State {
     settled: Vec<(u64, DeliveryOutcome)>,
 }
 
-impl Desk {
+impl DeliveryReceipts {
     /// `bell` is rung when there is something to tell; it must not wait.
     pub(in crate::cluster) fn new(bell: impl Fn() + Send + Sync + 'static) -> Self {
         Self { state: Mutex::default(), bell: Box::new(bell) }
     }
 
     /// An order of this number came.
-    pub(in crate::cluster) fn on_order(&self, number: u64) {
+    pub(in crate::cluster) fn on_shared_delivery(&self, number: u64) {
         let mut state = self.state.lock();
         state.through = state.through.max(number);
     }
@@ -76,7 +76,7 @@ impl Desk {
     }
 }
 
-impl Settle for Desk {
+impl Settle for DeliveryReceipts {
     fn settle(&self, number: u64, settled: DeliveryOutcome) {
         {
             let mut state = self.state.lock();

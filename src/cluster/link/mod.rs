@@ -33,14 +33,14 @@ pub(super) use self::handshake::Versions;
 pub(super) use self::handshake::{Credentials, Hello, cluster_hash};
 
 use self::channel::RecordError;
-use self::courier::Courier;
-use self::desk::Desk;
+use self::courier::SessionSender;
+use self::desk::DeliveryReceipts;
 use self::handshake::{
     FEATURE_DISK, FEATURE_DRAIN, FEATURE_ENTRUST, FEATURE_FETCH, FEATURE_GROUPS, FEATURE_GROUPS_KEPT,
     FEATURE_OWNERS, FEATURE_PAST, FEATURE_QUESTIONS, FEATURE_RETAINED, FEATURE_SESSIONS, StreamKind,
 };
 use self::stream::StreamError;
-use super::depot::Depot;
+use super::depot::PeerQueue;
 use super::frame::{
     Applicant, Assembly, AssemblyError, FrameError, PrivateFetch, SessionFrame, SnapshotFrames,
 };
@@ -48,8 +48,8 @@ use super::mesh::Mesh;
 use super::node_id::NodeId;
 use super::outbox::{NeverSent, Outbox};
 use super::retained::{Answer, Ask, FetchAnswer};
-use super::routes::Position;
-use super::safe::Safe;
+use super::safe::Watermark;
+use crate::log_position::LogPosition;
 
 /// The longest that a connection may take to prove itself.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
@@ -98,7 +98,7 @@ impl LinkError {
 pub(super) struct Pull {
     pub(super) owner: NodeId,
     /// What this node has; `None` asks for a snapshot in any case.
-    pub(super) since: Option<Position>,
+    pub(super) since: Option<LogPosition>,
 }
 
 /// How far a peer's publishes were taken, by the numbering of its outbox. It outlives connections.
@@ -112,10 +112,10 @@ struct Received {
 pub(super) struct Link {
     pub(super) peer: NodeId,
     /// What the two nodes have to keep for each other.
-    pub(super) depot: Arc<Depot>,
+    pub(super) depot: Arc<PeerQueue>,
     pub(super) outbox: Outbox,
     /// Which frames of the outbox the peer has taken, or nobody waits for.
-    pub(super) arrived: Arc<Safe>,
+    pub(super) arrived: Arc<Watermark>,
     /// Up to which frame the peer had taken them, and the last one, at each of the latest calls of [`Link::end_waits`].
     looks: Mutex<VecDeque<(u64, u64)>>,
     /// This node's table, as long as the peer may not have got all of it.
@@ -138,7 +138,7 @@ pub(super) struct Link {
     /// The answer to the peer's last such question, as far as it is still to be sent.
     answer: Mutex<Option<Answer>>,
     /// What the peer is to be told of the orders that it has given to this node.
-    desk: Mutex<Arc<Desk>>,
+    desk: Mutex<Arc<DeliveryReceipts>>,
     /// Questions of new subscriptions that wait to be sent.
     fetches: Mutex<VecDeque<PrivateFetch>>,
     /// The answers to such questions of the peer, as far as they are still to be sent.
@@ -159,7 +159,7 @@ pub(super) struct Link {
     /// The same as it was after the last publishes, for those who do not have the connection.
     taken: Mutex<Option<(u64, u64)>>,
     /// What the control stream that this node dials has to say about sessions.
-    pub(super) courier: Courier,
+    pub(super) courier: SessionSender,
     said_bye: AtomicBool,
     /// The protocol version of the newest connection; 0 before the first.
     version: AtomicU8,
@@ -168,7 +168,12 @@ pub(super) struct Link {
 
 impl Link {
     /// A link that is not dialed yet.
-    pub(super) fn new(depot: Arc<Depot>, outbox: Outbox, numbering: u64, stop: CancellationToken) -> Self {
+    pub(super) fn new(
+        depot: Arc<PeerQueue>,
+        outbox: Outbox,
+        numbering: u64,
+        stop: CancellationToken,
+    ) -> Self {
         let desk = Mutex::new(new_desk(&outbox));
         Self {
             peer: depot.peer,
@@ -197,7 +202,7 @@ impl Link {
             accepted: Mutex::default(),
             received: Arc::default(),
             taken: Mutex::default(),
-            courier: Courier::default(),
+            courier: SessionSender::default(),
             said_bye: AtomicBool::new(false),
             version: AtomicU8::new(0),
             stop,
@@ -334,7 +339,7 @@ impl Link {
     }
 
     /// Where orders of the peer's present life are settled.
-    pub(super) fn desk(&self) -> Arc<Desk> {
+    pub(super) fn desk(&self) -> Arc<DeliveryReceipts> {
         Arc::clone(&self.desk.lock())
     }
 
@@ -534,7 +539,7 @@ impl Link {
     }
 }
 
-fn new_desk(outbox: &Outbox) -> Arc<Desk> {
+fn new_desk(outbox: &Outbox) -> Arc<DeliveryReceipts> {
     let bell = outbox.bell();
-    Arc::new(Desk::new(move || bell.notify_one()))
+    Arc::new(DeliveryReceipts::new(move || bell.notify_one()))
 }

@@ -4,7 +4,8 @@ use super::LinkError;
 use crate::cluster::frame::SnapshotFrames;
 use crate::cluster::mesh::Mesh;
 use crate::cluster::node_id::NodeId;
-use crate::cluster::routes::{Position, Scan, Scanned};
+use crate::cluster::routes::{Scan, Scanned};
+use crate::log_position::LogPosition;
 
 /// A table on its way.
 pub(super) enum Outgoing {
@@ -20,7 +21,7 @@ pub(super) enum Step {
     /// There is more to do, even if nothing was appended.
     More,
     /// The last frame was appended before; the peer was sent everything up to this position.
-    Sent(Position),
+    Sent(LogPosition),
     /// Nothing is known of the owner any more.
     Gone,
 }

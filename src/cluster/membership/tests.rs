@@ -70,7 +70,7 @@ async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 }
 
 fn advertised(n: u64) -> Advertised {
-    let position = Position { incarnation: n, seq: 2 * n };
+    let position = LogPosition { incarnation: n, seq: 2 * n };
     Advertised {
         digest: Some(Digest { position, count: 3 * n, hash: u64::MAX - n }),
         have: vec![(NodeId::new(77), position)],

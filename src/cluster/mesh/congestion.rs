@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::Mesh;
 use crate::cluster::congestion::Congestion;
-use crate::cluster::depot::Depot;
+use crate::cluster::depot::PeerQueue;
 use crate::cluster::link::Link;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::routes::{NodeIdx, NodeSet};
@@ -73,7 +73,7 @@ impl Mesh {
     }
 
     /// The same for the messages that the peer has to keep.
-    pub(super) fn relieve_depot(&self, depot: &Depot) {
+    pub(super) fn relieve_depot(&self, depot: &PeerQueue) {
         self.relieve_from(&depot.congestion, depot.peer);
     }
 
@@ -97,7 +97,7 @@ impl Mesh {
     }
 
     /// The same for the messages that a peer has to keep, whether there is a link to it or not.
-    pub(super) fn look_at_depot_congestion(&self, now: Instant, depot: &Depot, pause: Duration) {
+    pub(super) fn look_at_depot_congestion(&self, now: Instant, depot: &PeerQueue, pause: Duration) {
         let looks_max = self.known_link(depot.peer).map_or(1, |link| self.looks_max(&link, pause));
         {
             let _spool = depot.spool();

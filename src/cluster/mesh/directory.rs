@@ -2,7 +2,7 @@
 
 use super::Mesh;
 use crate::cluster::directory::{Action, Directory, Located};
-use crate::cluster::frame::{Control, DirectoryFrame};
+use crate::cluster::frame::{Control, RegistryFrame};
 use crate::cluster::link::Abilities;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
@@ -30,8 +30,8 @@ impl Mesh {
         self.questions.lock().on_gone(peer);
     }
 
-    pub(in crate::cluster) fn on_directory_frame(&self, from: NodeId, frame: DirectoryFrame) {
-        if let DirectoryFrame::Where { client, epoch, .. } = &frame {
+    pub(in crate::cluster) fn on_directory_frame(&self, from: NodeId, frame: RegistryFrame) {
+        if let RegistryFrame::Where { client, epoch, .. } = &frame {
             if !self.observe(from, *epoch) {
                 return; // It asks everybody when its time is up.
             }
@@ -82,14 +82,14 @@ impl Mesh {
         for action in actions {
             match action {
                 Action::Send { to, frame } => {
-                    if matches!(frame, DirectoryFrame::Where { .. }) {
+                    if matches!(frame, RegistryFrame::Where { .. }) {
                         self.metrics.directory_asked.inc();
                     }
                     self.send_for_sure(to, frame);
                 }
                 Action::Tell { to, number, view, sessions } => {
                     if let Some(link) = self.known_link(to) {
-                        link.courier.send_list(DirectoryFrame::telling(number, view, sessions));
+                        link.courier.send_list(RegistryFrame::telling(number, view, sessions));
                         link.wake_control();
                     }
                 }

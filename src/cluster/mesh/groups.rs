@@ -10,7 +10,9 @@ use tracing::debug;
 use super::Mesh;
 use crate::cluster::forward::Touched;
 use crate::cluster::frame::{self, GroupStates, Publish, SETTLED_MAX, STATES_MAX, SettledOrders};
-use crate::cluster::groups::{Elsewhere, GroupState, Lost, Order, Orders, Roll};
+use crate::cluster::groups::{
+    GroupSnapshot, GroupState, Lost, RemoteGroup, SharedDeliveries, SharedDelivery,
+};
 use crate::cluster::link::Link;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::outbox::Claim;
@@ -34,15 +36,15 @@ const STATES_BYTES_MAX: usize = 64 * 1_024;
 
 impl Mesh {
     /// The groups that get a message and have members at other nodes. What has QoS 0 waits for nobody who is away.
-    pub(in crate::cluster) fn groups_elsewhere(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<Elsewhere> {
+    pub(in crate::cluster) fn groups_elsewhere(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<RemoteGroup> {
         let shared = self.routes.read().shared(topic);
         let of_table =
             shared.into_iter().map(|Shared { share, holders }| self.of_holders(Arc::new(share), holders));
-        let mut groups: Vec<Elsewhere> = of_table.collect();
+        let mut groups: Vec<RemoteGroup> = of_table.collect();
         let absent = self.absent.load();
         for (share, peer) in absent.groups(topic) {
             if groups.iter().all(|group| *group.share != share) {
-                groups.push(Elsewhere { share: Arc::new(share), nodes: SmallVec::new(), away: Some(peer) });
+                groups.push(RemoteGroup { share: Arc::new(share), nodes: SmallVec::new(), away: Some(peer) });
             }
         }
         groups.retain(|group| !group.nodes.is_empty() || (group.away.is_some() && qos != Qos::AtMostOnce));
@@ -50,19 +52,19 @@ impl Mesh {
     }
 
     /// The other nodes that have members of a group; perhaps none.
-    pub(in crate::cluster) fn elsewhere(&self, share: &Arc<SubscriptionFilter>) -> Elsewhere {
+    pub(in crate::cluster) fn elsewhere(&self, share: &Arc<SubscriptionFilter>) -> RemoteGroup {
         let holders = self.routes.read().holders(share);
         self.of_holders(Arc::clone(share), holders)
     }
 
-    fn of_holders(&self, share: Arc<SubscriptionFilter>, holders: Holders) -> Elsewhere {
+    fn of_holders(&self, share: Arc<SubscriptionFilter>, holders: Holders) -> RemoteGroup {
         let Holders { live, has_own, durable } = holders;
         let nodes: SmallVec<[NodeId; 4]> =
             live.iter().copied().filter(|node| self.knows_groups(*node)).collect();
         let is_deserted = nodes.is_empty() && !has_own;
         let away = is_deserted.then(|| self.chosen_of_away(&live, &durable)).flatten();
         let away = away.or_else(|| self.absent.load().holder(&share).filter(|_| is_deserted));
-        Elsewhere { share, nodes, away }
+        RemoteGroup { share, nodes, away }
     }
 
     /// The same one for all messages, so that they stay in their order; one whose sessions come back with it, if there is any.
@@ -80,15 +82,20 @@ impl Mesh {
         self.known_link(peer).is_some_and(|link| link.knows_groups())
     }
 
-    pub(in crate::cluster) fn roll(&self, group: &Elsewhere, has_own: bool, lane: usize) -> Roll {
+    pub(in crate::cluster) fn roll(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         self.groups.lock().roll(group, has_own, lane)
     }
 
-    pub(in crate::cluster) fn look_at_group(&self, group: &Elsewhere, has_own: bool, lane: usize) -> Roll {
+    pub(in crate::cluster) fn look_at_group(
+        &self,
+        group: &RemoteGroup,
+        has_own: bool,
+        lane: usize,
+    ) -> GroupSnapshot {
         self.groups.lock().look(group, has_own, lane)
     }
 
-    pub(in crate::cluster) fn has_connected(&self, group: &Elsewhere) -> bool {
+    pub(in crate::cluster) fn has_connected(&self, group: &RemoteGroup) -> bool {
         !group.nodes.is_empty() && self.groups.lock().has_connected(group)
     }
 
@@ -102,9 +109,9 @@ impl Mesh {
         now: Instant,
         to: NodeId,
         least: Room,
-        order: Order,
+        order: SharedDelivery,
         touched: &mut Touched,
-    ) -> Result<(), Order> {
+    ) -> Result<(), SharedDelivery> {
         if let Some(Err(_)) = order.message.remaining_expiry(now) {
             self.metrics.dropped(DropReason::Expired).inc();
             return Ok(());
@@ -142,7 +149,7 @@ impl Mesh {
     pub(in crate::cluster) fn pass_order(
         &self,
         now: Instant,
-        group: &Elsewhere,
+        group: &RemoteGroup,
         publication: &Publication<'_>,
         touched: &mut Touched,
     ) -> bool {
@@ -225,7 +232,7 @@ impl Mesh {
         }
     }
 
-    fn take_returned_orders(&self) -> Vec<Order> {
+    fn take_returned_orders(&self) -> Vec<SharedDelivery> {
         let mut orders = self.orders.lock();
         let returned = orders.take_returned(RETURNED_PER_TURN);
         self.settle_orders(&orders, |account| account.remove(Departure::Returned, returned.len()));
@@ -233,7 +240,7 @@ impl Mesh {
     }
 
     /// The end of every change of the orders, before their lock is let go.
-    fn settle_orders(&self, orders: &Orders, change: impl FnOnce(&mut Account)) {
+    fn settle_orders(&self, orders: &SharedDeliveries, change: impl FnOnce(&mut Account)) {
         let mut account = self.orders_account.lock();
         change(&mut account);
         account.settle(orders.len());

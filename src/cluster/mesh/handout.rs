@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Mesh;
-use crate::cluster::depot::Depot;
+use crate::cluster::depot::PeerQueue;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::{Members, Takers};
 use crate::message::Room;
@@ -23,11 +23,11 @@ const LOOKS_PER_PUSH: u32 = 20;
 impl Mesh {
     /// To be called again and again, with the number of the call.
     pub(super) fn hand_out_kept(&self, members: &dyn Members, look: u32) {
-        let depots: Vec<Arc<Depot>> = {
+        let depots: Vec<Arc<PeerQueue>> = {
             let depots = self.depots.lock();
             depots.values().filter(|depot| depot.waits_for_groups()).map(Arc::clone).collect()
         };
-        let mut waiting: Vec<(&Arc<Depot>, Arc<SubscriptionFilter>)> = Vec::new();
+        let mut waiting: Vec<(&Arc<PeerQueue>, Arc<SubscriptionFilter>)> = Vec::new();
         // Whoever is there gets them itself.
         for depot in depots.iter().filter(|depot| !self.routes.read().is_live(depot.peer)) {
             waiting.extend(depot.spool().shared().into_iter().map(|share| (depot, share)));
@@ -54,7 +54,7 @@ impl Mesh {
     fn hand_out(
         &self,
         members: &dyn Members,
-        depot: &Arc<Depot>,
+        depot: &Arc<PeerQueue>,
         share: &SubscriptionFilter,
         takers: Takers,
     ) {

@@ -35,19 +35,19 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::Inbound;
-use super::absent::Absent;
-use super::depot::Depot;
+use super::absent::OfflineInterest;
+use super::depot::PeerQueue;
 use super::directory::Directory;
-use super::fence::Fences;
-use super::groups::{Orders, States};
+use super::fence::FlushMarkers;
+use super::groups::{SharedDeliveries, States};
 use super::link::{Credentials, Link};
 use super::node_id::{NodeId, first_number};
 use super::outbox::Claim;
 use super::past::Past;
 use super::peers::Peers;
 use super::pulse::Pulse;
-use super::questions::{Answerer, Questions};
-use super::reach::Barriers;
+use super::questions::{OpenQueries, QueryHandler};
+use super::reach::SubackBarriers;
 use super::retained::Repair;
 #[cfg(test)]
 use super::routes;
@@ -90,9 +90,9 @@ pub(in crate::cluster) struct Mesh {
     /// The same links by the route table's index of the node, for the hot path.
     by_index: ArcSwap<Vec<Option<Arc<Link>>>>,
     /// Peers that have left and are to get messages when they are back.
-    pub(in crate::cluster) absent: ArcSwap<Absent>,
+    pub(in crate::cluster) absent: ArcSwap<OfflineInterest>,
     /// What peers have to keep, and what this node has to keep for them. It outlives links.
-    depots: Mutex<BTreeMap<NodeId, Arc<Depot>>>,
+    depots: Mutex<BTreeMap<NodeId, Arc<PeerQueue>>>,
     /// Queues to peers that publishers wait for.
     congested: Arc<AtomicUsize>,
     /// Numbers the messages that peers have to keep.
@@ -104,7 +104,7 @@ pub(in crate::cluster) struct Mesh {
     /// How the members of shared subscriptions stand. Held alone.
     groups: Mutex<States>,
     /// Held while a frame is put into an outbox, else alone.
-    orders: Mutex<Orders>,
+    orders: Mutex<SharedDeliveries>,
     /// Of what is in `orders`. Locked only with that.
     orders_account: Mutex<Account>,
     orders_returned: Notify,
@@ -117,7 +117,7 @@ pub(in crate::cluster) struct Mesh {
     pulse: Mutex<Pulse>,
     /// Who waits for a claim. Locked after `takeover` where both are.
     claimants: Mutex<BTreeMap<Ticket, oneshot::Sender<Claimed>>>,
-    fences: Mutex<Fences>,
+    fences: Mutex<FlushMarkers>,
     /// Peers that were missing and are being asked whether they have sent everything that they had kept.
     hearing: Mutex<BTreeSet<NodeId>>,
     /// Locked after `takeover` where both are.
@@ -126,9 +126,9 @@ pub(in crate::cluster) struct Mesh {
     unanswered_at: Mutex<Option<Instant>>,
     wills: Mutex<Wills>,
     /// Held alone.
-    questions: Mutex<Questions>,
+    questions: Mutex<OpenQueries>,
     /// Answers those of peers.
-    pub(in crate::cluster) answerer: OnceLock<Arc<dyn Answerer>>,
+    pub(in crate::cluster) answerer: OnceLock<Arc<dyn QueryHandler>>,
     /// Rounds so far.
     rounds: AtomicU64,
     warned_at: Mutex<Option<Instant>>,
@@ -166,7 +166,7 @@ pub(in crate::cluster) struct Held {
 /// What changes together.
 struct State {
     peers: Peers,
-    barriers: Barriers,
+    barriers: SubackBarriers,
     sync: AntiEntropy,
 }
 
@@ -181,12 +181,12 @@ impl Mesh {
         let (me, incarnation) = (identity.id, identity.incarnation);
         let state = State {
             peers: Peers::new(me, settings.dead_after, settings.autoclean, settings.gossip_interval),
-            barriers: Barriers::default(),
+            barriers: SubackBarriers::default(),
             sync: AntiEntropy::new(me, sync::Settings::default()),
         };
         let past = Past::new(settings.data_of, settings.data_until_ms);
         let first_number = first_number(incarnation);
-        let orders = Orders::new(first_number, settings.link_buffer_bytes);
+        let orders = SharedDeliveries::new(first_number, settings.link_buffer_bytes);
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             routes: RwLock::new(Routes::new(me, incarnation, settings.route_log_max)),
@@ -195,7 +195,7 @@ impl Mesh {
             takeover: Mutex::new(Takeover::new(settings.session_timeout, incarnation)),
             pulse: Mutex::new(Pulse::new(now())),
             claimants: Mutex::default(),
-            fences: Mutex::new(Fences::new(incarnation)),
+            fences: Mutex::new(FlushMarkers::new(incarnation)),
             hearing: Mutex::default(),
             directory: Mutex::new(Directory::new(
                 me,
@@ -205,7 +205,7 @@ impl Mesh {
             )),
             unanswered_at: Mutex::default(),
             wills: Mutex::new(Wills::new(me, settings.held_will_bytes_max, first_number)),
-            questions: Mutex::new(Questions::new(first_number)),
+            questions: Mutex::new(OpenQueries::new(first_number)),
             answerer: OnceLock::new(),
             settings,
             identity,

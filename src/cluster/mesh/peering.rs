@@ -10,9 +10,10 @@ use crate::cluster::link::Hello;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::peers::{PeerEvent, Peers};
 use crate::cluster::reach::Ended;
-use crate::cluster::routes::{Digest, Position};
+use crate::cluster::routes::Digest;
 use crate::cluster::status::TWIN_OF_PEER_ADVICE;
 use crate::cluster::twins::Renewal;
+use crate::log_position::LogPosition;
 use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
 
@@ -152,7 +153,7 @@ impl Mesh {
                 self.set_live(peer, true);
                 self.end_absence(peer);
                 if !self.link(peer).keeps_sessions() {
-                    self.forget_wanted(peer, Position::MAX);
+                    self.forget_wanted(peer, LogPosition::MAX);
                 }
             }
             PeerEvent::Back { peer } => {
@@ -196,7 +197,7 @@ impl Mesh {
                 self.on_groups_gone(peer);
                 self.bequest(|wills, _| wills.on_left(peer));
                 self.remove_link(peer);
-                self.forget_wanted(peer, Position::MAX);
+                self.forget_wanted(peer, LogPosition::MAX);
                 self.drop_routes(peer);
             }
             PeerEvent::Disagrees { peer, kind } => {
@@ -226,7 +227,7 @@ impl Mesh {
         self.remove_link(peer);
         self.forget_depot(peer);
         self.end_absence(peer);
-        self.forget_wanted(peer, Position::MAX);
+        self.forget_wanted(peer, LogPosition::MAX);
     }
 }
 
@@ -237,7 +238,7 @@ impl State {
         for event in events {
             match event {
                 PeerEvent::Counts { peer } => {
-                    let acked = self.peers.get(*peer).map_or(Position::NONE, |known| known.acked);
+                    let acked = self.peers.get(*peer).map_or(LogPosition::NONE, |known| known.acked);
                     ended.append(self.barriers.count(*peer, acked));
                 }
                 PeerEvent::Restarted { peer, .. }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Mesh;
-use crate::cluster::frame::QuestionFrame;
+use crate::cluster::frame::QueryFrame;
 use crate::cluster::node_id::NodeId;
-use crate::cluster::questions::{Answer, Question};
+use crate::cluster::questions::{Answer, RemoteQuery};
 
 /// Closes a question that nobody waits for any longer.
 struct Waiting<'a> {
@@ -26,20 +26,20 @@ impl Mesh {
     }
 
     /// `None` when there will be no answer.
-    pub(in crate::cluster) async fn ask(&self, to: NodeId, question: Question) -> Option<Answer> {
+    pub(in crate::cluster) async fn ask(&self, to: NodeId, question: RemoteQuery) -> Option<Answer> {
         let link = self.known_link(to)?;
         let (number, answer) = self.questions.lock().open(to)?;
         let _waiting = Waiting { mesh: self, number };
-        if !link.courier.send(QuestionFrame::Ask { number, question }) {
+        if !link.courier.send(QueryFrame::Ask { number, question }) {
             return None;
         }
         link.wake_control();
         answer.await.ok()
     }
 
-    pub(in crate::cluster) fn on_question_frame(self: &Arc<Self>, from: NodeId, frame: QuestionFrame) {
+    pub(in crate::cluster) fn on_question_frame(self: &Arc<Self>, from: NodeId, frame: QueryFrame) {
         match frame {
-            QuestionFrame::Ask { number, question } => {
+            QueryFrame::Ask { number, question } => {
                 let mesh = Arc::clone(self);
                 let reply = move |answer| mesh.send_answer(from, number, answer);
                 match self.answerer.get() {
@@ -47,7 +47,7 @@ impl Mesh {
                     None => reply(Answer { status: 503, body: b"null".to_vec() }),
                 }
             }
-            QuestionFrame::Answer { number, status, is_last, bytes } => {
+            QueryFrame::Answer { number, status, is_last, bytes } => {
                 self.questions.lock().on_piece(from, number, status, is_last, &bytes);
             }
         }
@@ -55,7 +55,7 @@ impl Mesh {
 
     fn send_answer(&self, to: NodeId, number: u64, answer: Answer) {
         if let Some(link) = self.known_link(to) {
-            link.courier.send_list(QuestionFrame::pieces(number, answer));
+            link.courier.send_list(QueryFrame::pieces(number, answer));
             link.wake_control();
         }
     }

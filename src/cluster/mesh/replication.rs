@@ -7,9 +7,10 @@ use super::Mesh;
 use crate::cluster::link::Pull;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::reach::{Done, Ended, Reach};
-use crate::cluster::routes::{Applied, Delta, Digest, Position, RouteKey, Routes, Snapshot};
+use crate::cluster::routes::{Applied, Delta, Digest, RouteKey, Routes, Snapshot};
 use crate::cluster::settings::SubackMode;
 use crate::cluster::sync::Action;
+use crate::log_position::LogPosition;
 use crate::metrics::ReasonLabel;
 use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
@@ -18,13 +19,13 @@ use crate::seeded_bugs::{self, Bug};
 const LOAD_SLICE: usize = 1_024;
 
 impl Mesh {
-    pub(in crate::cluster) fn advertise(&self, key: &RouteKey) -> Position {
+    pub(in crate::cluster) fn advertise(&self, key: &RouteKey) -> LogPosition {
         let position = self.routes.write().advertise(key);
         self.wake_control();
         position
     }
 
-    pub(in crate::cluster) fn withdraw(&self, key: &RouteKey) -> Position {
+    pub(in crate::cluster) fn withdraw(&self, key: &RouteKey) -> LogPosition {
         let position = self.routes.write().withdraw(key);
         self.wake_control();
         position
@@ -36,7 +37,7 @@ impl Mesh {
         }
     }
 
-    pub(in crate::cluster) fn reach(&self, position: Position, done: Done) {
+    pub(in crate::cluster) fn reach(&self, position: LogPosition, done: Done) {
         if self.settings.suback == SubackMode::Local || seeded_bugs::has(Bug::EarlySuback) {
             done(Reach::default());
             return;
@@ -45,7 +46,7 @@ impl Mesh {
     }
 
     /// The same, whatever SUBACKs wait for.
-    pub(super) fn reach_peers(&self, position: Position, done: Done) {
+    pub(super) fn reach_peers(&self, position: LogPosition, done: Done) {
         let deadline = now() + self.settings.suback_timeout;
         let (ended, is_first) = {
             let barriers = &mut self.state.lock().barriers;
@@ -91,7 +92,7 @@ impl Mesh {
     }
 
     /// The peer has this node's routes up to `position`.
-    pub(in crate::cluster) fn on_route_ack(&self, peer: NodeId, position: Position) {
+    pub(in crate::cluster) fn on_route_ack(&self, peer: NodeId, position: LogPosition) {
         let ours = self.routes.read().own_position();
         let mut events = Vec::new();
         let ended = {

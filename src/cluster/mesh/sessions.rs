@@ -15,12 +15,13 @@ use crate::cluster::link::{Link, Missing};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::peers::PeerState;
 use crate::cluster::reach::Reach;
-use crate::cluster::routes::Position;
 use crate::cluster::sessions::{Claimant, LAST_PACKETS_WAIT_MAX, NotInstalled, Sessions};
 use crate::cluster::stamp::Stamp;
 use crate::cluster::takeover::{
-    Action, Claimed, Demand, Failure, MoveId, OLD_MIN, Older, Search, Takeover, Ticket, Wish, Yielded,
+    Action, Claimed, Demand, Failure, MoveId, OLD_MIN, Older, Search, Takeover, TakeoverReply,
+    TakeoverRequest, Ticket,
 };
+use crate::log_position::LogPosition;
 use crate::metrics::{DropReason, ReasonLabel};
 use crate::net::clock::{now, unix_ms};
 use crate::seeded_bugs::{self, Bug};
@@ -303,7 +304,7 @@ impl Mesh {
                 let Some(this) = self.this.upgrade() else { return };
                 // All have the routes of the session here by now, or had time for it.
                 let deadline = now() + self.settings.session_timeout / 2;
-                let terms = Terms { position: Position::NONE, is_patient: false, deadline };
+                let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
                 let mut peers = self.answering_peers();
                 peers.remove(&from);
                 let heard = move |_| {
@@ -393,7 +394,7 @@ impl Mesh {
     /// Asks the broker for a session, as soon as all that has arrived on its client's connection is handled, and answers the peer
     /// when all the others have received what the client had published. The peer gives up after its `session_timeout`: a half
     /// of that is the longest for the first, and three quarters for both.
-    fn yield_session(&self, wish: Wish) {
+    fn yield_session(&self, wish: TakeoverRequest) {
         debug!(client = %wish.client, to = %wish.id.to.short(), joins = wish.joins, "session asked for");
         let last_packets = self.with_sessions(|sessions| sessions.last_packets(&wish.client)).flatten();
         let received_by = now() + self.settings.session_timeout * 3 / 4;
@@ -410,9 +411,9 @@ impl Mesh {
         });
     }
 
-    fn yield_session_now(&self, wish: Wish, received_by: Instant) {
+    fn yield_session_now(&self, wish: TakeoverRequest, received_by: Instant) {
         let yielded = self.with_sessions(|sessions| sessions.yield_session(now(), &wish));
-        let yielded = yielded.unwrap_or(Yielded::Nothing);
+        let yielded = yielded.unwrap_or(TakeoverReply::Nothing);
         let Some(this) = self.this.upgrade() else { return };
         let client = wish.client.clone();
         let answer =
@@ -519,7 +520,7 @@ impl Mesh {
         client: ClientId,
         id: MoveId,
         epoch: Stamp,
-        position: Position,
+        position: LogPosition,
         missing: BTreeSet<NodeId>,
     ) {
         let mesh = Arc::clone(self);
@@ -586,7 +587,7 @@ impl Mesh {
     /// withdraws its own routes then: who had neither would send the session nothing.
     fn await_routes_everywhere(
         &self,
-        position: Position,
+        position: LogPosition,
         until: Instant,
         then: Box<dyn FnOnce(&Self) + Send>,
     ) {
@@ -603,7 +604,7 @@ impl Mesh {
     }
 
     /// Runs `then` when every peer has the routes, whatever SUBACKs wait for, or when their time is up.
-    fn after_routes(&self, position: Position, then: impl FnOnce(Arc<Mesh>) + Send + 'static) {
+    fn after_routes(&self, position: LogPosition, then: impl FnOnce(Arc<Mesh>) + Send + 'static) {
         let Some(this) = self.this.upgrade() else { return };
         self.reach_peers(position, Box::new(move |_| then(this)));
     }

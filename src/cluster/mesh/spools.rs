@@ -9,15 +9,16 @@ use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
 use super::Mesh;
-use crate::cluster::absent::Absent;
+use crate::cluster::absent::OfflineInterest;
 use crate::cluster::congestion::Congestion;
-use crate::cluster::depot::{Depot, Keeper};
+use crate::cluster::depot::{PeerQueue, SpoolStore};
 use crate::cluster::frame::{Entrust, EntrustShared, Kept, Publish};
 use crate::cluster::link::Link;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::outbox::{Claim, Share};
-use crate::cluster::routes::{Change, Delta, Position, RouteKey, Scanned, Snapshot};
-use crate::cluster::spool::{Entrusted, Gone, Mark, Next, Purpose, Spool};
+use crate::cluster::routes::{Change, Delta, RouteKey, Scanned, Snapshot};
+use crate::cluster::spool::{Gone, Next, Purpose, Spool, SpooledMessage};
+use crate::log_position::LogPosition;
 use crate::message::{DurabilityWait, Keep, Message, MessageId, Qos};
 use crate::metrics::{Account, Arrival, Departure, DropReason, PeerLabel, Place};
 use crate::net::clock::now;
@@ -36,28 +37,28 @@ const SWEEP_PAUSE: Duration = Duration::from_secs(5);
 
 impl Mesh {
     /// What is between this node and a peer, whether there is a link or not.
-    pub(in crate::cluster) fn depot(&self, peer: NodeId) -> Arc<Depot> {
+    pub(in crate::cluster) fn depot(&self, peer: NodeId) -> Arc<PeerQueue> {
         let mut depots = self.depots.lock();
         let depot = depots.entry(peer).or_insert_with(|| {
             let spool = Spool::new(self.identity.incarnation, self.settings.spool_bytes_max);
             let congestion = Congestion::new(self.settings.spool_bytes_max, Arc::clone(&self.congested));
-            Arc::new(Depot::new(peer, spool, Account::new(&self.metrics, Place::Spools), congestion))
+            Arc::new(PeerQueue::new(peer, spool, Account::new(&self.metrics, Place::Spools), congestion))
         });
         Arc::clone(depot)
     }
 
     /// Whether what is acknowledged has to outlive this node.
     pub(super) fn awaits_disk(&self) -> bool {
-        self.keeper().is_some_and(|keeper| keeper.is_waited_for())
+        self.spool_store().is_some_and(|keeper| keeper.is_waited_for())
     }
 
     /// Whether messages that this node has to keep are to wait at their senders: its disk is full.
     pub(in crate::cluster) fn is_disk_full(&self) -> bool {
-        self.keeper().is_some_and(|keeper| keeper.is_full())
+        self.spool_store().is_some_and(|keeper| keeper.is_full())
     }
 
-    pub(super) fn keeper(&self) -> Option<&dyn Keeper> {
-        self.inbound.get().and_then(|inbound| inbound.keeper())
+    pub(super) fn spool_store(&self) -> Option<&dyn SpoolStore> {
+        self.inbound.get().and_then(|inbound| inbound.spool_store())
     }
 
     /// Puts a message into a peer's row. With a disk, what the acknowledgement to the publisher has to wait for is either
@@ -71,16 +72,17 @@ impl Mesh {
         claim: Option<Claim>,
         durability_wait: &mut DurabilityWait,
     ) -> bool {
-        let (depot, keeper) = (&link.depot, self.keeper());
+        let (depot, keeper) = (&link.depot, self.spool_store());
         let (is_down, keeps_any) = (claim.is_none(), 0 < self.settings.spool_bytes_max);
         let is_promised = claim == Some(Claim::Promised) && keeps_any && !depot.congestion.is_stuck();
         let gone = {
             let mut spool = depot.spool();
             // With the lock held, so that times and numbers are in the order of the row.
             let (now, number) = (now(), self.entrusted_seq.fetch_add(1, Ordering::Relaxed) + 1);
-            let mark = Mark { incarnation: id.incarnation, number };
+            let mark = LogPosition { incarnation: id.incarnation, seq: number };
             let until = now.checked_add(self.settings.spool_age_max).unwrap_or(now);
-            let entrusted = Entrusted { mark, seq: id.seq, purpose, until, message: Arc::clone(message) };
+            let entrusted =
+                SpooledMessage { mark, seq: id.seq, purpose, until, message: Arc::clone(message) };
             if is_promised {
                 spool.append_promised(now, entrusted, is_down);
             } else if spool.append(now, entrusted, is_down).is_err() {
@@ -110,10 +112,10 @@ impl Mesh {
         let mut frame = Vec::new();
         let mut has_sent = false;
         while let Some(Next { message, before, is_late }) = spool.next(now) {
-            let Entrusted { mark, seq, purpose, message, .. } = message;
+            let SpooledMessage { mark, seq, purpose, message, .. } = message;
             let is_new = mark.incarnation == self.identity.incarnation;
             let is_awaited = |keeper| is_for_own_disk(keeper, message);
-            if is_new && !link.depot.safe.has_kept(mark.number) && self.keeper().is_some_and(is_awaited) {
+            if is_new && !link.depot.safe.has_kept(mark.seq) && self.spool_store().is_some_and(is_awaited) {
                 break;
             }
             let publication = message.publication();
@@ -190,7 +192,7 @@ impl Mesh {
     }
 
     /// What was taken from the peer so far has this ticket: the peer is told when it is written.
-    pub(in crate::cluster) fn await_kept(&self, depot: &Arc<Depot>, ticket: u64) {
+    pub(in crate::cluster) fn await_kept(&self, depot: &Arc<PeerQueue>, ticket: u64) {
         if let Some(inbound) = self.inbound.get().map(Arc::clone) {
             depot.on_taken(ticket, Arc::new(move |ticket, then| inbound.when_written(ticket, then)));
         }
@@ -211,7 +213,7 @@ impl Mesh {
     }
 
     /// Writes down what came until `since` and is not written yet. What waits for that is sent then.
-    fn store(&self, keeper: &dyn Keeper, depot: &Arc<Depot>, spool: &mut Spool, since: Instant) {
+    fn store(&self, keeper: &dyn SpoolStore, depot: &Arc<PeerQueue>, spool: &mut Spool, since: Instant) {
         // With the lock held, so that nothing is let go before it is written.
         let lasting = spool.store(since).filter(|entrusted| entrusted.message.qos() != Qos::AtMostOnce);
         let ticket = lasting.map(|entrusted| keeper.keep(depot.peer, entrusted)).max();
@@ -225,14 +227,14 @@ impl Mesh {
     }
 
     /// The end of every change of a row, before its lock is let go.
-    pub(super) fn settle(&self, depot: &Depot, spool: &mut Spool) -> (Gone, u64) {
+    pub(super) fn settle(&self, depot: &PeerQueue, spool: &mut Spool) -> (Gone, u64) {
         let gone = spool.take_gone();
         depot.on_removed(spool, Departure::Dropped, (gone.expired + gone.too_old) as usize);
         depot.note_standing(spool);
         (gone, spool.gone_through())
     }
 
-    pub(super) fn see_off(&self, depot: &Depot, (gone, through): (Gone, u64)) {
+    pub(super) fn see_off(&self, depot: &PeerQueue, (gone, through): (Gone, u64)) {
         self.relieve_depot(depot);
         let Gone { expired, too_old, stored } = gone;
         if 0 < expired {
@@ -242,7 +244,7 @@ impl Mesh {
             warn!(peer = %depot.peer.short(), messages = too_old, "messages have waited too long for a peer");
             self.metrics.dropped(DropReason::SpoolTooOld).inc_by(too_old);
         }
-        if let Some(keeper) = self.keeper()
+        if let Some(keeper) = self.spool_store()
             && !stored.is_empty()
         {
             keeper.let_go(depot.peer, &stored);
@@ -253,7 +255,7 @@ impl Mesh {
     /// The peer has left, with persistent sessions that come back with it: their messages are kept until then.
     pub(super) fn begin_absence(&self, peer: NodeId) {
         if !self.link(peer).keeps_sessions() {
-            self.forget_wanted(peer, Position::MAX);
+            self.forget_wanted(peer, LogPosition::MAX);
             return;
         }
         let Some(mut scan) = self.routes.read().start_scan(peer) else { return };
@@ -261,7 +263,7 @@ impl Mesh {
         let keys = scan.take_snapshot().keys;
         let wanted: Vec<SubscriptionFilter> = keys.iter().filter_map(wanted_by_sessions).collect();
         self.absent.rcu(|absent| {
-            let mut absent = Absent::clone(absent);
+            let mut absent = OfflineInterest::clone(absent);
             absent.insert(peer, wanted.iter().cloned());
             absent
         });
@@ -271,7 +273,7 @@ impl Mesh {
     pub(super) fn end_absence(&self, peer: NodeId) {
         if self.absent.load().contains(peer) {
             self.absent.rcu(|absent| {
-                let mut absent = Absent::clone(absent);
+                let mut absent = OfflineInterest::clone(absent);
                 absent.remove(peer);
                 absent
             });
@@ -301,21 +303,21 @@ impl Mesh {
         keeper.note_wanted(snapshot.owner, snapshot.position, wanted.collect());
     }
 
-    pub(super) fn forget_wanted(&self, peer: NodeId, before: Position) {
-        if let Some(keeper) = self.keeper() {
+    pub(super) fn forget_wanted(&self, peer: NodeId, before: LogPosition) {
+        if let Some(keeper) = self.spool_store() {
             keeper.forget_wanted(peer, before);
         }
     }
 
     /// The disk, unless the peer is known to have none: then its sessions do not come back.
-    fn keeper_for(&self, peer: NodeId) -> Option<&dyn Keeper> {
+    fn keeper_for(&self, peer: NodeId) -> Option<&dyn SpoolStore> {
         let is_lost = |link: Arc<Link>| link.version().is_some() && !link.keeps_sessions();
-        self.keeper().filter(|_| !self.known_link(peer).is_some_and(is_lost))
+        self.spool_store().filter(|_| !self.known_link(peer).is_some_and(is_lost))
     }
 
     /// What an earlier life of this node has noted. It holds until the peers say themselves what they want.
     pub(in crate::cluster) fn recover_wanted(&self, wanted: BTreeMap<NodeId, Vec<SubscriptionFilter>>) {
-        let mut absent = Absent::default();
+        let mut absent = OfflineInterest::default();
         wanted.into_iter().for_each(|(peer, filters)| absent.insert(peer, filters));
         self.absent.store(Arc::new(absent));
     }
@@ -349,7 +351,7 @@ impl Mesh {
         let depot = {
             let mut depots = self.depots.lock();
             // Should it return, what it has entrusted to this node is known for longer.
-            match depots.get(&peer).is_some_and(|depot| depot.standing().0 == Mark::default()) {
+            match depots.get(&peer).is_some_and(|depot| depot.standing().0 == LogPosition::default()) {
                 true => depots.remove(&peer),
                 false => depots.get(&peer).map(Arc::clone),
             }
@@ -360,7 +362,7 @@ impl Mesh {
     /// The persistent sessions of a peer are gone with its life, unless it has a disk: then they want what is here. What an
     /// earlier life of this node has left for a peer that was not met yet is for such sessions.
     pub(in crate::cluster) fn on_life_over(&self, link: &Link) {
-        let may_return = link.version().is_none() && self.keeper().is_some();
+        let may_return = link.version().is_none() && self.spool_store().is_some();
         if !link.keeps_sessions() && !may_return {
             self.empty_depot(&link.depot, DropReason::PeerDown);
         }
@@ -380,13 +382,13 @@ impl Mesh {
 
     /// This life of this node is over for the others. Its next one sends what is on the disk.
     pub(super) fn on_parted(&self, peer: NodeId) {
-        if self.keeper().is_none() {
+        if self.spool_store().is_none() {
             self.empty_depot(&self.depot(peer), DropReason::PeerDown);
         }
     }
 
     /// Drops what waits for a peer, which will not take it.
-    fn empty_depot(&self, depot: &Depot, reason: DropReason) {
+    fn empty_depot(&self, depot: &PeerQueue, reason: DropReason) {
         let (dropped, gone) = {
             let mut spool = depot.spool();
             let dropped = spool.clear();
@@ -421,7 +423,7 @@ impl Mesh {
             }
             self.look_after_depots(now, now.checked_sub(timeout), is_time);
             // Also of peers that this node has no link to.
-            let depots: Vec<Arc<Depot>> = self.depots.lock().values().map(Arc::clone).collect();
+            let depots: Vec<Arc<PeerQueue>> = self.depots.lock().values().map(Arc::clone).collect();
             depots.iter().for_each(|depot| self.look_at_depot_congestion(now, depot, pause));
             let links: Vec<Arc<Link>> = self.links.lock().values().map(Arc::clone).collect();
             for link in links {
@@ -433,14 +435,14 @@ impl Mesh {
     }
 
     fn look_after_depots(&self, now: Instant, since: Option<Instant>, sweeps: bool) {
-        let depots: Vec<Arc<Depot>> = self.depots.lock().values().map(Arc::clone).collect();
+        let depots: Vec<Arc<PeerQueue>> = self.depots.lock().values().map(Arc::clone).collect();
         for depot in depots {
             let gone = {
                 let mut spool = depot.spool();
                 if sweeps {
                     spool.sweep(now);
                 }
-                if let Some((keeper, since)) = self.keeper().zip(since) {
+                if let Some((keeper, since)) = self.spool_store().zip(since) {
                     self.store(keeper, &depot, &mut spool, since);
                 }
                 self.settle(&depot, &mut spool)
@@ -459,7 +461,7 @@ impl Mesh {
     pub(in crate::cluster) fn leave_depots(&self) {
         let now = now();
         self.look_after_depots(now, Some(now), true);
-        if self.keeper().is_some() {
+        if self.spool_store().is_some() {
             return;
         }
         let depots = self.depots.lock();
@@ -471,7 +473,7 @@ impl Mesh {
     }
 
     /// What an earlier life has left for peers, in its order.
-    pub(in crate::cluster) fn recover_spool(&self, messages: Vec<(NodeId, Entrusted)>) {
+    pub(in crate::cluster) fn recover_spool(&self, messages: Vec<(NodeId, SpooledMessage)>) {
         let now = now();
         if !messages.is_empty() {
             info!(messages = messages.len(), "messages wait for peers");
@@ -490,12 +492,12 @@ impl Mesh {
         plan: &dyn Fn(Instant) -> Instant,
         redate: &dyn Fn(&Arc<Message>) -> Arc<Message>,
     ) {
-        let depots: Vec<Arc<Depot>> = self.depots.lock().values().map(Arc::clone).collect();
+        let depots: Vec<Arc<PeerQueue>> = self.depots.lock().values().map(Arc::clone).collect();
         depots.iter().for_each(|depot| depot.spool().plan_anew(plan, redate));
     }
 
     /// How far an earlier life has got with what this peer has entrusted to it.
-    pub(in crate::cluster) fn recover_taken(&self, peer: NodeId, taken: Mark) {
+    pub(in crate::cluster) fn recover_taken(&self, peer: NodeId, taken: LogPosition) {
         self.depot(peer).recover(taken);
     }
 
@@ -518,7 +520,7 @@ impl Mesh {
     }
 
     pub(super) fn show_depots(&self) {
-        let depots: Vec<Arc<Depot>> = self.depots.lock().values().map(Arc::clone).collect();
+        let depots: Vec<Arc<PeerQueue>> = self.depots.lock().values().map(Arc::clone).collect();
         for depot in depots {
             let (label, (messages, bytes)) = (PeerLabel { peer: depot.peer.short() }, depot.spool().size());
             if messages == 0 && self.known_link(depot.peer).is_none() {
@@ -535,7 +537,7 @@ impl Mesh {
 /// What this node has taken at QoS 2 it takes no second time, once that is on its disk. So the message has to be there with
 /// it; and it must not have gone anywhere before, for it comes anew if this node dies too early. While the disk refuses,
 /// nothing is held up for it.
-fn is_for_own_disk(keeper: &dyn Keeper, message: &Message) -> bool {
+fn is_for_own_disk(keeper: &dyn SpoolStore, message: &Message) -> bool {
     message.qos() == Qos::ExactlyOnce && keeper.is_waited_for() && !keeper.is_failing()
 }
 

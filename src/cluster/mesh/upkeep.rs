@@ -12,8 +12,9 @@ use crate::cluster::frame::{Control, decode_control};
 use crate::cluster::membership::Member;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::peers::{DISAGREEMENTS, PEER_STATES, PeerState};
-use crate::cluster::routes::{Delta, Position};
+use crate::cluster::routes::Delta;
 use crate::cluster::status::agrees;
+use crate::log_position::LogPosition;
 use crate::metrics::{KindLabel, PeerLabel, StateLabel};
 use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
@@ -75,7 +76,7 @@ impl Mesh {
         }
         deltas.sort_by_key(|delta| delta.since);
         for delta in deltas {
-            let have = self.routes.read().position(delta.owner).unwrap_or(Position::NONE);
+            let have = self.routes.read().position(delta.owner).unwrap_or(LogPosition::NONE);
             let is_next = (delta.since <= have || seeded_bugs::has(Bug::GapIgnored)) && have < delta.end();
             if is_next || (have.incarnation < delta.since.incarnation && delta.since.seq == 0) {
                 self.on_delta(&delta);
@@ -94,7 +95,7 @@ impl Mesh {
         let mut state = self.state.lock();
         let State { peers, sync, .. } = &mut *state;
         for (id, peer) in peers.iter() {
-            let have: Vec<(NodeId, Position)> =
+            let have: Vec<(NodeId, LogPosition)> =
                 peer.have.iter().map(|(owner, position)| (*owner, *position)).collect();
             sync.on_claims(now, id, &have);
         }

@@ -10,7 +10,7 @@ use super::Mesh;
 use crate::cluster::frame::WillFrame;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
-use crate::cluster::wills::{Action, Bequest, Wills};
+use crate::cluster::wills::{Action, WillReplica, Wills};
 use crate::metrics::ReasonLabel;
 use crate::net::clock::now;
 use crate::session::ClientId;
@@ -20,7 +20,7 @@ impl Mesh {
         self.bequest(|wills, out| wills.on_frame(now(), from, frame, out));
     }
 
-    pub(in crate::cluster) fn bequeath(&self, client: &ClientId, bequest: Option<Bequest>) {
+    pub(in crate::cluster) fn bequeath(&self, client: &ClientId, bequest: Option<WillReplica>) {
         self.bequest(|wills, out| wills.bequeath(client, bequest, out));
     }
 
@@ -78,7 +78,7 @@ impl Mesh {
                 let wills = clients.into_iter().filter_map(move |client| {
                     let mesh = this.upgrade()?;
                     let bequest =
-                        mesh.with_sessions(|sessions| sessions.bequest(now(), &client)).flatten()?;
+                        mesh.with_sessions(|sessions| sessions.will_replica(now(), &client)).flatten()?;
                     mesh.wills.lock().entrust(to, &client, bequest)
                 });
                 link.courier.send_list(wills.chain(sweep.map(|number| WillFrame::Sweep { number })));
@@ -97,12 +97,12 @@ impl Mesh {
                 self.with_sessions(|sessions| sessions.disarm_will(now(), &client, epoch));
             }
             Action::Note { owner, client, epoch } => {
-                if let Some(keeper) = self.keeper() {
+                if let Some(keeper) = self.spool_store() {
                     keeper.note_spent_will(owner, &client, epoch);
                 }
             }
             Action::Told { owner, client } => {
-                if let Some(keeper) = self.keeper() {
+                if let Some(keeper) = self.spool_store() {
                     keeper.forget_spent_will(owner, &client);
                 }
             }

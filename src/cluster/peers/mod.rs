@@ -18,7 +18,8 @@ use super::forgotten::{Floor, Forgotten};
 use super::membership::Member;
 use super::node_id::NodeId;
 use super::past::EarlierLife;
-use super::routes::{Digest, Position};
+use super::routes::Digest;
+use crate::log_position::LogPosition;
 use crate::seeded_bugs::{self, Bug};
 
 /// Peers that this node keeps track of at most; more are not let in.
@@ -326,10 +327,10 @@ impl Peers {
     }
 
     /// The control link that this node dialed is up, while its own log stands at `ours`.
-    pub(super) fn on_link_up(&mut self, id: NodeId, ours: Position) {
+    pub(super) fn on_link_up(&mut self, id: NodeId, ours: LogPosition) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         (peer.link_up, peer.has_ours, peer.have_theirs) = (true, false, false);
-        (peer.ours_at_link_up, peer.acked) = (ours, Position::NONE);
+        (peer.ours_at_link_up, peer.acked) = (ours, LogPosition::NONE);
         peer.link_error = None;
     }
 
@@ -368,7 +369,7 @@ impl Peers {
 
     /// Whether some peer has not got as far with this node's routes, and shows signs of life: it will, by gossip if there
     /// is no link.
-    pub(super) fn has_laggards(&self, now: Instant, position: Position) -> bool {
+    pub(super) fn has_laggards(&self, now: Instant, position: LogPosition) -> bool {
         let is_heard = |peer: &Peer| now.saturating_duration_since(peer.last_sign) < HEARD_WITHIN;
         self.peers.values().any(|peer| peer.counts && peer.acked < position && is_heard(peer))
     }
@@ -377,8 +378,8 @@ impl Peers {
     pub(super) fn on_ack(
         &mut self,
         id: NodeId,
-        position: Position,
-        ours: Position,
+        position: LogPosition,
+        ours: LogPosition,
         events: &mut Vec<PeerEvent>,
     ) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
@@ -411,7 +412,7 @@ impl Peers {
     }
 
     /// The peer's routes are applied here up to `position`.
-    pub(super) fn on_applied(&mut self, id: NodeId, position: Position, events: &mut Vec<PeerEvent>) {
+    pub(super) fn on_applied(&mut self, id: NodeId, position: LogPosition, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let is_whole = peer.claim.is_some_and(|claim| {
             claim.position.incarnation == peer.incarnation && claim.position <= position

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use super::disagreement::{Disagreement, Witnesses};
 use super::{HEARD_WITHIN, PeerState};
 use crate::cluster::node_id::NodeId;
-use crate::cluster::routes::{Digest, Position};
+use crate::cluster::routes::Digest;
+use crate::log_position::LogPosition;
 
 /// How long a node that starts waits for the routes of a peer that lives, and to which there is no link. By then only
 /// gossip brings them.
@@ -68,14 +69,14 @@ pub(in crate::cluster) struct Peer {
     /// What the peer says of its own routes.
     pub(in crate::cluster) claim: Option<Digest>,
     /// What the peer says it has of the routes of others.
-    pub(in crate::cluster) have: BTreeMap<NodeId, Position>,
+    pub(in crate::cluster) have: BTreeMap<NodeId, LogPosition>,
     /// Its own position and those of nodes that are there, as one number.
     pub(in crate::cluster) summary: Option<u64>,
     /// What the peer has acknowledged of this node's routes.
-    pub(in crate::cluster) acked: Position,
+    pub(in crate::cluster) acked: LogPosition,
     pub(super) heartbeat: u64,
     /// Where this node's log stood when the present link came up.
-    pub(super) ours_at_link_up: Position,
+    pub(super) ours_at_link_up: LogPosition,
     /// Whether it acknowledged that much on the present link.
     pub(super) has_ours: bool,
     /// Whether its whole table, as of the start of the present link, was applied here.
@@ -116,9 +117,9 @@ impl Peer {
             claim: None,
             have: BTreeMap::new(),
             summary: None,
-            acked: Position::NONE,
+            acked: LogPosition::NONE,
             heartbeat: 0,
-            ours_at_link_up: Position::NONE,
+            ours_at_link_up: LogPosition::NONE,
             has_ours: false,
             have_theirs: false,
             was_live: false,
@@ -229,7 +230,7 @@ impl Peer {
         self.claim = None;
         self.have.clear();
         self.summary = None;
-        self.acked = Position::NONE;
+        self.acked = LogPosition::NONE;
         (self.has_ours, self.have_theirs, self.was_live) = (false, false, false);
         (self.counts, self.is_down, self.has_left, self.gone_since) = (false, false, false, None);
         (self.witnesses, self.disagreement) = (Witnesses::new(now), None);

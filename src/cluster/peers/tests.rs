@@ -38,11 +38,11 @@ impl Case {
 
     fn link_up(&mut self) {
         self.events.clear();
-        let ours = Position { incarnation: 1, seq: 5 };
+        let ours = LogPosition { incarnation: 1, seq: 5 };
         self.peers.on_link_up(PEER, ours);
         self.peers.on_ack(PEER, ours, ours, &mut self.events);
         let incarnation = self.member.incarnation;
-        let claim = Digest { position: Position { incarnation, seq: 2 }, count: 0, hash: 0 };
+        let claim = Digest { position: LogPosition { incarnation, seq: 2 }, count: 0, hash: 0 };
         self.peers.on_claim(PEER, claim);
         self.peers.on_applied(PEER, claim.position, &mut self.events);
     }
@@ -96,18 +96,18 @@ fn a_peer_is_live_when_both_tables_are_in_step_on_a_link() {
             PeerEvent::Dial { peer: PEER, address: "a:1".to_owned() },
         ],
     );
-    let ours = Position { incarnation: 1, seq: 5 };
-    let claim = Digest { position: Position { incarnation: 1, seq: 2 }, count: 0, hash: 0 };
+    let ours = LogPosition { incarnation: 1, seq: 5 };
+    let claim = Digest { position: LogPosition { incarnation: 1, seq: 2 }, count: 0, hash: 0 };
     case.peers.on_link_up(PEER, ours);
     case.peers.on_claim(PEER, claim);
     case.events.clear();
-    case.peers.on_ack(PEER, Position { incarnation: 1, seq: 4 }, ours, &mut case.events);
-    case.peers.on_applied(PEER, Position { incarnation: 1, seq: 1 }, &mut case.events);
+    case.peers.on_ack(PEER, LogPosition { incarnation: 1, seq: 4 }, ours, &mut case.events);
+    case.peers.on_applied(PEER, LogPosition { incarnation: 1, seq: 1 }, &mut case.events);
     case.check(PeerState::Joining, &[]);
     case.peers.on_applied(PEER, claim.position, &mut case.events);
     case.check(PeerState::Joining, &[]);
     // The own log may be further by now.
-    let later = Position { incarnation: 1, seq: 6 };
+    let later = LogPosition { incarnation: 1, seq: 6 };
     case.peers.on_ack(PEER, ours, later, &mut case.events);
     case.check(PeerState::Live, &[PeerEvent::Live { peer: PEER }, PeerEvent::Counts { peer: PEER }]);
 }
@@ -116,7 +116,7 @@ fn a_peer_is_live_when_both_tables_are_in_step_on_a_link() {
 fn a_peer_that_has_the_routes_counts_even_when_no_link_can_be_made_to_it() {
     let mut case = Case::new();
     case.peers.on_link_down(case.now, PEER, "refused".to_owned());
-    let ours = Position { incarnation: 1, seq: 5 };
+    let ours = LogPosition { incarnation: 1, seq: 5 };
     case.events.clear();
     case.peers.on_ack(PEER, ours, ours, &mut case.events);
     case.peers.on_ack(PEER, ours, ours, &mut case.events);
@@ -447,7 +447,7 @@ fn a_node_that_starts_waits_for_the_routes_of_peers_that_live() {
     check("the link broke after that", &case, true);
 
     let mut case = Case::new();
-    case.peers.on_link_up(PEER, Position::NONE);
+    case.peers.on_link_up(PEER, LogPosition::NONE);
     check("the routes are on their way", &case, false);
     case.round(true);
     case.peers.on_link_down(case.now, PEER, "cut".to_owned());

@@ -7,11 +7,12 @@ use std::convert::Infallible;
 
 use crdts::{CmRDT, CvRDT, Dot, DotRange, VClock};
 
-use super::position::{Position, Writer};
+use super::position::Writer;
 use super::{Delta, Routes};
 use crate::cluster::node_id::NodeId;
+use crate::log_position::LogPosition;
 
-impl Position {
+impl LogPosition {
     /// The newest change at this position as a dot of `node`'s present life.
     #[must_use]
     pub fn dot(self, node: NodeId) -> Dot<Writer> {
@@ -37,7 +38,7 @@ impl CmRDT for Routes {
 
     /// Fails with the missing dots when the range would leave a gap.
     fn validate_op(&self, delta: &Delta) -> Result<(), DotRange<Writer>> {
-        let have = self.position(delta.owner).unwrap_or(Position::NONE);
+        let have = self.position(delta.owner).unwrap_or(LogPosition::NONE);
         let is_old_life = delta.since.incarnation < have.incarnation;
         let start = if have.incarnation == delta.since.incarnation { have.seq } else { 0 };
         if is_old_life || delta.since.seq <= start {

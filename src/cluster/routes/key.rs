@@ -1,8 +1,9 @@
 //! What a route says besides whose it is: filter, share group and class; and the changes made of it.
 
-use super::position::{Digest, Position};
+use super::position::Digest;
 use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
 use crate::cluster::node_id::NodeId;
+use crate::log_position::LogPosition;
 use crate::topic::{ShareName, TopicFilter};
 
 /// One element of the replicated set. Together with its owner it is a route.
@@ -80,7 +81,7 @@ pub struct Delta {
     /// Whose log.
     pub owner: NodeId,
     /// Where it starts: the receiver needs everything up to here.
-    pub since: Position,
+    pub since: LogPosition,
     /// In the order of their numbers.
     pub changes: Vec<Change>,
 }
@@ -88,9 +89,9 @@ pub struct Delta {
 impl Delta {
     /// Where the owner's log stands after the last change in here.
     #[must_use]
-    pub fn end(&self) -> Position {
+    pub fn end(&self) -> LogPosition {
         let seq = self.since.seq.saturating_add(self.changes.len() as u64);
-        Position { incarnation: self.since.incarnation, seq }
+        LogPosition { incarnation: self.since.incarnation, seq }
     }
 }
 
@@ -100,7 +101,7 @@ pub struct Snapshot {
     /// Whose routes.
     pub owner: NodeId,
     /// The prefix of the owner's log that they are the result of.
-    pub position: Position,
+    pub position: LogPosition,
     /// In no order that means anything.
     pub keys: Vec<RouteKey>,
 }

@@ -30,7 +30,7 @@ pub use self::load::Load;
 pub use self::log::LOG_BYTES_MAX;
 pub use self::nodes::{NODES_MAX, NodeIdx, NodeSet};
 pub use self::owner::{DELTA_BYTES_MAX, Tail};
-pub use self::position::{Digest, Position, Writer};
+pub use self::position::{Digest, Writer};
 pub use self::scan::{Scan, Scanned};
 #[cfg(test)]
 pub(in crate::cluster) use self::tests::Held;
@@ -39,6 +39,7 @@ use self::leaf::Leaf;
 use self::load::Sweep;
 use self::owner::Owner;
 use super::node_id::NodeId;
+use crate::log_position::LogPosition;
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, TopicFilter, TopicRef, Walk};
 
@@ -50,13 +51,13 @@ const _: () = assert!(NODES_MAX <= FLOORS_MAX);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
     /// It brought something new; the table is now at this position of the owner's log.
-    Advanced(Position),
+    Advanced(LogPosition),
     /// Nothing new; the table is at this position. Acknowledge it all the same.
-    Duplicate(Position),
+    Duplicate(LogPosition),
     /// Changes before it are missing: pull what follows this position.
     Gap {
         /// What the table has.
-        have: Position,
+        have: LogPosition,
     },
     /// From a life of the owner that is over.
     Stale,
@@ -117,7 +118,7 @@ impl Routes {
     pub fn new(me: NodeId, incarnation: u64, log_len_max: usize) -> Self {
         assert!(0 < incarnation, "incarnations count from 1");
         let mut own = Owner::new(me, incarnation, log_len_max);
-        own.restart_at(Position::start_of(incarnation));
+        own.restart_at(LogPosition::start_of(incarnation));
         Self {
             index: FilterIndex::new(),
             owners: vec![Some(own)],
@@ -139,12 +140,12 @@ impl Routes {
 
     /// The own log's position.
     #[must_use]
-    pub fn own_position(&self) -> Position {
+    pub fn own_position(&self) -> LogPosition {
         self.own().position
     }
 
     /// Adds an own route. Returns the position at which peers know it; nothing changes when it is there already.
-    pub fn advertise(&mut self, key: &RouteKey) -> Position {
+    pub fn advertise(&mut self, key: &RouteKey) -> LogPosition {
         if !self.contains(NodeIdx::ME, key) {
             self.change(NodeIdx::ME, &Change::Advertise(key.clone()));
         }
@@ -152,7 +153,7 @@ impl Routes {
     }
 
     /// Takes an own route out. Returns the position at which peers know that; nothing changes when there is none.
-    pub fn withdraw(&mut self, key: &RouteKey) -> Position {
+    pub fn withdraw(&mut self, key: &RouteKey) -> LogPosition {
         if self.contains(NodeIdx::ME, key) {
             self.change(NodeIdx::ME, &Change::Withdraw(key.clone()));
         }
@@ -161,8 +162,8 @@ impl Routes {
 
     /// The applied prefix of an owner's log; `None` when nothing of it was applied.
     #[must_use]
-    pub fn position(&self, owner: NodeId) -> Option<Position> {
-        self.owner(owner).map(|owner| owner.position).filter(|&position| position != Position::NONE)
+    pub fn position(&self, owner: NodeId) -> Option<LogPosition> {
+        self.owner(owner).map(|owner| owner.position).filter(|&position| position != LogPosition::NONE)
     }
 
     /// The highest incarnation of an owner that was heard of, even when nothing of it was applied yet.
@@ -174,7 +175,7 @@ impl Routes {
     /// What the table holds of an owner; `None` when nothing was applied.
     #[must_use]
     pub fn digest(&self, owner: NodeId) -> Option<Digest> {
-        self.owner(owner).map(Owner::digest).filter(|digest| digest.position != Position::NONE)
+        self.owner(owner).map(Owner::digest).filter(|digest| digest.position != LogPosition::NONE)
     }
 
     /// All digests, the own one included, in order of the ids.
@@ -193,7 +194,7 @@ impl Routes {
     /// about [`DELTA_BYTES_MAX`] bytes; call again from where the delta ends. A life that the peer does not know
     /// comes in one piece, so that it replaces the older one at once.
     #[must_use]
-    pub fn tail(&self, owner: NodeId, since: Position, changes_max: usize) -> Tail {
+    pub fn tail(&self, owner: NodeId, since: LogPosition, changes_max: usize) -> Tail {
         self.owner(owner).map_or(Tail::UpToDate, |owner| owner.tail(since, changes_max.max(1)))
     }
 

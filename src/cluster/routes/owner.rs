@@ -2,8 +2,9 @@
 
 use super::key::{Change, Delta, RouteKey};
 use super::log::Log;
-use super::position::{Digest, Position};
+use super::position::Digest;
 use crate::cluster::node_id::NodeId;
+use crate::log_position::LogPosition;
 
 /// Encoded routes in one delta or snapshot chunk; one with a single longer route is still made.
 pub const DELTA_BYTES_MAX: usize = 256 * 1_024;
@@ -24,7 +25,7 @@ pub enum Tail {
 pub(super) struct Owner {
     pub(super) id: NodeId,
     /// The prefix of the log that the table holds the result of.
-    pub(super) position: Position,
+    pub(super) position: LogPosition,
     /// The highest life that was heard of. While it is above `position.incarnation`, the routes of the older life
     /// stay in use, but only the new life's log or snapshot is taken.
     pub(super) announced: u64,
@@ -38,7 +39,7 @@ pub(super) struct Owner {
 impl Owner {
     pub(super) fn new(id: NodeId, announced: u64, log_len_max: usize) -> Self {
         let log = Log::new(log_len_max);
-        Self { id, position: Position::NONE, announced, count: 0, is_wrong: false, hash: 0, log }
+        Self { id, position: LogPosition::NONE, announced, count: 0, is_wrong: false, hash: 0, log }
     }
 
     pub(super) fn digest(&self) -> Digest {
@@ -51,7 +52,7 @@ impl Owner {
     }
 
     /// The changes behind `position`, if what the table holds is wrong and may be made anew from there.
-    pub(super) fn changes_to_repair(&self, position: Position) -> Option<impl Iterator<Item = &Change>> {
+    pub(super) fn changes_to_repair(&self, position: LogPosition) -> Option<impl Iterator<Item = &Change>> {
         let may_repair = self.is_wrong && position.incarnation == self.position.incarnation;
         self.log.after(position.seq).filter(|_| may_repair)
     }
@@ -75,7 +76,7 @@ impl Owner {
     }
 
     /// The set is now empty and stands at `position`; the log starts after it.
-    pub(super) fn restart_at(&mut self, position: Position) {
+    pub(super) fn restart_at(&mut self, position: LogPosition) {
         self.position = position;
         self.announced = self.announced.max(position.incarnation);
         self.count = 0;
@@ -89,12 +90,12 @@ impl Owner {
         self.log.held()
     }
 
-    pub(super) fn tail(&self, since: Position, changes_max: usize) -> Tail {
+    pub(super) fn tail(&self, since: LogPosition, changes_max: usize) -> Tail {
         if self.position <= since {
             return Tail::UpToDate;
         }
         let is_new_life = since.incarnation < self.position.incarnation;
-        let since = if is_new_life { Position::start_of(self.position.incarnation) } else { since };
+        let since = if is_new_life { LogPosition::start_of(self.position.incarnation) } else { since };
         let missing = self.position.seq - since.seq;
         let Some(newer) = self.log.after(since.seq) else { return Tail::SnapshotNeeded };
         let mut bytes = 0;

@@ -6,8 +6,9 @@ use std::mem;
 use super::Routes;
 use super::key::{Change, RouteKey, Snapshot};
 use super::nodes::NodeIdx;
-use super::position::{Digest, Position};
+use super::position::Digest;
 use crate::cluster::node_id::NodeId;
+use crate::log_position::LogPosition;
 use crate::topic::Walk;
 
 /// Scans that may be overtaken by more changes than the log keeps; then one is made without a pause.
@@ -21,7 +22,7 @@ pub struct Scan {
     owner: NodeId,
     node: NodeIdx,
     /// The table stood here when the scan began.
-    since: Position,
+    since: LogPosition,
     walk: Walk,
     keys: Vec<RouteKey>,
     /// The changes since then, and what the table holds after them; once all slices were looked at.

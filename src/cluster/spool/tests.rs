@@ -12,7 +12,7 @@ use crate::topic::TopicRef;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-fn message(now: Instant, number: u64, expiry: Option<Duration>) -> Entrusted {
+fn message(now: Instant, number: u64, expiry: Option<Duration>) -> SpooledMessage {
     let publication = Publication {
         topic: TopicRef::parse("a").unwrap(),
         payload: b"",
@@ -22,8 +22,8 @@ fn message(now: Instant, number: u64, expiry: Option<Duration>) -> Entrusted {
         expires_at: expiry.map(|expiry| now + expiry),
         publisher: None,
     };
-    let mark = Mark { incarnation: 1, number };
-    Entrusted {
+    let mark = LogPosition { incarnation: 1, seq: number };
+    SpooledMessage {
         mark,
         seq: number,
         purpose: Purpose::Deliver,
@@ -42,14 +42,14 @@ fn filled(now: Instant, numbers: std::ops::RangeInclusive<u64>) -> Spool {
 fn sent(spool: &mut Spool, now: Instant) -> Vec<(u64, u64)> {
     let mut sent = Vec::new();
     while let Some(Next { message, before, .. }) = spool.next(now) {
-        sent.push((message.mark.number, before.number));
+        sent.push((message.mark.seq, before.seq));
         spool.on_sent();
     }
     sent
 }
 
-fn mark(number: u64) -> Mark {
-    Mark { incarnation: 1, number }
+fn mark(number: u64) -> LogPosition {
+    LogPosition { incarnation: 1, seq: number }
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn each_connection_begins_where_the_peer_is() {
     let now = clock::now();
     let mut spool = filled(now, 1..=4);
     assert_eq!(sent(&mut spool, now), [], "nobody has said where to begin");
-    spool.open(Mark::default());
+    spool.open(LogPosition::default());
     assert_eq!(sent(&mut spool, now), [(1, 0), (2, 1), (3, 2), (4, 3)]);
     spool.on_kept(mark(2));
     assert_eq!((spool.size().0, spool.gone_through()), (2, 2));
@@ -80,7 +80,7 @@ fn what_was_there_at_a_time_is_sent_though_more_has_come_since() {
     spool.append(now, message(now, 3, None), false).unwrap();
     let is_sent = |spool: &Spool| spool.first_unsent().is_none_or(|unsent| newest < unsent);
     assert!(!is_sent(&spool), "the peer has not said where to begin");
-    spool.open(Mark::default());
+    spool.open(LogPosition::default());
     for expected in [false, true, true] {
         assert!(spool.next(now).is_some());
         spool.on_sent();
@@ -93,7 +93,7 @@ fn what_was_there_at_a_time_is_sent_though_more_has_come_since() {
 fn a_peer_cannot_keep_what_it_was_not_sent() {
     let now = clock::now();
     let mut spool = filled(now, 1..=2);
-    spool.open(Mark::default());
+    spool.open(LogPosition::default());
     spool.on_kept(mark(2));
     assert_eq!(spool.size().0, 2);
 }
@@ -107,7 +107,7 @@ fn what_is_too_old_or_has_expired_leaves_and_says_why() {
         spool.append(now, message(now, number, expiry), true).unwrap();
     }
     assert_eq!(spool.store(now).count(), 3);
-    spool.open(Mark::default());
+    spool.open(LogPosition::default());
     assert!(spool.next(now).is_some_and(|next| next.is_late));
     assert_eq!(sent(&mut spool, now + second), [(1, 0), (3, 1)]);
     assert_eq!(spool.take_gone(), Gone { expired: 1, too_old: 0, stored: vec![mark(2)] });
@@ -122,7 +122,7 @@ fn what_is_too_old_or_has_expired_leaves_and_says_why() {
 fn only_what_comes_while_the_peer_is_away_is_late() {
     let now = clock::now();
     let late = |spool: &mut Spool| {
-        spool.open(Mark::default());
+        spool.open(LogPosition::default());
         let mut late = Vec::new();
         while let Some(next) = spool.next(now) {
             late.push(next.is_late);
@@ -146,7 +146,7 @@ fn what_waits_for_a_group_goes_to_others_while_the_peer_is_away() {
     let of_group = |number, share: &Arc<SubscriptionFilter>, qos| {
         let kept = message(now, number, None);
         let message = Publication { qos, ..kept.message.publication() }.to_message();
-        Entrusted { purpose: Purpose::Share(Arc::clone(share)), message, ..kept }
+        SpooledMessage { purpose: Purpose::Share(Arc::clone(share)), message, ..kept }
     };
     let mut spool = Spool::new(1, usize::MAX);
     let (once, again) = (Qos::ExactlyOnce, Qos::AtLeastOnce);
@@ -154,9 +154,9 @@ fn what_waits_for_a_group_goes_to_others_while_the_peer_is_away() {
         spool.append(now, of_group(number, share, qos), true).unwrap();
     }
     spool.append(now, message(now, 4, None), true).unwrap();
-    spool.open(Mark::default());
+    spool.open(LogPosition::default());
     sent(&mut spool, now);
-    let numbers = |taken: Vec<Entrusted>| taken.iter().map(|it| it.mark.number).collect::<Vec<_>>();
+    let numbers = |taken: Vec<SpooledMessage>| taken.iter().map(|it| it.mark.seq).collect::<Vec<_>>();
     assert_eq!(numbers(spool.reserve_shared(&one, 9)), [0; 0], "the peer is there");
     spool.on_lost();
     spool.append(now, of_group(5, &one, once), true).unwrap();
@@ -166,7 +166,7 @@ fn what_waits_for_a_group_goes_to_others_while_the_peer_is_away() {
         [2, 5],
         "the peer may have the first, which comes once"
     );
-    spool.open(Mark::default());
+    spool.open(LogPosition::default());
     assert_eq!(sent(&mut spool, now), [(1, 0)], "the next one may be somebody else's by now");
     assert_eq!(spool.end_reservation(Some(mark(2))), 1);
     assert_eq!(sent(&mut spool, now), [(3, 1), (4, 3), (5, 4), (6, 5)]);
@@ -185,7 +185,7 @@ fn what_has_qos_0_waits_behind_the_others_and_for_nobody_who_is_down() {
     let fleeting = |number| {
         let kept = message(now, number, None);
         let message = Publication { qos: Qos::AtMostOnce, ..kept.message.publication() }.to_message();
-        Entrusted { message, ..kept }
+        SpooledMessage { message, ..kept }
     };
     let mut spool = Spool::new(1, 4 * fleeting(1).cost());
     spool.append(now, message(now, 1, None), false).unwrap();
@@ -193,7 +193,7 @@ fn what_has_qos_0_waits_behind_the_others_and_for_nobody_who_is_down() {
     assert_eq!(spool.append(now, fleeting(3), false), Err(NoRoom));
     spool.append(now, message(now, 4, None), false).unwrap();
     assert_eq!((spool.on_down(), spool.size().0), (1, 2));
-    spool.open(Mark::default());
+    spool.open(LogPosition::default());
     assert_eq!(sent(&mut spool, now), [(1, 0), (4, 1)]);
 }
 
@@ -203,7 +203,7 @@ fn only_what_waits_long_enough_is_stored_and_once() {
     let later = now + Duration::from_millis(500);
     let mut spool = filled(now, 1..=2);
     spool.append(later, message(now, 3, None), false).unwrap();
-    let stored = |spool: &mut Spool, at| spool.store(at).map(|it| it.mark.number).collect::<Vec<_>>();
+    let stored = |spool: &mut Spool, at| spool.store(at).map(|it| it.mark.seq).collect::<Vec<_>>();
     assert_eq!(stored(&mut spool, now), [1, 2]);
     assert_eq!((stored(&mut spool, now), spool.stored_through()), (vec![], 2));
     assert_eq!((stored(&mut spool, later), spool.stored_through()), (vec![3], 3));
@@ -259,16 +259,16 @@ fn every_message_is_taken_once_whatever_happens_to_either_end() {
         let (mut random, now) = (StdRng::seed_from_u64(seed), clock::now());
         let (mut incarnation, mut number, mut published) = (1, 0, 0);
         let mut spool = Spool::new(incarnation, usize::MAX);
-        let mut disk: Vec<Entrusted> = Vec::new();
+        let mut disk: Vec<SpooledMessage> = Vec::new();
         let mut receiver = Receiver::default();
-        let mut link: VecDeque<(Mark, Mark, u64)> = VecDeque::new();
+        let mut link: VecDeque<(LogPosition, LogPosition, u64)> = VecDeque::new();
         for step in 0..600 {
             let is_calm = 500 < step;
             match random.random_range(0..if is_calm { 60 } else { 100 }) {
                 0..20 if !is_calm => {
                     (number, published) = (number + 1, published + 1);
-                    let mark = Mark { incarnation, number };
-                    let entrusted = Entrusted { mark, ..message(now, published, None) };
+                    let mark = LogPosition { incarnation, seq: number };
+                    let entrusted = SpooledMessage { mark, ..message(now, published, None) };
                     spool.append(now, entrusted, false).unwrap();
                     // Its publisher hears of it when it is on a disk; this one waits for the sender's.
                     disk.extend(spool.store(now).cloned());

@@ -10,11 +10,11 @@ const OWNER: NodeId = NodeId::new(2);
 const NEAR: NodeId = NodeId::new(3);
 const FAR: NodeId = NodeId::new(4);
 
-fn at(incarnation: u64, seq: u64) -> Position {
-    Position { incarnation, seq }
+fn at(incarnation: u64, seq: u64) -> LogPosition {
+    LogPosition { incarnation, seq }
 }
 
-fn digest(position: Position) -> Digest {
+fn digest(position: LogPosition) -> Digest {
     Digest { position, count: 0, hash: 0 }
 }
 
@@ -47,13 +47,13 @@ impl Bench {
     }
 
     /// Takes `count` changes of OWNER's log after `since`.
-    fn apply(&mut self, since: Position, count: u64) {
+    fn apply(&mut self, since: LogPosition, count: u64) {
         let changes = (since.seq..since.seq + count).map(change).collect();
         let applied = self.routes.on_delta(&Delta { owner: OWNER, since, changes });
         assert!(matches!(applied, Applied::Advanced(_)), "{applied:?}");
     }
 
-    fn claim(&mut self, ms: u64, peer: NodeId, position: Position) {
+    fn claim(&mut self, ms: u64, peer: NodeId, position: LogPosition) {
         if peer == OWNER {
             self.sync.on_digest(self.now(ms), OWNER, digest(position));
         } else {
@@ -62,7 +62,7 @@ impl Bench {
     }
 
     #[track_caller]
-    fn check(&mut self, ms: u64, expected: Option<(NodeId, Option<Position>)>) {
+    fn check(&mut self, ms: u64, expected: Option<(NodeId, Option<LogPosition>)>) {
         let mut actions = Vec::new();
         self.sync.on_timeout(self.now(ms), &self.routes, &mut actions);
         let expected: Vec<_> =
@@ -238,7 +238,7 @@ fn a_forgotten_owner_is_not_pulled_from_third_parties() {
     bench.check_deadline(None);
     bench.routes.set_live(OWNER, true);
     bench.check(400, None);
-    bench.check(600, Some((OWNER, Some(Position::NONE))));
+    bench.check(600, Some((OWNER, Some(LogPosition::NONE))));
 }
 
 #[test]

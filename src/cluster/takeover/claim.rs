@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use super::{
     Action, Arrived, Claimed, DEPARTURE_MAX, Demand, FETCHES_MAX, Failure, Fetch, MoveId, OFFERS_MAX,
-    OLD_MIN, Older, Search, Takeover, Ticket, Wish,
+    OLD_MIN, Older, Search, Takeover, TakeoverRequest, Ticket,
 };
 use crate::cluster::frame::{Applicant, SessionFrame};
 use crate::cluster::node_id::NodeId;
@@ -64,7 +64,7 @@ pub(super) struct Claim {
     /// Who made that claim, when it has not asked this node since.
     winner: Option<NodeId>,
     /// Wishes for the session under a higher epoch; they are dealt with when the session has come to rest here.
-    pub(super) blocked: Vec<Wish>,
+    pub(super) blocked: Vec<TakeoverRequest>,
     /// Who else has a session of the client, as was learnt too late to ask within this claim.
     held: Vec<(NodeId, Stamp)>,
     /// Another user's node was told that nothing is here for it, and nobody has looked whose the session is.

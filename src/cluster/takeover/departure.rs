@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use super::{Action, DEPARTURE_MAX, MoveId, Takeover, Wish, Yielded};
+use super::{Action, DEPARTURE_MAX, MoveId, Takeover, TakeoverReply, TakeoverRequest};
 use crate::cluster::frame::{Applicant, SessionFrame};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
@@ -59,7 +59,7 @@ impl Moved {
 /// A session on its way to another node.
 #[derive(Debug)]
 pub(super) struct Departure {
-    wish: Wish,
+    wish: TakeoverRequest,
     state: State,
     /// What is sent in place of a session: messages that one has left behind, and its epoch.
     stranded: Option<(Stamp, Box<Snapshot>)>,
@@ -69,7 +69,7 @@ pub(super) struct Departure {
     pub(super) is_orphaned: bool,
     pub(super) deadline: Instant,
     /// Who else wants the session, after this.
-    pub(super) blocked: Vec<Wish>,
+    pub(super) blocked: Vec<TakeoverRequest>,
 }
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ enum State {
 }
 
 impl Departure {
-    fn new(now: Instant, wish: Wish, state: State, blocked: Vec<Wish>) -> Self {
+    fn new(now: Instant, wish: TakeoverRequest, state: State, blocked: Vec<TakeoverRequest>) -> Self {
         let deadline = now + DEPARTURE_MAX;
         Self { wish, state, stranded: None, has_set_out: false, is_orphaned: false, deadline, blocked }
     }
@@ -108,7 +108,7 @@ impl Departure {
 }
 
 impl Takeover {
-    pub(super) fn on_wish(&mut self, now: Instant, wish: Wish, out: &mut Vec<Action>) {
+    pub(super) fn on_wish(&mut self, now: Instant, wish: TakeoverRequest, out: &mut Vec<Action>) {
         let known = self.departures.get(&wish.id).map(|departure| &departure.state);
         if matches!(known, Some(State::Withdrawing(_) | State::Tail(..))) {
             return; // The new owner has the session: this is an older copy of its question.
@@ -143,7 +143,13 @@ impl Takeover {
         self.depart(now, wish, Vec::new(), out);
     }
 
-    fn depart(&mut self, now: Instant, wish: Wish, blocked: Vec<Wish>, out: &mut Vec<Action>) {
+    fn depart(
+        &mut self,
+        now: Instant,
+        wish: TakeoverRequest,
+        blocked: Vec<TakeoverRequest>,
+        out: &mut Vec<Action>,
+    ) {
         let id = wish.id;
         self.leaving.insert(wish.client.clone(), id);
         out.push(Action::Yield(wish.clone()));
@@ -154,30 +160,36 @@ impl Takeover {
     /// Whether the broker is still to be asked for the session by [`Action::Yield`]. A peer that asks again under the same number has
     /// another epoch by then, and only its last question is answered.
     #[must_use]
-    pub fn is_wanted(&self, wish: &Wish) -> bool {
+    pub fn is_wanted(&self, wish: &TakeoverRequest) -> bool {
         let departure = self.departures.get(&wish.id).filter(|it| it.wish == *wish);
         departure.is_some_and(|it| matches!(it.state, State::Asked | State::Sent))
     }
 
     /// The broker's answer to [`Action::Yield`].
-    pub fn on_yielded(&mut self, now: Instant, wish: Wish, yielded: Yielded, out: &mut Vec<Action>) {
+    pub fn on_yielded(
+        &mut self,
+        now: Instant,
+        wish: TakeoverRequest,
+        yielded: TakeoverReply,
+        out: &mut Vec<Action>,
+    ) {
         let id = wish.id;
         let MoveId { to, request } = id;
         let is_wanted = self.is_wanted(&wish);
         if let Some(departure) = self.departures.get_mut(&id).filter(|_| !is_wanted) {
             // The peer has asked again since, and the broker answers that, too.
-            departure.has_set_out |= matches!(yielded, Yielded::Session(..));
+            departure.has_set_out |= matches!(yielded, TakeoverReply::Session(..));
             return;
         }
         let Some(departure) = self.departures.get_mut(&id) else {
             // Given up meanwhile.
-            if matches!(yielded, Yielded::Session(..)) {
+            if matches!(yielded, TakeoverReply::Session(..)) {
                 out.push(Action::Keep { client: wish.client, id });
             }
             return;
         };
         match yielded {
-            Yielded::Session(snapshot, epoch) => {
+            TakeoverReply::Session(snapshot, epoch) => {
                 departure.state = State::Sent;
                 departure.deadline = now + DEPARTURE_MAX;
                 let stranded = departure.stranded.take();
@@ -187,7 +199,7 @@ impl Takeover {
                 }
                 return;
             }
-            Yielded::Nothing => {
+            TakeoverReply::Nothing => {
                 let stranded = departure.stranded.take();
                 let stranded = stranded.or_else(|| {
                     let is_for_them = wish.joins || wish.clean;
@@ -207,13 +219,15 @@ impl Takeover {
                 };
                 out.push(Action::Send { to, frame });
             }
-            Yielded::NotTheirs => out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } }),
-            Yielded::Newer(epoch) if wish.joins => {
+            TakeoverReply::NotTheirs => {
+                out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } })
+            }
+            TakeoverReply::Newer(epoch) if wish.joins => {
                 out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch } });
             }
             // The wish was under way for long and its client has come here since; or the clock there is behind, and its
             // client is still waiting. That node knows.
-            Yielded::Newer(epoch) => {
+            TakeoverReply::Newer(epoch) => {
                 out.push(Action::Send { to, frame: SessionFrame::Held(vec![(wish.client.clone(), epoch)]) });
             }
         }
@@ -252,7 +266,7 @@ impl Takeover {
             // The departure was given up here, but not there. Whether the session is still what was sent then, the
             // broker knows by the epoch.
             let by = Applicant::Unsaid;
-            let wish = Wish { id, client: client.clone(), clean: false, joins: false, epoch, by };
+            let wish = TakeoverRequest { id, client: client.clone(), clean: false, joins: false, epoch, by };
             Departure::new(now, wish, State::Sent, Vec::new())
         });
         match &departure.state {
@@ -302,7 +316,7 @@ impl Takeover {
     }
 
     /// Deals with wishes that had to wait.
-    pub(super) fn unblock(&mut self, now: Instant, wishes: Vec<Wish>, out: &mut Vec<Action>) {
+    pub(super) fn unblock(&mut self, now: Instant, wishes: Vec<TakeoverRequest>, out: &mut Vec<Action>) {
         for wish in wishes {
             self.on_wish(now, wish, out);
         }

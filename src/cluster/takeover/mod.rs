@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use self::claim::Claim;
 use self::departure::{Departure, Moved};
-use self::stranded::Stranded;
+use self::stranded::LateMessages;
 use self::tails::Tails;
 use super::frame::{Applicant, SessionFrame};
 use super::node_id::{NodeId, first_number};
@@ -48,7 +48,7 @@ pub struct MoveId {
 
 /// A peer's wish to have a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct TakeoverRequest {
     /// Who wants it.
     pub id: MoveId,
     /// Whose session.
@@ -63,7 +63,7 @@ pub struct Wish {
     pub by: Applicant,
 }
 
-impl Wish {
+impl TakeoverRequest {
     /// Whether the same node wants the session for the same client again, and waits for the answer to that only.
     fn is_replaced_by(&self, later: &Self) -> bool {
         self.id.to == later.id.to && !self.by.is_another_than(&later.by)
@@ -79,9 +79,9 @@ pub struct Demand {
     pub by: Applicant,
 }
 
-/// What the broker does about a [`Wish`].
+/// What the broker does about a [`TakeoverRequest`].
 #[derive(Debug)]
-pub enum Yielded {
+pub enum TakeoverReply {
     /// There is no such session, or no more.
     Nothing,
     /// The session here has a higher epoch.
@@ -146,7 +146,7 @@ pub enum Action {
         snapshot: Box<Snapshot>,
     },
     /// Ask the broker for the session and report with [`Takeover::on_yielded`].
-    Yield(Wish),
+    Yield(TakeoverRequest),
     /// The move is off: the session stays here.
     Keep {
         /// Whose.
@@ -294,7 +294,7 @@ pub struct Takeover {
     /// Where sessions went that have left lately.
     moved: Moved,
     /// Messages that came too late for the sessions that they were for.
-    stranded: BTreeMap<ClientId, Stranded>,
+    stranded: BTreeMap<ClientId, LateMessages>,
     /// What has come behind sessions lately.
     tails: Tails,
 }
@@ -333,7 +333,7 @@ impl Takeover {
         match frame {
             SessionFrame::Req { request, client, clean, joins, epoch, by } => {
                 let id = MoveId { to: from, request };
-                self.on_wish(now, Wish { id, client, clean, joins, epoch, by }, out);
+                self.on_wish(now, TakeoverRequest { id, client, clean, joins, epoch, by }, out);
             }
             SessionFrame::NotTheirs { request } => self.on_not_theirs(now, from, request, out),
             SessionFrame::Unknown { request } => self.on_unknown(now, from, request, out),

@@ -17,7 +17,7 @@ const SEEK_MAX: Duration = Duration::from_secs(300);
 
 /// Of one client.
 #[derive(Debug)]
-pub(super) struct Stranded {
+pub(super) struct LateMessages {
     /// Of the session that they were put into.
     epoch: Stamp,
     /// Whose they are, where that is known.
@@ -57,7 +57,7 @@ impl Takeover {
             messages.remains.extend(later.remains);
         }
         let messages = Box::new(messages);
-        let stranded = Stranded { epoch, of, messages, seek_at: now, until: now + SEEK_MAX };
+        let stranded = LateMessages { epoch, of, messages, seek_at: now, until: now + SEEK_MAX };
         self.stranded.insert(client, stranded);
     }
 

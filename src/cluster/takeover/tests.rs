@@ -138,13 +138,13 @@ fn a_request_that_comes_again_does_not_cost_the_tail() {
     takeover.on_frame(now, node(1), request_of(epoch), &mut out);
     let Some(Action::Yield(wish)) = out.pop() else { panic!("the session is not asked for") };
     let id = wish.id;
-    takeover.on_yielded(now, wish, Yielded::Session(Box::default(), epoch), &mut out);
+    takeover.on_yielded(now, wish, TakeoverReply::Session(Box::default(), epoch), &mut out);
     takeover.on_frame(now, node(1), SessionFrame::Done { request: 7, client: client(), epoch }, &mut out);
     out.clear();
     takeover.on_frame(now, node(1), request_of(epoch), &mut out);
     for action in std::mem::take(&mut out) {
         if let Action::Yield(wish) = action {
-            takeover.on_yielded(now, wish, Yielded::Nothing, &mut out);
+            takeover.on_yielded(now, wish, TakeoverReply::Nothing, &mut out);
         }
     }
     takeover.on_withdrawn(now, id, Snapshot::of_queue([]), &mut out);
@@ -161,10 +161,10 @@ fn a_late_answer_to_a_question_does_not_end_the_next_one_of_the_same_number() {
     };
     let (first, second) = (ask(&mut takeover, 1), ask(&mut takeover, 2));
     let mut out = Vec::new();
-    takeover.on_yielded(now, first, Yielded::Nothing, &mut out);
+    takeover.on_yielded(now, first, TakeoverReply::Nothing, &mut out);
     assert!(out.is_empty(), "{out:?}");
     let epoch = second.epoch;
-    takeover.on_yielded(now, second, Yielded::Session(Box::default(), epoch), &mut out);
+    takeover.on_yielded(now, second, TakeoverReply::Session(Box::default(), epoch), &mut out);
     assert!(matches!(out[..], [Action::SendSession { begin: Some(_), .. }]), "{out:?}");
 }
 
@@ -183,8 +183,8 @@ fn a_session_that_set_out_for_its_user_stays_when_the_next_one_is_another() {
     });
     let [first, second] = wishes;
     // Both answers have waited for what the client had published.
-    takeover.on_yielded(now, first, Yielded::Session(Box::default(), epochs[0]), &mut out);
-    takeover.on_yielded(now, second, Yielded::NotTheirs, &mut out);
+    takeover.on_yielded(now, first, TakeoverReply::Session(Box::default(), epochs[0]), &mut out);
+    takeover.on_yielded(now, second, TakeoverReply::NotTheirs, &mut out);
     assert!(out.iter().any(|it| matches!(it, Action::Keep { .. })), "{out:?}");
     assert!(takeover.is_idle());
 }
@@ -262,7 +262,7 @@ fn a_session_that_sets_out_for_its_user_is_not_held_up_by_another_at_the_same_no
     takeover.on_frame(now, node(1), wish(8, "bob"), &mut out);
     assert!(out.is_empty(), "he waits: {out:?}");
     let epoch = anns.epoch;
-    takeover.on_yielded(now, anns, Yielded::Session(Box::default(), epoch), &mut out);
+    takeover.on_yielded(now, anns, TakeoverReply::Session(Box::default(), epoch), &mut out);
     assert!(matches!(out[..], [Action::SendSession { .. }]), "{out:?}");
     out.clear();
     takeover.on_frame(now, node(1), wish(9, "bob"), &mut out);

@@ -12,11 +12,11 @@ use crate::net::TcpListener;
 
 /// Whether nothing of the node is left in this one.
 fn is_gone_at(node: &Node, id: crate::cluster::NodeId) -> bool {
-    let status = node.cluster.status();
+    let status = node.cluster.admin().status();
     let page = node.metrics.encode().unwrap();
     status.nodes.iter().all(|seen| seen.id != id)
         && !page.contains(&format!("{{peer=\"{}\"}}", id.short()))
-        && node.cluster.beliefs().owners.iter().all(|belief| belief.owner != id)
+        && node.cluster.route_inspector().route_views().owners.iter().all(|belief| belief.owner != id)
         && !node.cluster.mesh.has_link(id)
 }
 
@@ -29,17 +29,20 @@ async fn a_forgotten_node_is_gone_everywhere_and_returns_only_in_a_new_life() {
     let address = victim.kill();
     for node in &nodes {
         until("it is down", || node.state_of(id) == Some(PeerState::Down)).await;
-        assert_eq!(node.cluster.routes().len(), 1, "masked, not forgotten");
+        assert_eq!(node.cluster.route_inspector().routes().len(), 1, "masked, not forgotten");
     }
     assert!(nodes[0].metrics.encode().unwrap().contains(&format!("route_lag{{peer=\"{}\"}}", id.short())));
 
-    let forgotten = nodes[0].cluster.forget("node2", false).unwrap();
+    let forgotten = nodes[0].cluster.membership().forget("node2", false).unwrap();
     assert_eq!((forgotten.id, forgotten.incarnation), (id, 1));
     for node in &nodes {
         until("it is gone", || is_gone_at(node, id)).await;
-        assert!(node.cluster.routes().is_empty());
+        assert!(node.cluster.route_inspector().routes().is_empty());
     }
-    assert_eq!(nodes[1].cluster.forget("node2", false), Err(ForgetError::Unknown("node2".to_owned())));
+    assert_eq!(
+        nodes[1].cluster.membership().forget("node2", false),
+        Err(ForgetError::Unknown("node2".to_owned()))
+    );
 
     // Whoever comes later hears that it is forgotten, not of it.
     let newcomer = Setup { seeds: seeds.clone(), ..Setup::default() };
@@ -51,10 +54,12 @@ async fn a_forgotten_node_is_gone_everywhere_and_returns_only_in_a_new_life() {
     // The same life again, as from a copy of its disk.
     let old = Setup { listen: address.clone(), seeds: seeds.clone(), ..Setup::default() };
     let old = Node::start(2, &old).await;
-    old.cluster.advertise(&super::node::route("from/the/dead"));
+    old.cluster.routing().advertise(&super::node::route("from/the/dead"));
     until("it is refused", || 0 < nodes[0].rejected("gossip_twin")).await;
     assert!(!old.cluster.is_ready());
-    assert!(nodes.iter().all(|node| is_gone_at(node, id) && node.cluster.routes().is_empty()));
+    assert!(
+        nodes.iter().all(|node| is_gone_at(node, id) && node.cluster.route_inspector().routes().is_empty())
+    );
     old.kill();
 
     let new = Setup { incarnation: 2, listen: address, seeds, ..Setup::default() };
@@ -75,17 +80,20 @@ async fn a_live_node_is_forgotten_by_force_only_and_then_it_knows() {
     Node::converged(&nodes).await;
     let ambiguous =
         ForgetError::Ambiguous { word: "node3".to_owned(), nodes: vec![nodes[2].id, nodes[3].id] };
-    assert_eq!(nodes[0].cluster.forget("node3", true), Err(ambiguous));
+    assert_eq!(nodes[0].cluster.membership().forget("node3", true), Err(ambiguous));
     let alive = ForgetError::Alive { name: "node2".to_owned(), state: "live" };
-    assert_eq!(nodes[0].cluster.forget(&id.to_string(), false), Err(alive));
-    assert_eq!(nodes[0].cluster.forget("node1", true), Err(ForgetError::Own("node1".to_owned())));
+    assert_eq!(nodes[0].cluster.membership().forget(&id.to_string(), false), Err(alive));
+    assert_eq!(
+        nodes[0].cluster.membership().forget("node1", true),
+        Err(ForgetError::Own("node1".to_owned()))
+    );
     assert_eq!(nodes[0].publish("t", b"x"), 1, "nothing happened");
     nodes[2].reachable("theirs").await;
     until("it has the route", || nodes[1].publish("theirs", b"x") == 1).await;
     until("it is acknowledged", || nodes[1].unacked(nodes[2].id) == 0).await;
 
-    nodes[0].cluster.forget(&id.to_string(), true).unwrap();
-    until("it knows", || nodes[1].cluster.is_forgotten()).await;
+    nodes[0].cluster.membership().forget(&id.to_string(), true).unwrap();
+    until("it knows", || nodes[1].cluster.membership().is_forgotten()).await;
     assert!(!nodes[1].cluster.is_ready());
     check_alone(&nodes[1]).await;
     for node in [&nodes[0], &nodes[2]] {
@@ -98,8 +106,8 @@ async fn a_live_node_is_forgotten_by_force_only_and_then_it_knows() {
 
 /// A node that knows that it was forgotten has nobody, promises nothing, and says so.
 async fn check_alone(node: &Node) {
-    until("it has parted from all", || node.cluster.status().nodes.len() == 1).await;
-    let status = node.cluster.status();
+    until("it has parted from all", || node.cluster.admin().status().nodes.len() == 1).await;
+    let status = node.cluster.admin().status();
     let own = &status.nodes[0];
     assert_eq!((own.state, own.reason.contains("restart it"), status.converged), ("forgotten", true, false));
     assert!(!status.partition_suspected);
@@ -107,7 +115,7 @@ async fn check_alone(node: &Node) {
     // It knows a moment before it has taken the links away.
     until("nothing is sent to anybody", || node.publish("theirs", b"x") == 0).await;
     let topic = crate::topic::TopicRef::parse("theirs").unwrap();
-    assert_eq!(node.cluster.explain(topic, Qos::AtLeastOnce).len(), 0);
+    assert_eq!(node.cluster.admin().explain(topic, Qos::AtLeastOnce).len(), 0);
     // Nobody is waited for.
     let reach = node.reachable("mine").await;
     assert_eq!((reach.peers, reach.acknowledged), (0, 0));
@@ -134,8 +142,8 @@ async fn what_a_forgotten_node_had_on_its_way_is_dropped_and_counted() {
         assert_eq!(nodes[1].publish("theirs", b"x"), 1);
     }
     assert_eq!(nodes[1].unacked(nodes[0].id), 7);
-    nodes[0].cluster.forget("node2", true).unwrap();
-    until("it hears so by gossip", || nodes[1].cluster.is_forgotten()).await;
+    nodes[0].cluster.membership().forget("node2", true).unwrap();
+    until("it hears so by gossip", || nodes[1].cluster.membership().is_forgotten()).await;
     check_alone(&nodes[1]).await;
     // They leave the link's account before they are counted.
     until("they are counted", || 0 < nodes[1].dropped_as(DropReason::PeerDown)).await;
@@ -182,7 +190,7 @@ async fn a_node_that_has_no_link_learns_by_gossip_who_is_forgotten() {
     nodes.remove(1).kill();
     until("it is down", || nodes[0].state_of(id) == Some(PeerState::Down)).await;
     assert_eq!(nodes[0].state_of(far), Some(PeerState::Suspect), "there is no link");
-    nodes[0].cluster.forget("node2", false).unwrap();
+    nodes[0].cluster.membership().forget("node2", false).unwrap();
     for node in &nodes {
         until("it is gone", || is_gone_at(node, id)).await;
     }
@@ -200,7 +208,7 @@ async fn a_node_that_is_gone_for_long_is_cleaned_away_and_let_in_again() {
     let addresses = [left.address(), killed.kill()];
     left.leave().await;
     until("both are gone", || ids.iter().all(|&id| is_gone_at(&nodes[0], id))).await;
-    assert!(nodes[0].cluster.routes().is_empty());
+    assert!(nodes[0].cluster.route_inspector().routes().is_empty());
     let seeds = vec![nodes[0].address()];
     for (number, listen) in [3, 2].into_iter().zip(addresses) {
         let setup = Setup { incarnation: 2, listen, seeds: seeds.clone(), ..setup.clone() };
@@ -218,19 +226,19 @@ async fn the_routes_of_a_node_that_leaves_are_dropped_at_once() {
     let id = leaver.id;
     leaver.cluster.mesh.start_leaving(true);
     until("it has left", || nodes[0].state_of(id) == Some(PeerState::Left)).await;
-    assert!(nodes[0].cluster.routes().is_empty());
+    assert!(nodes[0].cluster.route_inspector().routes().is_empty());
     // It owes nothing, whatever it still said of its routes.
     let lag = format!("flockmq_cluster_route_lag{{peer=\"{}\"}} 0\n", id.short());
     until("no lag is shown", || nodes[0].metrics.encode().unwrap().contains(&lag)).await;
     let agrees = format!("flockmq_cluster_route_digest_agrees{{peer=\"{}\"}} 1\n", id.short());
     assert!(nodes[0].metrics.encode().unwrap().contains(&agrees));
-    let status = nodes[0].cluster.status();
+    let status = nodes[0].cluster.admin().status();
     let left = status.nodes.iter().find(|node| node.id == id).unwrap();
     assert_eq!((left.state, left.lag, left.digest_agrees), ("left", 0, true));
     let topic = crate::topic::TopicRef::parse("mine").unwrap();
-    let hops = nodes[0].cluster.explain(topic, Qos::AtLeastOnce);
+    let hops = nodes[0].cluster.admin().explain(topic, Qos::AtLeastOnce);
     assert!(hops[0].why.contains("has left") && !hops[0].why.contains("not arrived"), "{hops:?}");
-    let node = nodes[0].cluster.forget("node2", false).unwrap();
+    let node = nodes[0].cluster.membership().forget("node2", false).unwrap();
     assert_eq!(node.id, id, "whoever has left can be forgotten");
     leaver.kill();
     Node::kill_all(nodes);
@@ -244,23 +252,23 @@ async fn a_node_that_starts_long_after_another_died_keeps_what_that_ones_session
     let mut nodes = Node::flock(2, &setup).await;
     let dead = nodes.remove(1);
     let id = dead.id;
-    dead.cluster.advertise(&RouteKey { durable: true, ..route("t") });
-    until("the route is known", || !nodes[0].cluster.routes().is_empty()).await;
+    dead.cluster.routing().advertise(&RouteKey { durable: true, ..route("t") });
+    until("the route is known", || !nodes[0].cluster.route_inspector().routes().is_empty()).await;
     dead.kill();
     until("it is down", || nodes[0].state_of(id) == Some(PeerState::Down)).await;
     registry.expire(id);
 
     nodes.push(Node::start(3, &setup).await);
-    until("the route is known", || !nodes[1].cluster.routes().is_empty()).await;
+    until("the route is known", || !nodes[1].cluster.route_inspector().routes().is_empty()).await;
     let publication = Publication { qos: Qos::AtLeastOnce, ..publish("t", b"x") };
     assert_eq!(nodes[1].forward(&publication), 1);
     until("it is down here too", || nodes[1].state_of(id) == Some(PeerState::Down)).await;
     assert_eq!(nodes[1].forward(&publication), 1);
     assert_eq!(nodes[1].cluster.mesh.spool_size(id).0, 2);
 
-    nodes[1].cluster.forget(&id.short(), false).unwrap();
+    nodes[1].cluster.membership().forget(&id.short(), false).unwrap();
     for node in &nodes {
-        until("it is forgotten everywhere", || node.cluster.routes().is_empty()).await;
+        until("it is forgotten everywhere", || node.cluster.route_inspector().routes().is_empty()).await;
     }
     assert_eq!(nodes[1].dropped_as(DropReason::PeerForgotten), 2);
     Node::kill_all(nodes);
@@ -272,18 +280,18 @@ async fn a_node_without_seeds_joins_by_any_node() {
     nodes[0].reachable("t").await;
     let alone = Node::start(3, &Setup::default()).await;
     until("it is ready", || alone.cluster.is_ready()).await;
-    let met = alone.cluster.join(&nodes[1].address()).await.unwrap();
+    let met = alone.cluster.membership().join(&nodes[1].address()).await.unwrap();
     assert_eq!((met.id, met.name.as_str()), (nodes[1].id, "node2"));
     assert_eq!(alone.publish("t", b"x"), 1, "the routes are here with the answer");
     nodes.push(alone);
     Node::converged(&nodes).await;
-    nodes[2].cluster.join(&nodes[1].address()).await.unwrap();
+    nodes[2].cluster.membership().join(&nodes[1].address()).await.unwrap();
     assert_eq!(nodes[1].rejected_by("mesh_"), 0, "asking who is there disturbs nobody");
 
     // And by a name.
     let alone = Node::start(4, &Setup::default()).await;
     let name = nodes[2].address().replace("127.0.0.1", "localhost");
-    alone.cluster.join(&name).await.unwrap();
+    alone.cluster.membership().join(&name).await.unwrap();
     nodes.push(alone);
     Node::converged(&nodes).await;
     Node::kill_all(nodes);
@@ -294,28 +302,34 @@ async fn a_node_that_cannot_join_says_why() {
     let node = Node::start(1, &Setup::default()).await;
     let check = async |setup: Setup, expected: &str| {
         let joiner = Node::start(2, &setup).await;
-        let error = joiner.cluster.join(&node.address()).await.unwrap_err().to_string();
+        let error = joiner.cluster.membership().join(&node.address()).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{expected:?} is not in {error:?}");
         joiner.kill();
     };
     check(Setup { secret: "fur", ..Setup::default() }, "another secret").await;
     check(Setup { name: "herd", ..Setup::default() }, "another cluster name").await;
 
-    let own = node.cluster.join(&node.address()).await.unwrap_err().to_string();
+    let own = node.cluster.membership().join(&node.address()).await.unwrap_err().to_string();
     assert!(own.contains("leads back to this node"), "{own}");
     let nowhere = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
-    let error = node.cluster.join(&nowhere).await.unwrap_err();
+    let error = node.cluster.membership().join(&nowhere).await.unwrap_err();
     assert!(matches!(&error, JoinError::Probe { address, .. } if *address == nowhere), "{error}");
     assert!(error.to_string().contains("refused"), "{error}");
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let error = node.cluster.join(&silent.local_addr().unwrap().to_string()).await.unwrap_err().to_string();
+    let error = node
+        .cluster
+        .membership()
+        .join(&silent.local_addr().unwrap().to_string())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("no answer within 3s"), "{error}");
 
     // TCP gets there, UDP does not.
     let other = Node::start(3, &Setup::default()).await;
     let (proxy, listener) = Proxy::unbound().await;
     proxy.lead_to(listener, other.cluster.local_addr());
-    let error = node.cluster.join(&proxy.address).await.unwrap_err();
+    let error = node.cluster.membership().join(&proxy.address).await.unwrap_err();
     assert!(matches!(&error, JoinError::NoGossip { name, .. } if name == "node3"), "{error}");
     Node::kill_all(vec![node, other]);
 }
@@ -334,9 +348,9 @@ async fn a_node_may_change_its_name_and_its_address() {
         Node::converged(&nodes).await;
         assert_ne!(nodes[1].address(), before);
         for other in [&nodes[0], &nodes[2]] {
-            let known = other.cluster.status().nodes.into_iter().find(|seen| seen.id == id).unwrap();
+            let known = other.cluster.admin().status().nodes.into_iter().find(|seen| seen.id == id).unwrap();
             assert_eq!((Some(known.name), known.address), (label.clone(), nodes[1].address()));
-            assert!(other.cluster.routes().is_empty());
+            assert!(other.cluster.route_inspector().routes().is_empty());
         }
     }
     Node::kill_all(nodes);
@@ -354,7 +368,7 @@ async fn all_nodes_may_restart_at_once() {
         nodes.push(Node::start(number, &setup).await);
     }
     Node::converged(&nodes).await;
-    assert!(nodes.iter().all(|node| node.cluster.routes().is_empty()));
+    assert!(nodes.iter().all(|node| node.cluster.route_inspector().routes().is_empty()));
     assert_eq!(nodes[0].reachable("new").await.acknowledged, 2);
     Node::kill_all(nodes);
 }
@@ -368,7 +382,7 @@ async fn nodes_meet_over_ipv6() {
     assert_eq!(nodes[1].publish("t", b"x"), 1);
     until("it arrives", || nodes[2].inbound.count() == 1).await;
     let alone = Node::start(9, &setup).await;
-    alone.cluster.join(&nodes[1].address()).await.unwrap();
+    alone.cluster.membership().join(&nodes[1].address()).await.unwrap();
     alone.kill();
     Node::kill_all(nodes);
 }

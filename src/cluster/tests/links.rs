@@ -155,14 +155,14 @@ async fn a_peer_without_a_link_is_suspect_and_still_learns_routes_by_gossip() {
     pair.proxy.refuse(true);
     until("the link is lost", || pair.sender.state_of(pair.receiver.id) == Some(PeerState::Suspect)).await;
     for n in 0..20 {
-        pair.sender.cluster.advertise(&route(&format!("by/gossip/{n}")));
+        pair.sender.cluster.routing().advertise(&route(&format!("by/gossip/{n}")));
     }
     until("the routes are there", || {
-        let routes = pair.receiver.cluster.routes();
+        let routes = pair.receiver.cluster.route_inspector().routes();
         (0..20).all(|n| routes.iter().any(|route| route.filter == format!("by/gossip/{n}")))
     })
     .await;
-    let status = pair.sender.cluster.status();
+    let status = pair.sender.cluster.admin().status();
     assert!(status.nodes[1].reason.starts_with("link: "), "{}", status.nodes[1].reason);
     assert!(!status.converged);
     // A barrier counts it, since its clients may publish; what gossip tells is an acknowledgement too.
@@ -209,10 +209,10 @@ async fn what_one_peer_cannot_tell_another_one_does() {
     registry.detour(id(1), id(2), proxy.address.clone());
     let first = Node::start(1, &setup).await;
     for n in 0..1_000 {
-        first.cluster.advertise(&route(&format!("many/{n}")));
+        first.cluster.routing().advertise(&route(&format!("many/{n}")));
     }
-    until("the third node knows them", || third.cluster.routes().len() == 1_000).await;
-    until("so does the second", || second.cluster.routes().len() == 1_000).await;
+    until("the third node knows them", || third.cluster.route_inspector().routes().len() == 1_000).await;
+    until("so does the second", || second.cluster.route_inspector().routes().len() == 1_000).await;
     assert_eq!(proxy.accepted(), 0);
     Node::kill_all(vec![first, second, third]);
 }
@@ -222,16 +222,16 @@ async fn a_large_table_comes_as_a_snapshot() {
     let setup = Setup { route_log_max: 100, ..Setup::default() };
     let first = Node::start(1, &setup).await;
     for n in 0..20_000 {
-        first.cluster.advertise(&route(&format!("building/{n}/+/temperature")));
+        first.cluster.routing().advertise(&route(&format!("building/{n}/+/temperature")));
     }
     let second = Node::start(2, &Setup { seeds: vec![first.address()], ..setup }).await;
     let nodes = [first, second];
     Node::converged(&nodes).await;
     let [first, second] = nodes;
-    assert_eq!(second.cluster.status().nodes[1].routes, 20_000);
+    assert_eq!(second.cluster.admin().status().nodes[1].routes, 20_000);
     assert_eq!(second.publish("building/19999/3/temperature", b"x"), 1);
-    first.cluster.withdraw(&route("building/19999/+/temperature"));
-    until("changes go on", || second.cluster.status().nodes[1].routes == 19_999).await;
+    first.cluster.routing().withdraw(&route("building/19999/+/temperature"));
+    until("changes go on", || second.cluster.admin().status().nodes[1].routes == 19_999).await;
     Node::kill_all(vec![first, second]);
 }
 
@@ -246,11 +246,11 @@ async fn a_table_arrives_in_parts_when_no_connection_lasts_for_all_of_it() {
         proxy.limit(100_000);
     }
     for n in 0..ROUTES {
-        pair.sender.cluster.advertise(&route(&format!("building/{n}/+/temperature")));
+        pair.sender.cluster.routing().advertise(&route(&format!("building/{n}/+/temperature")));
     }
     let before = pair.proxy.accepted();
     [&pair.proxy, &pair.back].into_iter().for_each(|proxy| proxy.refuse(false));
-    until("it is there", || ROUTES <= pair.receiver.cluster.routes().len()).await;
+    until("it is there", || ROUTES <= pair.receiver.cluster.route_inspector().routes().len()).await;
     let connections = pair.proxy.accepted() - before;
     assert!(4 < connections, "it took {connections} connections");
     pair.end();
@@ -266,8 +266,12 @@ async fn a_claim_waits_for_a_peer_whose_link_is_broken_for_a_moment() {
     let receiver = pair.receiver.id;
     until("the link is lost", || pair.sender.state_of(receiver) == Some(PeerState::Suspect)).await;
     let client = ClientId::parse("traveller", 64).unwrap();
-    let mut claim =
-        pair.sender.cluster.claim(&client, Demand::default()).expect("somebody may have the session");
+    let mut claim = pair
+        .sender
+        .cluster
+        .takeover()
+        .claim(&client, Demand::default())
+        .expect("somebody may have the session");
     assert!(timeout(Duration::ZERO, claim.settled()).await.is_err(), "nobody has answered");
     pair.proxy.refuse(false);
     assert_eq!(claim.settled().await, Claimed::Settled);

@@ -37,7 +37,7 @@ async fn a_release_with_a_newer_protocol_speaks_the_older_one_to_nodes_of_the_re
     Node::converged(&nodes).await;
     check_traffic(&nodes).await;
     for node in &nodes {
-        let status = node.cluster.status();
+        let status = node.cluster.admin().status();
         assert!(status.nodes.iter().all(|seen| seen.protocol == Some(1)), "{status:#?}");
         assert_eq!(node.rejected_by("mesh_"), 0);
     }
@@ -53,7 +53,7 @@ async fn releases_without_a_common_protocol_stay_apart_and_say_why() {
         until("it is suspect", || node.state_of(other) == Some(PeerState::Suspect)).await;
         until("it was counted", || 0 < node.rejected("mesh_version")).await;
         let reason = || {
-            let status = node.cluster.status();
+            let status = node.cluster.admin().status();
             status.nodes.into_iter().find(|seen| seen.id == other).map(|seen| (seen.protocol, seen.reason))
         };
         let said = |seen: Option<(Option<u8>, String)>| {
@@ -86,19 +86,19 @@ async fn a_node_without_a_feature_is_spared_its_frames_and_works_with_the_others
         for node in &nodes {
             until("it is down", || node.state_of(victim_id) == Some(PeerState::Down)).await;
         }
-        nodes[0].cluster.forget("node3", false).unwrap();
+        nodes[0].cluster.membership().forget("node3", false).unwrap();
         until("gossip says it to the other", || nodes[1].cluster.mesh.refuses(victim_id, 1)).await;
         check_traffic(&nodes).await;
         // And one that is itself forgotten hears it by gossip, while its links are closed without a word.
-        nodes[0].cluster.forget("node2", true).unwrap();
-        until("it knows", || nodes[1].cluster.is_forgotten()).await;
+        nodes[0].cluster.membership().forget("node2", true).unwrap();
+        until("it knows", || nodes[1].cluster.membership().is_forgotten()).await;
         until("it stops knocking", || nodes.iter().all(|node| !nodes[1].cluster.mesh.has_link(node.id)))
             .await;
         for node in &nodes {
             assert_eq!(node.rejected("mesh_frame"), 0, "feature {bit:#x}");
         }
         assert_eq!(nodes[0].publish("to/1", b"x"), 0);
-        nodes[0].cluster.advertise(&route("goes/on"));
+        nodes[0].cluster.routing().advertise(&route("goes/on"));
         Node::kill_all(nodes);
     }
 }

@@ -19,17 +19,17 @@ use super::PeerState;
 async fn a_route_reaches_every_peer_and_its_withdrawal_too() {
     let nodes = Node::flock(3, &Setup::default()).await;
     let key = node::route("sensors/+/temperature");
-    nodes[0].cluster.advertise(&key);
+    nodes[0].cluster.routing().advertise(&key);
     for node in &nodes {
         until("the route is everywhere", || {
-            let routes = node.cluster.routes();
+            let routes = node.cluster.route_inspector().routes();
             routes.iter().any(|route| route.filter == "sensors/+/temperature" && route.nodes == ["node1"])
         })
         .await;
     }
-    nodes[0].cluster.withdraw(&key);
+    nodes[0].cluster.routing().withdraw(&key);
     for node in &nodes {
-        until("the route is gone everywhere", || node.cluster.routes().is_empty()).await;
+        until("the route is gone everywhere", || node.cluster.route_inspector().routes().is_empty()).await;
     }
     Node::kill_all(nodes);
 }
@@ -39,11 +39,11 @@ async fn pages_of_routes_have_each_route_once_and_in_order() {
     let node = Node::start(1, &Setup::default()).await;
     let filters: Vec<String> = (100..350).map(|number| format!("t/{number}")).collect();
     for filter in filters.iter().rev() {
-        node.cluster.advertise(&node::route(filter));
+        node.cluster.routing().advertise(&node::route(filter));
     }
     let (mut listed, mut after) = (Vec::new(), String::new());
     loop {
-        let (routes, next) = node.cluster.routes_after(&after, 100);
+        let (routes, next) = node.cluster.route_inspector().routes_after(&after, 100);
         assert!(!routes.is_empty() && routes.len() <= 100);
         listed.extend(routes.into_iter().map(|route| route.filter));
         let Some(next) = next else { break };
@@ -117,8 +117,11 @@ async fn a_node_is_ready_and_converged_once_it_is_in_step_with_its_seeds() {
     assert!(!second.cluster.is_ready(), "it has not met its seed yet");
     until("it met its seed", || second.cluster.is_ready()).await;
     assert_eq!(second.state_of(alone.id), Some(PeerState::Live));
-    until("both agree", || alone.cluster.status().converged && second.cluster.status().converged).await;
-    let status = serde_json::to_value(alone.cluster.status()).unwrap();
+    until("both agree", || {
+        alone.cluster.admin().status().converged && second.cluster.admin().status().converged
+    })
+    .await;
+    let status = serde_json::to_value(alone.cluster.admin().status()).unwrap();
     assert_eq!(status["nodes"][0]["self"], true);
     assert_eq!(status["nodes"][1]["state"], "live");
     assert_eq!(status["nodes"][1]["digest"].as_str().map(str::len), Some(16));

@@ -143,7 +143,7 @@ impl Node {
     pub(super) async fn converged(nodes: &[Self]) {
         for node in nodes {
             until("all are in step", || {
-                let status = node.cluster.status();
+                let status = node.cluster.admin().status();
                 let live = status.nodes.iter().filter(|node| node.state == "live").count();
                 status.converged && live == nodes.len()
             })
@@ -157,9 +157,9 @@ impl Node {
 
     /// Advertises a filter and waits until it is reachable.
     pub(super) async fn reachable(&self, filter: &str) -> Reach {
-        let position = self.cluster.advertise(&route(filter));
+        let position = self.cluster.routing().advertise(&route(filter));
         let (done, reached) = oneshot::channel();
-        self.cluster.reach(position, Box::new(move |reach| done.send(reach).unwrap()));
+        self.cluster.routing().reach(position, Box::new(move |reach| done.send(reach).unwrap()));
         reached.await.unwrap()
     }
 
@@ -169,14 +169,18 @@ impl Node {
 
     pub(super) fn forward(&self, publication: &Publication<'_>) -> usize {
         let mut touched = Touched::new();
-        let copies = self.cluster.forward(self.cluster.name_message(), publication, &mut touched);
-        self.cluster.flush(&mut touched);
+        let copies = self.cluster.forwarding().forward(
+            self.cluster.context().name_message(),
+            publication,
+            &mut touched,
+        );
+        self.cluster.forwarding().flush(&mut touched);
         copies
     }
 
     /// Retains a message, or removes one, as the broker does. Returns the copies that routes ask for.
     pub(super) fn retain(&self, topic: &str, payload: &[u8]) -> usize {
-        self.retain_at(self.cluster.stamp(), topic, payload)
+        self.retain_at(self.cluster.context().stamp(), topic, payload)
     }
 
     /// The same under any stamp.
@@ -184,15 +188,19 @@ impl Node {
         let publication = retained(topic, payload);
         self.inbound.map.lock().set(crate::net::clock::now(), &publication, stamp);
         let mut touched = Touched::new();
-        let copies =
-            self.cluster.forward_retained(self.cluster.name_message(), &publication, stamp, &mut touched);
-        self.cluster.flush(&mut touched);
+        let copies = self.cluster.forwarding().forward_retained(
+            self.cluster.context().name_message(),
+            &publication,
+            stamp,
+            &mut touched,
+        );
+        self.cluster.forwarding().flush(&mut touched);
         copies
     }
 
     /// Retains a message that peers are not told of, as one of a time without links.
     pub(super) fn retain_alone(&self, topic: &str, payload: &[u8]) {
-        let stamp = self.cluster.stamp();
+        let stamp = self.cluster.context().stamp();
         self.inbound.map.lock().set(crate::net::clock::now(), &retained(topic, payload), stamp);
     }
 
@@ -416,7 +424,7 @@ impl InboundBurst for RecorderBurst<'_> {
         });
     }
 
-    fn on_entrusted_to_group(
+    fn on_spooled_for_group(
         &mut self,
         now: Instant,
         id: MessageId,
@@ -426,7 +434,7 @@ impl InboundBurst for RecorderBurst<'_> {
         self.on_publish(now, NodeId::new(id.node), id, publication);
     }
 
-    fn on_order(
+    fn on_shared_delivery(
         &mut self,
         now: Instant,
         id: MessageId,

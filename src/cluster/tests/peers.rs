@@ -49,7 +49,7 @@ async fn a_restart_that_nobody_noticed_brings_the_new_routes_in_place_of_the_old
         let setup = Setup { incarnation, listen: node.kill(), seeds, ..Setup::default() };
         nodes.push(Node::start(2, &setup).await);
         Node::converged(&nodes).await;
-        assert!(nodes[0].cluster.routes().is_empty(), "life {incarnation}");
+        assert!(nodes[0].cluster.route_inspector().routes().is_empty(), "life {incarnation}");
     }
     Node::kill_all(nodes);
 }
@@ -88,6 +88,6 @@ async fn a_node_set_up_anew_at_the_address_of_a_dead_one_replaces_it() {
     nodes.push(Node::start(7, &setup).await);
     until("the dead one is forgotten", || nodes[0].state_of(id).is_none()).await;
     Node::converged(&nodes).await;
-    assert!(nodes[0].cluster.routes().is_empty());
+    assert!(nodes[0].cluster.route_inspector().routes().is_empty());
     Node::kill_all(nodes);
 }

@@ -13,13 +13,13 @@ async fn many_pairs_of_advertise_and_withdraw_leave_no_residue_on_any_node() {
     let before = nodes[0].cluster.mesh.held();
     for n in 0..PAIRS {
         let key = route(&format!("site/{}/{n}/+", n % 7));
-        nodes[0].cluster.advertise(&key);
+        nodes[0].cluster.routing().advertise(&key);
         if n % 1_000 == 0 {
             let reach = nodes[0].reachable(&format!("reached/{n}")).await;
             assert!(reach.is_everybody(), "{reach:?}");
-            nodes[0].cluster.withdraw(&route(&format!("reached/{n}")));
+            nodes[0].cluster.routing().withdraw(&route(&format!("reached/{n}")));
         }
-        nodes[0].cluster.withdraw(&key);
+        nodes[0].cluster.routing().withdraw(&key);
     }
     Node::converged(&nodes).await;
     for node in &nodes {

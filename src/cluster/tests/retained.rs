@@ -56,14 +56,14 @@ async fn a_time_of_a_broken_clock_is_not_kept_and_its_sender_is_named() {
     nodes[1].reachable("a").await;
     until("the route is known", || nodes[0].publish("a", b"1") == 1).await;
     // One bit of the time is another.
-    let stamp = nodes[0].cluster.stamp();
+    let stamp = nodes[0].cluster.context().stamp();
     let broken = Stamp { time: stamp.time | 1 << 62, ..stamp };
     nodes[0].retain_at(broken, "a", b"2");
     until("it is delivered", || nodes[1].inbound.count() == 2).await;
     assert_eq!(nodes[1].retained(), map(&[]), "and not kept");
-    assert!(nodes[1].cluster.stamp() < broken, "what this node writes is not above it");
+    assert!(nodes[1].cluster.context().stamp() < broken, "what this node writes is not above it");
     assert_eq!(nodes[1].rejected("stamp"), 1);
-    let alarm = |of: usize| nodes[1].cluster.status().nodes[of].alarm.clone();
+    let alarm = |of: usize| nodes[1].cluster.admin().status().nodes[of].alarm.clone();
     assert!(alarm(1).contains("more than a year ahead") && alarm(0).is_empty(), "{}", alarm(1));
     Node::kill_all(nodes);
 }
@@ -85,8 +85,9 @@ async fn a_node_that_joins_gets_everything_before_it_is_ready() {
     until("it is ready", || second.cluster.is_ready()).await;
     assert_eq!(second.retained(), first.retained());
     until("both say that they agree", || {
-        let agrees =
-            |node: &Node| node.cluster.status().nodes.iter().all(|it| it.retained_agrees == Some(true));
+        let agrees = |node: &Node| {
+            node.cluster.admin().status().nodes.iter().all(|it| it.retained_agrees == Some(true))
+        };
         agrees(&first) && agrees(&second)
     })
     .await;
@@ -139,7 +140,7 @@ async fn what_both_sides_of_a_cut_changed_is_equal_afterwards_and_the_newest_cou
     };
     cut(true);
     until("each is down for the other", || {
-        nodes.iter().all(|node| node.cluster.status().nodes[1].state == "down")
+        nodes.iter().all(|node| node.cluster.admin().status().nodes[1].state == "down")
     })
     .await;
     nodes[0].retain("both", b"one");
@@ -169,7 +170,7 @@ async fn a_node_without_room_says_so_and_does_not_ask_again_and_again() {
     assert!(second.questions() <= 6, "{} questions", second.questions());
     assert!(first.questions() <= 6, "{} questions", first.questions());
     assert_eq!(first.retained().len(), 100);
-    let status = second.cluster.status();
+    let status = second.cluster.admin().status();
     assert_eq!(status.nodes[1].retained_agrees, Some(false));
     // It is not in the way of others.
     second.reachable("now").await;
@@ -232,7 +233,7 @@ async fn where_nodes_keep_their_own_messages_a_question_brings_those_of_all_that
 
     let filter = crate::topic::TopicFilter::parse("a/+").unwrap();
     let mut id = 0;
-    let asked = nodes[2].cluster.fetch_retained(&filter, |begun| id = begun);
+    let asked = nodes[2].cluster.retained().fetch_retained(&filter, |begun| id = begun);
     assert_eq!(asked, [nodes[0].id, nodes[1].id].into());
     let answered = |peer, ask| nodes[2].inbound.answered.lock().contains(&(peer, ask));
     until("all have answered", || asked.iter().all(|peer| answered(*peer, Some(id)))).await;
@@ -267,7 +268,7 @@ async fn nodes_that_keep_retained_messages_in_different_ways_say_so() {
     let nodes = [Node::start(1, &setup).await, Node::start(2, &fetching).await];
     Node::converged(&nodes).await;
     for (node, other) in [(0, 1), (1, 0)] {
-        let status = nodes[node].cluster.status();
+        let status = nodes[node].cluster.admin().status();
         let seen = status.nodes.iter().find(|seen| seen.id == nodes[other].id).unwrap();
         assert!(seen.alarm.contains("the same retained.mode"), "{seen:?}");
     }
@@ -275,6 +276,9 @@ async fn nodes_that_keep_retained_messages_in_different_ways_say_so() {
     nodes[1].retain("t", b"x");
     until("it is kept", || nodes[0].retained().len() == 1).await;
     let filter = crate::topic::TopicFilter::parse("#").unwrap();
-    assert!(nodes[1].cluster.fetch_retained(&filter, |_| {}).is_empty(), "it would not know the question");
+    assert!(
+        nodes[1].cluster.retained().fetch_retained(&filter, |_| {}).is_empty(),
+        "it would not know the question"
+    );
     Node::kill_all(nodes.into());
 }

@@ -19,13 +19,13 @@ async fn a_node_with_another_secret_or_name_never_joins() {
         let before = nodes[0].rejected_by("gossip");
         let stranger = Node::start(number, &setup).await;
         until("its datagrams are refused", || before + 5 < nodes[0].rejected_by("gossip")).await;
-        assert_eq!(stranger.cluster.status().nodes.len(), 1, "it learned of nobody");
-        assert!(stranger.cluster.routes().is_empty());
+        assert_eq!(stranger.cluster.admin().status().nodes.len(), 1, "it learned of nobody");
+        assert!(stranger.cluster.route_inspector().routes().is_empty());
         assert!(!stranger.cluster.is_ready());
         assert!(nodes.iter().all(|node| node.state_of(stranger.id).is_none()));
         stranger.kill();
     }
-    assert!(nodes[0].cluster.status().converged);
+    assert!(nodes[0].cluster.admin().status().converged);
     Node::kill_all(nodes);
 }
 
@@ -36,7 +36,7 @@ async fn junk_on_the_mesh_port_is_closed_counted_and_not_answered() {
     check_junk(&nodes[0], &[0; 4_096], "mesh_preamble").await;
     check_junk(&nodes[0], b"\x10\x1c\0\x04MQTT\x05\x02\0\0\0\0\x0fjunk-junk-junk-", "mesh_preamble").await;
     check_junk(&nodes[0], b"FLKM\x01\x01\x01\0otherflk", "mesh_cluster").await;
-    assert!(nodes[0].cluster.status().converged, "nobody else noticed");
+    assert!(nodes[0].cluster.admin().status().converged, "nobody else noticed");
     Node::kill_all(nodes);
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::{ANSWER_MAX, Action, Fate, RETRY_PAUSE, SPENT_MAX, Spent, TURN_MAX, Wills};
-use crate::cluster::frame::FireStep;
+use super::{ANSWER_MAX, Action, RETRY_PAUSE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills};
+use crate::cluster::frame::PublishVote;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
@@ -88,7 +88,7 @@ impl Wills {
     pub(super) fn hold(&mut self, owner: NodeId, client: ClientId, mut held: Held, out: &mut Vec<Action>) {
         let spent = self.spent.get(&(owner, client.clone()));
         if spent.is_some_and(|spent| spent.is_sure && held.epoch <= spent.epoch) {
-            self.send_fire(owner, &(client, owner), held.epoch, FireStep::Done, out);
+            self.send_fire(owner, &(client, owner), held.epoch, PublishVote::Done, out);
             return;
         }
         self.on_told(owner, &client, out);
@@ -98,13 +98,13 @@ impl Wills {
         if before.as_ref().is_some_and(is_void) {
             // The owner has it from its disk, and cannot know that the client was elsewhere since.
             self.note_spent(&key, held.epoch, None, true, out);
-            self.send_fire(owner, &key, held.epoch, FireStep::Done, out);
+            self.send_fire(owner, &key, held.epoch, PublishVote::Done, out);
             return;
         }
         held.due = before.and_then(|before| before.due_before(&held));
         let bytes = cost(&key.0, &held);
         if self.bytes_max < self.held_bytes + bytes {
-            out.push(Action::Count(Fate::Refused));
+            out.push(Action::Count(WillOutcome::Refused));
             return;
         }
         self.held_bytes += bytes;
@@ -182,7 +182,7 @@ impl Wills {
     pub(super) fn tell_spent(&self, owner: NodeId, out: &mut Vec<Action>) {
         let is_wanted = |node: NodeId, spent: &Spent| node == owner && spent.is_sure;
         for ((_, client), spent) in self.spent.iter().filter(|((node, _), spent)| is_wanted(*node, spent)) {
-            self.send_fire(owner, &(client.clone(), owner), spent.epoch, FireStep::Done, out);
+            self.send_fire(owner, &(client.clone(), owner), spent.epoch, PublishVote::Done, out);
         }
     }
 
@@ -224,7 +224,7 @@ impl Wills {
                 *deadline = now + ANSWER_MAX;
                 let silent = waiting.clone();
                 for to in silent {
-                    self.send_fire(to, key, epoch, FireStep::Ask, out);
+                    self.send_fire(to, key, epoch, PublishVote::Ask, out);
                 }
             }
             return;
@@ -247,7 +247,7 @@ impl Wills {
         }
         held.asked = Some((others.clone(), now + ANSWER_MAX));
         for to in others {
-            self.send_fire(to, key, epoch, FireStep::Ask, out);
+            self.send_fire(to, key, epoch, PublishVote::Ask, out);
         }
     }
 
@@ -255,11 +255,11 @@ impl Wills {
         let Some(held) = self.drop_held(key) else { return };
         let others = held.holders.iter().copied().filter(|holder| *holder != self.me);
         for to in others.chain([key.1]).filter(|to| self.linked.contains(to)) {
-            self.send_fire(to, key, held.epoch, FireStep::Done, out);
+            self.send_fire(to, key, held.epoch, PublishVote::Done, out);
         }
         out.push(Action::Publish { client: key.0.clone(), bytes: held.bytes });
         self.note_spent(key, held.epoch, Some(self.me), true, out);
-        out.push(Action::Count(Fate::Published));
+        out.push(Action::Count(WillOutcome::Published));
     }
 
     fn give_up(&mut self, key: &(ClientId, NodeId), out: &mut Vec<Action>) {
@@ -267,7 +267,7 @@ impl Wills {
             // The other holder may not know why.
             self.note_spent(key, held.epoch, None, true, out);
         }
-        out.push(Action::Count(Fate::GivenUp));
+        out.push(Action::Count(WillOutcome::GivenUp));
     }
 
     fn note_spent(
@@ -332,21 +332,21 @@ impl Wills {
         from: NodeId,
         key: (ClientId, NodeId),
         epoch: Stamp,
-        step: FireStep,
+        step: PublishVote,
         out: &mut Vec<Action>,
     ) {
         if key.1 == self.me {
-            if step == FireStep::Done {
+            if step == PublishVote::Done {
                 self.on_published_elsewhere(key.0, epoch, out);
             }
             return;
         }
         match step {
-            FireStep::Ask => {
+            PublishVote::Ask => {
                 let answer = self.answer(from, &key, epoch, out);
                 self.send_fire(from, &key, epoch, answer, out);
             }
-            FireStep::Yes => {
+            PublishVote::Yes => {
                 let Some((waiting, _)) = self.held.get_mut(&key).and_then(|held| held.asked.as_mut()) else {
                     return;
                 };
@@ -355,17 +355,17 @@ impl Wills {
                     self.fire(&key, out);
                 }
             }
-            FireStep::No => {
+            PublishVote::No => {
                 if self.held.get(&key).is_some_and(|held| held.asked.is_some() && held.epoch == epoch) {
                     self.give_up(&key, out);
                 }
             }
-            FireStep::Later => {
+            PublishVote::Later => {
                 if let Some(held) = self.held.get_mut(&key).filter(|held| held.epoch == epoch) {
                     (held.asked, held.retry_at) = (None, Some(now + RETRY_PAUSE));
                 }
             }
-            FireStep::Done => {
+            PublishVote::Done => {
                 if self.held.get(&key).is_some_and(|held| held.epoch <= epoch) {
                     self.drop_held(&key);
                 }
@@ -381,29 +381,29 @@ impl Wills {
         key: &(ClientId, NodeId),
         epoch: Stamp,
         out: &mut Vec<Action>,
-    ) -> FireStep {
+    ) -> PublishVote {
         let (client, owner) = key;
         let spent = self.spent.get(&(*owner, client.clone()));
         if let Some(spent) = spent.filter(|spent| epoch <= spent.epoch) {
             // It may not have heard the answer.
-            return if spent.by == Some(from) { FireStep::Yes } else { FireStep::No };
+            return if spent.by == Some(from) { PublishVote::Yes } else { PublishVote::No };
         }
-        let Some(held) = self.held.get_mut(key) else { return FireStep::Yes };
+        let Some(held) = self.held.get_mut(key) else { return PublishVote::Yes };
         if held.is_back || epoch < held.epoch {
-            return FireStep::No;
+            return PublishVote::No;
         }
         if held.due.is_none() && !held.is_orphan {
             held.is_awaited = true;
-            return FireStep::Later;
+            return PublishVote::Later;
         }
         // Both ask each other: one of them gives way, and says yes when it is asked.
         if held.asked.is_some() && (epoch, from) < (held.epoch, self.me) {
-            return FireStep::Later;
+            return PublishVote::Later;
         }
         self.note_spent(key, epoch, Some(from), false, out);
         self.drop_held(key);
-        out.push(Action::Count(Fate::GivenUp));
-        FireStep::Yes
+        out.push(Action::Count(WillOutcome::GivenUp));
+        PublishVote::Yes
     }
 }
 

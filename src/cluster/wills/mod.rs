@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use self::held::Held;
 use self::owned::Owned;
-use super::frame::{FireStep, WillFrame};
+use super::frame::{PublishVote, WillFrame};
 use super::node_id::NodeId;
 use super::stamp::Stamp;
 use crate::session::ClientId;
@@ -42,7 +42,7 @@ const SPENT_MAX: usize = 1 << 17;
 
 /// What a client leaves behind when its node dies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bequest {
+pub struct WillReplica {
     /// The epoch of its session.
     pub epoch: Stamp,
     /// The time between the end of its connection, or now when that is over, and its Will: the Will's delay or what
@@ -105,12 +105,12 @@ pub enum Action {
         client: ClientId,
     },
     /// Count what became of a Will.
-    Count(Fate),
+    Count(WillOutcome),
 }
 
 /// What becomes of a Will that is entrusted, or was to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum WillOutcome {
     /// It was published here, for a node that died.
     Published,
     /// Its client was seen elsewhere, or another holder knows better.
@@ -121,7 +121,7 @@ pub enum Fate {
     TooLong,
 }
 
-impl Fate {
+impl WillOutcome {
     /// The word under which it is counted.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -237,7 +237,7 @@ impl Wills {
         to: NodeId,
         (client, owner): &(ClientId, NodeId),
         epoch: Stamp,
-        step: FireStep,
+        step: PublishVote,
         out: &mut Vec<Action>,
     ) {
         let frame = WillFrame::Fire { owner: *owner, client: client.clone(), epoch, step };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use super::{Action, Bequest, Fate, HOLDERS, SETTLE_PAUSE, SPENT_MAX, WILL_BYTES_MAX, Wills};
+use super::{Action, HOLDERS, SETTLE_PAUSE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills};
 use crate::cluster::frame::WillFrame;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::rendezvous::first_nodes;
@@ -37,11 +37,11 @@ impl Wills {
     }
 
     /// What a client of this node leaves behind from now on, if anything.
-    pub fn bequeath(&mut self, client: &ClientId, bequest: Option<Bequest>, out: &mut Vec<Action>) {
+    pub fn bequeath(&mut self, client: &ClientId, bequest: Option<WillReplica>, out: &mut Vec<Action>) {
         let bequest = bequest.filter(|bequest| {
             let fits = bequest.bytes.len() <= WILL_BYTES_MAX;
             if !fits {
-                out.push(Action::Count(Fate::TooLong));
+                out.push(Action::Count(WillOutcome::TooLong));
             }
             fits
         });
@@ -83,9 +83,9 @@ impl Wills {
 
     /// The frame that entrusts a Will to this peer. `None` when the client has none any more, or others hold it.
     #[must_use]
-    pub fn entrust(&self, to: NodeId, client: &ClientId, bequest: Bequest) -> Option<WillFrame> {
+    pub fn entrust(&self, to: NodeId, client: &ClientId, bequest: WillReplica) -> Option<WillFrame> {
         let Owned { holders, .. } = self.owned.get(client).filter(|owned| owned.holders.contains(&to))?;
-        let Bequest { epoch, wait, is_away, bytes } = bequest;
+        let WillReplica { epoch, wait, is_away, bytes } = bequest;
         Some(WillFrame::Entrust {
             number: self.number,
             client: client.clone(),

@@ -21,7 +21,7 @@ fn client() -> ClientId {
 }
 
 /// What travels on one link, in order.
-enum Parcel {
+enum Transfer {
     Frame(WillFrame),
     /// The sender claims the client's session.
     Claim(Stamp),
@@ -30,7 +30,7 @@ enum Parcel {
 struct Site {
     wills: Wills,
     /// What the client leaves behind here.
-    bequest: Option<Bequest>,
+    bequest: Option<WillReplica>,
     /// When this node publishes that itself: it is of an earlier life.
     due: Option<Instant>,
     /// Notes on its disk about other nodes' Wills.
@@ -41,7 +41,7 @@ struct Site {
 
 /// The disk of a node that was killed.
 struct Remains {
-    bequest: Option<Bequest>,
+    bequest: Option<WillReplica>,
     notes: BTreeMap<(NodeId, ClientId), Stamp>,
 }
 
@@ -49,13 +49,13 @@ struct World {
     now: Instant,
     time: u64,
     sites: BTreeMap<NodeId, Site>,
-    links: BTreeMap<(NodeId, NodeId), VecDeque<Parcel>>,
+    links: BTreeMap<(NodeId, NodeId), VecDeque<Transfer>>,
     disks: BTreeMap<NodeId, Remains>,
     lives: u64,
     /// Nodes that had published a Will and died while somebody had one, who may not have heard of it.
     unheard: usize,
     published: Vec<u128>,
-    fates: Vec<Fate>,
+    fates: Vec<WillOutcome>,
 }
 
 impl World {
@@ -88,7 +88,7 @@ impl World {
         let mut wills = Wills::new(id, 1 << 20, self.lives << 20);
         wills.recover_spent(notes.iter().map(|((owner, client), epoch)| (*owner, client.clone(), *epoch)));
         let due = bequest.as_ref().map(|_| self.now + RESTART_PAUSE);
-        let bequest = bequest.map(|bequest| Bequest { wait: RESTART_PAUSE, is_away: true, ..bequest });
+        let bequest = bequest.map(|bequest| WillReplica { wait: RESTART_PAUSE, is_away: true, ..bequest });
         let site = Site { wills, bequest: bequest.clone(), due, notes, down: BTreeSet::new() };
         self.sites.insert(id, site);
         self.act(id, |wills, _, out| wills.bequeath(&client(), bequest, out));
@@ -140,20 +140,20 @@ impl World {
         self.time += 1;
         let epoch = Stamp { time: self.time, node: node(at) };
         for (_, peer) in self.pairs().into_iter().filter(|(from, _)| *from == node(at)) {
-            self.post(node(at), peer, Parcel::Claim(epoch));
+            self.post(node(at), peer, Transfer::Claim(epoch));
         }
-        let bequest = wait.map(|wait| Bequest { epoch, wait, is_away: false, bytes: b"will".to_vec() });
+        let bequest = wait.map(|wait| WillReplica { epoch, wait, is_away: false, bytes: b"will".to_vec() });
         self.act(node(at), |wills, now, _| wills.on_claim(now, &client(), epoch, node(at)));
         self.leave_behind(at, bequest);
     }
 
-    fn leave_behind(&mut self, at: u128, bequest: Option<Bequest>) {
+    fn leave_behind(&mut self, at: u128, bequest: Option<WillReplica>) {
         let site = self.site(at);
         (site.due, site.bequest) = (None, bequest.clone());
         self.act(node(at), |wills, _, out| wills.bequeath(&client(), bequest, out));
     }
 
-    fn post(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
+    fn post(&mut self, from: NodeId, to: NodeId, parcel: Transfer) {
         let is_linked = self.sites.get(&from).is_some_and(|site| site.wills.linked.contains(&to));
         if is_linked {
             self.links.entry((from, to)).or_default().push_back(parcel);
@@ -167,7 +167,7 @@ impl World {
         act(&mut site.wills, now, &mut out);
         for action in out {
             match action {
-                Action::Send { to, frame } => self.post(at, to, Parcel::Frame(frame)),
+                Action::Send { to, frame } => self.post(at, to, Transfer::Frame(frame)),
                 Action::Place { to, clients, sweep } => {
                     let Site { wills, bequest, due, .. } = self.sites.get_mut(&at).unwrap();
                     let mut bequest = bequest.clone().filter(|_| !clients.is_empty());
@@ -175,9 +175,9 @@ impl World {
                         bequest.wait = due.saturating_duration_since(now);
                     }
                     let frame = bequest.and_then(|bequest| wills.entrust(to, &client(), bequest));
-                    frame.into_iter().for_each(|frame| self.post(at, to, Parcel::Frame(frame)));
+                    frame.into_iter().for_each(|frame| self.post(at, to, Transfer::Frame(frame)));
                     let sweep = sweep.map(|number| WillFrame::Sweep { number });
-                    sweep.into_iter().for_each(|frame| self.post(at, to, Parcel::Frame(frame)));
+                    sweep.into_iter().for_each(|frame| self.post(at, to, Transfer::Frame(frame)));
                 }
                 Action::Publish { .. } => self.published.push(at.as_u128()),
                 Action::Disarm { epoch, .. } => {
@@ -202,10 +202,10 @@ impl World {
         let busy: Vec<(NodeId, NodeId)> = self.links.keys().copied().collect();
         let Some((from, to)) = busy.get(choice % busy.len().max(1)).copied() else { return false };
         match self.links.get_mut(&(from, to)).and_then(VecDeque::pop_front) {
-            Some(Parcel::Frame(frame)) => {
+            Some(Transfer::Frame(frame)) => {
                 self.act(to, |wills, now, out| wills.on_frame(now, from, frame, out));
             }
-            Some(Parcel::Claim(epoch)) => {
+            Some(Transfer::Claim(epoch)) => {
                 self.act(to, |wills, now, _| wills.on_claim(now, &client(), epoch, from));
                 self.yield_to(to.as_u128(), epoch);
             }
@@ -335,7 +335,8 @@ fn the_delay_of_a_client_that_was_away_goes_on() {
     let mut world = World::armed(3, DELAY, 99);
     let epoch = world.site(OWNER).bequest.clone().unwrap().epoch;
     let left = Duration::from_secs(4);
-    world.leave_behind(OWNER, Some(Bequest { epoch, wait: left, is_away: true, bytes: b"will".to_vec() }));
+    world
+        .leave_behind(OWNER, Some(WillReplica { epoch, wait: left, is_away: true, bytes: b"will".to_vec() }));
     world.run();
     world.pass(Duration::from_secs(1));
     world.kill(OWNER);
@@ -399,7 +400,7 @@ fn the_second_holder_takes_over_when_the_first_one_dies_too() {
             world.miss(OWNER);
             world.pass(NO_DELAY);
             (0..steps).for_each(|_| _ = world.step_on(0));
-            let given_up = world.fates.contains(&Fate::GivenUp);
+            let given_up = world.fates.contains(&WillOutcome::GivenUp);
             world.kill(dead);
             world.miss(dead);
             world.settle();
@@ -548,7 +549,7 @@ fn new_holders_are_found_in_place_of_those_that_die() {
     assert_eq!(world.published.len(), 1);
 }
 
-/// [`Fate::Refused`] and [`Fate::TooLong`]: what is held is bounded, and what is not held is counted.
+/// [`WillOutcome::Refused`] and [`WillOutcome::TooLong`]: what is held is bounded, and what is not held is counted.
 #[test]
 fn what_finds_no_room_is_counted() {
     let (mut out, now) = (Vec::new(), clock::now());
@@ -567,13 +568,13 @@ fn what_finds_no_room_is_counted() {
     }
     let (held, bytes) = holder.held();
     assert!(0 < held && held < 10 && bytes <= 1_000, "{held} with {bytes} bytes");
-    assert_eq!(out.iter().filter(|it| **it == Action::Count(Fate::Refused)).count(), 10 - held);
+    assert_eq!(out.iter().filter(|it| **it == Action::Count(WillOutcome::Refused)).count(), 10 - held);
     let mut owner = Wills::new(node(1), 1_000, 0);
     out.clear();
     let epoch = Stamp { time: 1, node: node(1) };
     let bytes = vec![0; WILL_BYTES_MAX + 1];
-    owner.bequeath(&client(), Some(Bequest { epoch, wait: NO_DELAY, is_away: false, bytes }), &mut out);
-    assert_eq!(out, [Action::Count(Fate::TooLong)]);
+    owner.bequeath(&client(), Some(WillReplica { epoch, wait: NO_DELAY, is_away: false, bytes }), &mut out);
+    assert_eq!(out, [Action::Count(WillOutcome::TooLong)]);
 }
 
 #[derive(Clone, Debug)]

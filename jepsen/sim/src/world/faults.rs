@@ -336,7 +336,10 @@ impl World {
     pub(super) fn forgotten_lives(&self) -> Vec<Life> {
         let up = self.slots.iter().filter(|slot| !self.down.contains(&slot.node));
         let running = up.filter_map(|slot| slot.running());
-        running.filter(|running| running.cluster.is_forgotten()).map(|running| running.life).collect()
+        running
+            .filter(|running| running.cluster.membership().is_forgotten())
+            .map(|running| running.life)
+            .collect()
     }
 
     /// The operator starts such a life anew at once. True when there was one.

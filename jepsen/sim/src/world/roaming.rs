@@ -145,8 +145,9 @@ impl World {
                 return Err(format!("roamer{number} has not got everything"));
             }
             // What was collected for a session that has left may still follow it.
-            let is_moving =
-                |slot: &&Arc<Slot>| slot.running().is_some_and(|it| it.cluster.is_moving_sessions());
+            let is_moving = |slot: &&Arc<Slot>| {
+                slot.running().is_some_and(|it| it.cluster.takeover().is_moving_sessions())
+            };
             let moving = world.slots.iter().find(is_moving);
             moving.map_or(Ok(()), |slot| Err(format!("node{} still moves sessions", slot.node)))
         })?;

@@ -21,7 +21,7 @@ fn life(owner: NodeId, incarnation: u64) -> Vec<Change> {
             table.withdraw(&key)
         };
     }
-    match table.tail(owner, Position::start_of(incarnation), 1_000) {
+    match table.tail(owner, LogPosition::start_of(incarnation), 1_000) {
         Tail::Delta(delta) => delta.changes,
         _ => Vec::new(),
     }

@@ -29,15 +29,15 @@ fn wit(text: &str) -> Change {
     Change::Withdraw(key(text))
 }
 
-fn at(incarnation: u64, seq: u64) -> Position {
-    Position { incarnation, seq }
+fn at(incarnation: u64, seq: u64) -> LogPosition {
+    LogPosition { incarnation, seq }
 }
 
-fn delta(owner: NodeId, since: Position, changes: &[Change]) -> Delta {
+fn delta(owner: NodeId, since: LogPosition, changes: &[Change]) -> Delta {
     Delta { owner, since, changes: changes.to_vec() }
 }
 
-fn snapshot(owner: NodeId, position: Position, keys: &[&str]) -> Snapshot {
+fn snapshot(owner: NodeId, position: LogPosition, keys: &[&str]) -> Snapshot {
     Snapshot { owner, position, keys: keys.iter().map(|text| key(text)).collect() }
 }
 
@@ -178,7 +178,7 @@ fn advertising_and_withdrawing_again_change_nothing() {
 }
 
 #[track_caller]
-fn check_tail(owner: NodeId, since: Position, changes_max: usize, expected: Tail) {
+fn check_tail(owner: NodeId, since: LogPosition, changes_max: usize, expected: Tail) {
     // The log of three keeps changes 2, 3 and 4 of B.
     let mut routes = Routes::new(A, 1, 3);
     routes.on_delta(&delta(B, at(3, 0), &[adv("a"), adv("c"), wit("c"), adv("b")]));
@@ -198,9 +198,9 @@ fn a_tail_is_the_next_piece_of_the_log_or_a_snapshot() {
     check_tail(B, at(4, 0), 9, Tail::UpToDate);
     check_tail(B, at(3, 0), 9, Tail::SnapshotNeeded);
     check_tail(B, at(2, 3), 9, Tail::SnapshotNeeded);
-    check_tail(B, Position::NONE, 9, Tail::SnapshotNeeded);
-    check_tail(C, Position::NONE, 9, Tail::UpToDate);
-    check_tail(A, Position::NONE, 9, Tail::Delta(delta(A, at(1, 0), &[adv("own")])));
+    check_tail(B, LogPosition::NONE, 9, Tail::SnapshotNeeded);
+    check_tail(C, LogPosition::NONE, 9, Tail::UpToDate);
+    check_tail(A, LogPosition::NONE, 9, Tail::Delta(delta(A, at(1, 0), &[adv("own")])));
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn a_forgotten_owner_comes_back_only_by_itself() {
     // Its return in the same life ends it.
     routes.set_live(B, true);
     assert_eq!(routes.on_delta(&delta(B, at(2, 0), &[adv("o")])), Applied::Stale);
-    assert_eq!(routes.on_delta(&delta(B, at(3, 4), &[adv("o")])), Applied::Gap { have: Position::NONE });
+    assert_eq!(routes.on_delta(&delta(B, at(3, 4), &[adv("o")])), Applied::Gap { have: LogPosition::NONE });
     assert_eq!(routes.on_snapshot(&snapshot(B, at(3, 4), &["a", "b"])), Applied::Advanced(at(3, 4)));
     assert_eq!(matching(&routes, "a"), [B]);
 }

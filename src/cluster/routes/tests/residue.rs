@@ -54,7 +54,7 @@ fn numbered(n: usize) -> RouteKey {
 /// Applies what the owner has and the peer has not, through the bytes of frames.
 fn tell(owner: &Routes, peer: &mut Routes) {
     loop {
-        let since = peer.position(owner.me()).unwrap_or(Position::NONE);
+        let since = peer.position(owner.me()).unwrap_or(LogPosition::NONE);
         let Tail::Delta(delta) = owner.tail(owner.me(), since, 512) else { return };
         let mut frame = Vec::new();
         Control::Delta(delta).encode(&mut frame).unwrap();
@@ -110,7 +110,7 @@ fn owners_that_come_and_go_leave_no_more_than_their_floors() {
     for life in 1..=2_000 {
         for (owner, changes) in [(B, [adv("a"), adv("b")]), (NodeId::new(life + 100), [adv("c"), adv("a")])] {
             routes.set_live(owner, true);
-            let since = Position::start_of(u64::try_from(life).unwrap());
+            let since = LogPosition::start_of(u64::try_from(life).unwrap());
             assert!(matches!(routes.on_delta(&delta(owner, since, &changes)), Applied::Advanced(_)));
             routes.forget(owner);
             sweep_all(&mut routes);

@@ -8,8 +8,9 @@ use rand::{RngExt, SeedableRng};
 
 use crate::cluster::frame::{Assembly, Control, SnapshotFrames};
 use crate::cluster::node_id::NodeId;
-use crate::cluster::routes::{Digest, Position, RouteKey, Routes, Tail};
+use crate::cluster::routes::{Digest, RouteKey, Routes, Tail};
 use crate::cluster::sync::{Action, AntiEntropy, Settings};
+use crate::log_position::LogPosition;
 use crate::net::clock;
 use crate::topic::{ShareName, TopicFilter};
 
@@ -42,7 +43,7 @@ pub(super) struct Advertised {
     pub(super) incarnation: u64,
     pub(super) heartbeat: u64,
     pub(super) own: Option<Digest>,
-    pub(super) have: Vec<(NodeId, Position)>,
+    pub(super) have: Vec<(NodeId, LogPosition)>,
     /// The newest delta, as a frame.
     pub(super) recent: Option<Vec<u8>>,
 }
@@ -62,7 +63,7 @@ pub(super) struct Node {
     pub(super) gossip_at: Instant,
     pub(super) heard: BTreeMap<NodeId, (Advertised, Instant)>,
     /// How far each linked peer was sent the own log.
-    pub(super) pushed: BTreeMap<usize, Position>,
+    pub(super) pushed: BTreeMap<usize, LogPosition>,
     pub(super) recent: Option<Vec<u8>>,
     pub(super) assemblies: BTreeMap<(usize, NodeId), Assembly>,
 }
@@ -106,7 +107,7 @@ pub(super) struct World {
     pub(super) links: BTreeMap<(usize, usize), (bool, Option<Instant>)>,
     pub(super) under_way: Vec<Message>,
     /// Every digest that an owner ever had.
-    pub(super) history: BTreeMap<(NodeId, Position), Digest>,
+    pub(super) history: BTreeMap<(NodeId, LogPosition), Digest>,
     pub(super) stats: Stats,
 }
 
@@ -323,7 +324,7 @@ impl World {
             if up {
                 // The hello: what the peer is, and what it has of this node's routes.
                 let own = self.own_claim(peer);
-                let have = self.nodes[peer].routes.position(id(node)).unwrap_or(Position::NONE);
+                let have = self.nodes[peer].routes.position(id(node)).unwrap_or(LogPosition::NONE);
                 let has_spoken = own.is_some();
                 self.nodes[node].hear_digest(self.now, peer, own);
                 if has_spoken {

@@ -2,7 +2,7 @@
 
 use super::Claim;
 use crate::cluster::frame::{Applicant, SessionFrame};
-use crate::cluster::takeover::{Action, MoveId, Takeover, Wish};
+use crate::cluster::takeover::{Action, MoveId, Takeover, TakeoverRequest};
 use crate::session::ClientId;
 
 impl Takeover {
@@ -19,7 +19,11 @@ impl Takeover {
     }
 
     /// Another node wants a session that this node is claiming. True when that is all that there is to it now.
-    pub(in crate::cluster::takeover) fn meet_claim(&mut self, wish: &Wish, out: &mut Vec<Action>) -> bool {
+    pub(in crate::cluster::takeover) fn meet_claim(
+        &mut self,
+        wish: &TakeoverRequest,
+        out: &mut Vec<Action>,
+    ) -> bool {
         let request = self.connecting.get(&wish.client).copied();
         let Some((request, claim)) = request.and_then(|id| Some((id, self.claims.get_mut(&id)?))) else {
             return false;

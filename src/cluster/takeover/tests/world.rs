@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::cluster::directory::{self, Directory, Located};
-use crate::cluster::frame::{DirectoryFrame, SessionFrame};
+use crate::cluster::frame::{RegistryFrame, SessionFrame};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::cluster::takeover::{
-    Action, Claimed, DEPARTURE_MAX, Failure, MoveId, Older, Search, Takeover, Ticket, Wish, Yielded,
+    Action, Claimed, DEPARTURE_MAX, Failure, MoveId, Older, Search, Takeover, TakeoverReply, TakeoverRequest,
+    Ticket,
 };
 use crate::cluster::{Applicant, Demand};
 use crate::message::{Message, Publication, Qos};
@@ -57,16 +58,16 @@ pub(in crate::cluster) struct Site {
 }
 
 /// What travels on one link, in order.
-pub(in crate::cluster) enum Parcel {
+pub(in crate::cluster) enum Transfer {
     Frame(SessionFrame),
-    Directory(DirectoryFrame),
+    Directory(RegistryFrame),
     Session(MoveId, Option<Stamp>, Box<Snapshot>),
 }
 
 pub(in crate::cluster) struct World {
     pub(in crate::cluster) now: Instant,
     pub(in crate::cluster) sites: BTreeMap<NodeId, Site>,
-    pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Parcel>>,
+    pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Transfer>>,
     /// Links on which everything waits.
     pub(in crate::cluster) blocked: BTreeSet<(NodeId, NodeId)>,
     pub(in crate::cluster) time: u64,
@@ -216,10 +217,10 @@ impl World {
     fn perform_of_directory(&mut self, at: NodeId, actions: Vec<directory::Action>) {
         for action in actions {
             match action {
-                directory::Action::Send { to, frame } => self.post(at, to, Parcel::Directory(frame)),
+                directory::Action::Send { to, frame } => self.post(at, to, Transfer::Directory(frame)),
                 directory::Action::Tell { to, number, view, sessions } => {
-                    for frame in DirectoryFrame::telling(number, view, sessions) {
-                        self.post(at, to, Parcel::Directory(frame));
+                    for frame in RegistryFrame::telling(number, view, sessions) {
+                        self.post(at, to, Transfer::Directory(frame));
                     }
                 }
                 directory::Action::Located { request, at: place, is_done } => {
@@ -286,9 +287,9 @@ impl World {
     pub(in crate::cluster) fn perform_one(&mut self, at: NodeId, action: Action) {
         let Some(site) = self.sites.get_mut(&at) else { return };
         match action {
-            Action::Send { to, frame } => self.post(at, to, Parcel::Frame(frame)),
+            Action::Send { to, frame } => self.post(at, to, Transfer::Frame(frame)),
             Action::SendSession { id, begin, snapshot } => {
-                self.post(at, id.to, Parcel::Session(id, begin, snapshot));
+                self.post(at, id.to, Transfer::Session(id, begin, snapshot));
             }
             Action::Yield(wish) => {
                 let had = site.held.as_ref().and_then(|held| held.epoch);
@@ -365,7 +366,7 @@ impl World {
                 }
                 for to in self.sites.keys().copied().filter(|id| *id != at).collect::<Vec<_>>() {
                     let held = SessionFrame::Held(vec![(client.clone(), epoch)]);
-                    self.post(at, to, Parcel::Frame(held));
+                    self.post(at, to, Transfer::Frame(held));
                 }
             }
             Action::Tell { ticket, claimed } => {
@@ -393,7 +394,7 @@ impl World {
                     .and_then(|held| held.epoch);
                 if let Some(ours) = own.filter(|ours| sessions.iter().any(|(_, theirs)| ours < theirs)) {
                     let frame = SessionFrame::Held(vec![(client(), ours)]);
-                    self.post(at, other, Parcel::Frame(frame));
+                    self.post(at, other, Transfer::Frame(frame));
                 }
                 let newer = sessions.into_iter().filter_map(|(client, theirs)| {
                     let epoch = own.filter(|own| theirs < *own)?;
@@ -411,7 +412,7 @@ impl World {
                 for to in self.sites.keys().copied().filter(|id| *id != at).collect::<Vec<_>>() {
                     let held = epoch.map(|epoch| vec![(client(), epoch)]);
                     held.into_iter()
-                        .for_each(|held| self.post(at, to, Parcel::Frame(SessionFrame::Held(held))));
+                        .for_each(|held| self.post(at, to, Transfer::Frame(SessionFrame::Held(held))));
                 }
             }
             Action::Released { request, client } => {
@@ -422,7 +423,7 @@ impl World {
         }
     }
 
-    pub(in crate::cluster) fn post(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
+    pub(in crate::cluster) fn post(&mut self, from: NodeId, to: NodeId, parcel: Transfer) {
         self.links.entry((from, to)).or_default().push_back(parcel);
     }
 
@@ -434,24 +435,24 @@ impl World {
     /// The same, with a choice of the link.
     pub(in crate::cluster) fn step_on(&mut self, choice: usize) -> bool {
         self.steps += 1;
-        let is_busy = |(link, parcels): &(&(NodeId, NodeId), &VecDeque<Parcel>)| {
+        let is_busy = |(link, parcels): &(&(NodeId, NodeId), &VecDeque<Transfer>)| {
             !parcels.is_empty() && !self.blocked.contains(link)
         };
         let busy: Vec<(NodeId, NodeId)> = self.links.iter().filter(is_busy).map(|(link, _)| *link).collect();
         let Some((from, to)) = busy.get(choice % busy.len().max(1)).copied() else { return false };
         match self.links.get_mut(&(from, to)).and_then(VecDeque::pop_front) {
-            Some(Parcel::Frame(SessionFrame::Offer(sessions))) => {
+            Some(Transfer::Frame(SessionFrame::Offer(sessions))) => {
                 let epoch = self.stamp(to.as_u128());
                 let clients = sessions.into_iter().map(|(client, _)| client);
                 self.act(to, |takeover, now, out| takeover.on_offered(now, from, epoch, clients, out));
             }
-            Some(Parcel::Frame(frame)) => {
+            Some(Transfer::Frame(frame)) => {
                 self.act(to, |takeover, now, out| takeover.on_frame(now, from, frame, out));
             }
-            Some(Parcel::Directory(frame)) => {
+            Some(Transfer::Directory(frame)) => {
                 self.direct(to, |directory, _, out| directory.on_frame(from, frame, out));
             }
-            Some(Parcel::Session(id, begin, snapshot)) => self.hand_over(from, id, begin, snapshot, true),
+            Some(Transfer::Session(id, begin, snapshot)) => self.hand_over(from, id, begin, snapshot, true),
             None => {}
         }
         true
@@ -482,7 +483,7 @@ impl World {
     pub(in crate::cluster) fn break_within(&mut self, from: u128, to: u128) -> bool {
         let parcels = self.links.remove(&(node(from), node(to)));
         let next = parcels.and_then(|mut parcels| parcels.pop_front());
-        let Some(Parcel::Session(id, begin, snapshot)) = next else { return false };
+        let Some(Transfer::Session(id, begin, snapshot)) = next else { return false };
         self.hand_over(node(from), id, begin, snapshot, false);
         true
     }
@@ -533,7 +534,7 @@ impl World {
             let held = self.site(at).held.as_ref().filter(|held| held.leaving.is_none() || held.is_off);
             if let Some(epoch) = held.and_then(|held| held.epoch) {
                 let frame = SessionFrame::Held(vec![(client(), epoch)]);
-                self.post(node(at), node(peer), Parcel::Frame(frame));
+                self.post(node(at), node(peer), Transfer::Frame(frame));
             }
         }
     }
@@ -556,20 +557,20 @@ impl World {
 }
 
 impl Site {
-    fn give(&mut self, wish: &Wish) -> Yielded {
-        let Some(held) = &mut self.held else { return Yielded::Nothing };
+    fn give(&mut self, wish: &TakeoverRequest) -> TakeoverReply {
+        let Some(held) = &mut self.held else { return TakeoverReply::Nothing };
         let epoch = held.epoch.unwrap();
         if wish.epoch <= epoch {
-            return Yielded::Newer(epoch);
+            return TakeoverReply::Newer(epoch);
         }
         (held.is_connected, held.is_off) = (false, false);
         if wish.clean {
             self.held = None;
-            return Yielded::Nothing;
+            return TakeoverReply::Nothing;
         }
         let known = held.leaving.filter(|(id, _)| *id == wish.id);
         let (_, since) = *held.leaving.insert(known.unwrap_or((wish.id, held.messages.len())));
-        Yielded::Session(Box::new(session(&held.messages[..since])), epoch)
+        TakeoverReply::Session(Box::new(session(&held.messages[..since])), epoch)
     }
 }
 

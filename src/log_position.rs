@@ -1,0 +1,34 @@
+//! A position in a log that one node writes over all its incarnations: its routes, or the messages that it spools for a peer.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A place in one owner's log: the first `seq` changes of the owner's life number `incarnation`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct LogPosition {
+    /// Grows with every start of the owner; 0 is no life at all.
+    pub incarnation: u64,
+    /// How many changes of that life; the changes are numbered from 1.
+    pub seq: u64,
+}
+
+impl LogPosition {
+    /// Before everything: what is known of an owner of which nothing is known.
+    pub const NONE: Self = Self { incarnation: 0, seq: 0 };
+
+    /// After everything.
+    pub const MAX: Self = Self { incarnation: u64::MAX, seq: u64::MAX };
+
+    /// The start of a life, before its first change.
+    #[must_use]
+    pub const fn start_of(incarnation: u64) -> Self {
+        Self { incarnation, seq: 0 }
+    }
+}
+
+impl fmt::Display for LogPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.incarnation, self.seq)
+    }
+}

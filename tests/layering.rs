@@ -3,6 +3,8 @@
 //!
 //! Code inside `#[cfg(test)]` may mention time, tasks and sockets, but does not import upwards either.
 
+#[path = "layering/folders.rs"]
+mod folders;
 #[path = "layering/imports.rs"]
 mod imports;
 #[path = "layering/table.rs"]
@@ -15,7 +17,8 @@ use std::path::{Path, PathBuf};
 
 use imports::{Import, Scan, scan};
 use table::{
-    EMPTY_NAMES, LEAVES, LEAVES_OF_TESTS, LINES_MAX, NOT_FOR_SANS_IO, Row, SANS_IO, SANS_IO_WORDS, TABLE,
+    EMPTY_NAMES, FOLDERS, LEAVES, LEAVES_OF_TESTS, LINES_MAX, NOT_FOR_SANS_IO, Row, SANS_IO, SANS_IO_WORDS,
+    TABLE,
 };
 use tokens::{Token, tokens};
 
@@ -145,7 +148,7 @@ fn check_import(row: &Row, module: &[String], import: &Import) -> Result<(), Str
         return Err(format!("{from} imports the root of the crate"));
     };
     if to == from {
-        return Ok(());
+        return FOLDERS.iter().try_for_each(|folders| folders.check(module, import));
     }
     if !TABLE.iter().any(|row| row.module == to) {
         // An item of main.rs itself.

@@ -1,6 +1,8 @@
 //! The table of modules (docs/internals/architecture.md) and the rules that go with it, as data.
 //! A new arrow is a change here, alone in its commit.
 
+use crate::folders::Folders;
+
 /// One module of the top level and what it may import.
 pub(crate) struct Row {
     pub(crate) module: &'static str,
@@ -139,6 +141,9 @@ pub(crate) const TABLE: &[Row] = &[
     // A leaf of the simulation only, not part of a normal build.
     row("simulated", &[], false),
 ];
+
+/// The modules whose folders have rows of their own.
+pub(crate) const FOLDERS: &[Folders] = &[];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"];

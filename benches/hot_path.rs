@@ -151,10 +151,10 @@ impl Hall {
 
 fn connect(broker: &Broker, now: Instant, name: &str) -> Attached {
     let settings = Arc::new(session::Settings::default());
-    let admission = broker.admit(&Connect::new(V5, name), &settings, 0, None);
+    let admission = broker.gatekeeper().admit(&Connect::new(V5, name), &settings, 0, None);
     let Ok(Admission::Granted(negotiated)) = admission else { panic!("everybody may connect") };
     let (wire, mut burst): (Arc<dyn Wire>, _) = (Arc::new(Sink), Burst::default());
-    let attached = broker.connect(now, &negotiated, &wire, &mut burst).unwrap();
+    let attached = broker.connector().connect(now, &negotiated, &wire, &mut burst).unwrap();
     broker.flush(&mut burst);
     attached
 }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::auth::Authenticator;
-use crate::broker::{Broker, Drain, DrainOrder, LAST_PACKETS_WAIT_MAX};
+use crate::broker::{Broker, DrainOrder, LAST_PACKETS_WAIT_MAX};
 pub use crate::cluster::Renewal;
 use crate::cluster::{Cluster, Identity, Inbound, NodeId, Sessions as _};
 use crate::config::{Config, ConfigError};
@@ -118,27 +118,34 @@ impl Node {
             }
             None => None,
         };
-        let mut broker = Broker::new(config.broker, authenticator, Arc::clone(&metrics), cluster.clone())
-            .with_rules(config.auth.rules)
-            .with_away_limits(away_limits);
+
         if let Some(path) = config.data_dir.as_ref().filter(|_| cluster.is_some()) {
             tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
         }
-        let store = match &config.data_dir {
+        let (store, recovered) = match &config.data_dir {
             Some(path) => {
                 let kept = open_disk(path, config.storage.disk_reserve).and_then(|disk| {
                     Store::open(Box::new(disk), config.storage, moment, Arc::clone(&metrics))
                         .map_err(|error| storage::unreadable(path, &error))
                 });
                 let (store, writer, recovered) = kept.map_err(|error| places.error("data_dir", error))?;
-                broker = broker.with_store(Arc::clone(&store));
                 tasks.spawn_essential("storage", write(Arc::clone(&store), writer, tasks.clone()));
-                broker.recover(clock::now(), recovered);
-                Some(store)
+                (Some(store), Some(recovered))
             }
-            None => None,
+            None => (None, None),
         };
-        let broker = Arc::new(broker);
+        let broker = Broker::with_store(
+            config.broker,
+            authenticator,
+            Arc::clone(&metrics),
+            cluster.clone(),
+            store.clone(),
+            away_limits,
+        );
+        let broker = Arc::new(broker.with_rules(config.auth.rules));
+        if let Some(recovered) = recovered {
+            broker.recovery().recover(clock::now(), recovered);
+        }
 
         if let Some(cluster) = &cluster {
             cluster.set_http(http.address());
@@ -269,7 +276,7 @@ impl Node {
         cluster.takeover().start_draining();
         let until = clock::now() + RETURN_MAX;
         while clock::now() < until && !cluster.membership().heirs().is_empty() {
-            sessions.retain(|client| self.broker.has(client));
+            sessions.retain(|client| self.broker.takeover().has(client));
             if sessions.is_empty() {
                 break;
             }
@@ -281,7 +288,7 @@ impl Node {
     pub async fn stop(self) -> bool {
         info!("stopping: clients");
         // What they have said by now counts; a client that says more all the time does not hold the node up.
-        _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, self.broker.all_last_packets()).await;
+        _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, self.broker.clients().all_last_packets()).await;
         let sessions = self.broker.shutdown(clock::now());
         if let Some(cluster) = &self.cluster {
             self.see_off(cluster, sessions).await;
@@ -423,7 +430,7 @@ impl Drained {
         }
         info!("draining: no more clients");
         closing.cancel();
-        let mut drain = Drain::start(broker, cluster, clock::now());
+        let mut drain = broker.start_drain(cluster, clock::now());
         loop {
             let report = drain.turn(clock::now());
             let is_done = report.done;
@@ -490,7 +497,7 @@ async fn tick(broker: Arc<Broker>, tasks: Tasks) {
         tokio::select! {
             () = tokio::time::sleep(BROKER_TICK) => {
                 let (now, unix_ms) = clock::both();
-                broker.on_wall_clock(now, unix_ms);
+                broker.recovery().on_wall_clock(now, unix_ms);
                 while broker.on_tick(clock::now()) {
                     tokio::task::yield_now().await; // Others have their turn in between.
                 }

@@ -3,196 +3,119 @@
 //! The broker is called by connections (packets in) and by the cluster (messages of peers in). It holds one
 //! lock at a time, writes to sockets only what they take at once, and never waits.
 
-mod across;
-mod admission;
-mod announce;
-mod authorizing;
-mod automatic;
-mod backpressure;
+mod access;
+mod admin;
 mod bans;
-mod bequests;
-mod client;
-mod closing;
+mod clients;
+mod clock_jump;
 mod connect;
-mod delayed;
-mod departed;
-mod dispatch;
-mod doubts;
-mod drain;
-mod durability;
-mod entrusted;
-mod expired;
-mod explain;
-mod fetches;
-mod groups;
-mod keeping;
-mod kick;
-mod last_packets;
-mod last_publishes;
-mod last_wills;
-mod listing;
-mod load;
-mod moving;
-mod nodes;
-mod ownership;
-mod parting;
+mod context;
+mod inbound;
+mod persistence;
 mod publish;
 mod recovery;
-mod renewing;
-mod replay;
-mod restored;
 mod retained;
-mod returning;
-mod rewriting;
-mod roster;
+mod sessions;
 mod settings;
 mod shared;
-mod spilling;
-mod standing;
+mod strategy;
 mod subscribe;
 mod subscriptions;
-mod sys;
+mod takeover;
 #[cfg(test)]
 mod tests;
-mod timers;
-mod waiting;
-mod wall_clock;
+mod topics;
+mod wills;
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Instant;
 
-use arc_swap::ArcSwap;
-use dashmap::DashMap;
 use foldhash::fast::RandomState;
-use parking_lot::Mutex;
 use tracing::error;
 
-pub use crate::cluster::{Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
-pub use admission::{Admission, Candidate};
-pub use announce::{Announced, Announcement, AnnouncementError, Properties, Refused};
-pub use bans::{BanListing, Banned, BannedError, TooManyBans};
-pub use client::{Arrival, Client, Duty, Generation, Wire};
-pub use connect::{Attached, NotYet};
-pub use drain::{Drain, DrainOrder, DrainReport, Remains};
-pub use durability::{PublishDurability, Safety};
-pub use explain::{
-    ClientReport, CopyReport, Explanation, GroupNode, GroupReport, NotMatching, NoteReport, Outcome,
-    Question, QuestionError, RetainedReport, SessionReport,
-};
-pub use kick::{Kick, Kicked};
-pub use last_packets::{LastPackets, Newcomers};
-pub use listing::{
-    ConnectionListing, Listed, Page, PageError, Pattern, PatternError, PayloadListing, RetainedListing,
-    RetainedQuery, SessionListing, SessionQuery, SubscriptionListing, SubscriptionQuery,
-};
-pub use publish::Burst;
-
-use crate::auth::{Authenticator, Authorizer, Rights};
+use crate::auth::{Authenticator, RulesSettings};
 pub use crate::auth::{PasswordCheck, UserName};
-use crate::cluster::{
-    self, Cluster, Inbound, InboundBurst, Members, MoveId, NodeId, OutOfDate, RetainedStore, Sessions,
-    SpoolStore, Stamp,
+use crate::cluster::Cluster;
+pub use crate::cluster::{Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
+use crate::codec::Packet;
+use crate::metrics::Metrics;
+use crate::session::{self, ClientId, Request};
+use crate::storage::Store;
+use access::Access;
+use admin::SysTopics;
+pub use admin::{
+    AccessReload, AdminPublisher, Announced, Announcement, AnnouncementError, ClientReport,
+    ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation, GroupNode,
+    GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern, PatternError,
+    PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin, RetainedListing,
+    RetainedQuery, RetainedReport, SessionListing, SessionQuery, SessionReport, SubscriptionListing,
+    SubscriptionQuery,
 };
-use crate::codec::{Packet, ProtocolVersion, PublishProperties, ReasonCode};
-use crate::incidents::Kind;
-use crate::log_position::LogPosition;
-use crate::message::{MessageId, Publication, Receipt, Room};
-use crate::metrics::{Account, DropReason, Metrics, Place};
-use crate::session::{self, ClientId, Incoming, Request, Snapshot};
-use crate::storage::{Store, Ticket};
-use crate::topic::{Rewrites, SubscriptionFilter, TopicRef};
-use automatic::Automatic;
-use backpressure::{Backpressure, Bottleneck};
-use delayed::Delayed;
-use departed::{Departed, Followers};
-use dispatch::Ask;
-use doubts::Doubts;
-use expired::Expired;
-use fetches::Fetches;
-use last_wills::LastWills;
-use publish::Destination;
-use retained::{EXPIRED_MAX, Retained};
-use returning::Returning;
+pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
+pub use clients::{
+    Arrival, Attached, Burst, Client, Clients, Duty, Generation, Gone, LastPackets, Newcomers, Wire,
+};
+pub use connect::{Admission, Candidate, Connector, Gatekeeper, NotYet};
+use context::Context;
+use persistence::{DiskSpool, WallClock};
+pub use persistence::{PublishDurability, Safety};
+pub use publish::Backpressure;
+use publish::{Bottleneck, DelayedMessages, FanOut, PublishHandler};
+pub use recovery::Recovery;
+use retained::{CatchUp, EXPIRED_MAX, Retained};
+pub use sessions::{Kick, Kicked, Lifecycle};
 pub use settings::{
     AutoSubscribeSettings, DelayedSettings, FlappingSettings, Overlapping, RetainedMode, RetainedSettings,
     RewriteSettings, SessionsSettings, Settings, SharedSettings, SharedStrategy, WrongKey,
 };
-use shared::Chooser;
+use shared::Dispatcher;
+use strategy::Chooser;
+use subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
 use subscriptions::Subscriptions;
-use sys::Sys;
-use timers::Timers;
-use wall_clock::WallClock;
-
-/// A payload of which people are told: clients that were made for other brokers may fail on it.
-const LARGE_BYTES: usize = 2 << 20;
+pub use takeover::{Claims, Takeover};
+use takeover::{DedupWindow, LateMessages};
+use topics::TopicRules;
+use wills::Wills;
 
 /// One node's broker.
 pub struct Broker {
-    authenticator: ArcSwap<Authenticator>,
-    authorizer: ArcSwap<Authorizer>,
-    metrics: Arc<Metrics>,
-    cluster: Option<Arc<Cluster>>,
-    /// Where everything goes that is to outlive the node; `None` keeps it in memory.
-    store: Option<Arc<Store>>,
-    clients: DashMap<ClientId, Arc<Client>, RandomState>,
-    /// Sessions that are at other nodes by now, while messages for them may still come here.
-    withdrawn: Mutex<BTreeMap<MoveId, Arc<Client>>>,
-    /// Sessions that are at other nodes, and for which peers may still have messages.
-    departed: Departed,
-    sessions_settings: SessionsSettings,
-    /// Of sessions whose clients have never been connected here.
-    away_limits: Arc<session::Settings>,
-    /// Wills of clients that were connected when the node was killed.
-    last_wills: LastWills,
-    /// Memory of the Wills that wait for their delay.
-    will_bytes: AtomicUsize,
-    subscriptions: Subscriptions,
-    retained: Retained,
-    /// Questions of new subscriptions to the other nodes.
-    fetches: Mutex<Fetches>,
-    /// Whether this node has caught up with the cluster, so that retained messages may be replayed and delayed ones published.
-    may_replay: AtomicBool,
-    rewrites: Rewrites,
-    automatic: Automatic,
-    delayed_settings: DelayedSettings,
-    delayed: Mutex<Delayed>,
-    /// Of what is in `delayed`. Locked only with that.
-    delayed_account: Mutex<Account>,
-    /// Held while a count of subscriptions is compared with the advertised route and the route is changed, so
-    /// that the last change of the count decides.
-    route_turn: Mutex<()>,
-    /// Held while the others are told of a Will, so that they hear the last state last.
-    will_turn: Mutex<()>,
-    timers: Mutex<Timers>,
-    /// Clients whose next message waits for room elsewhere.
-    backpressure: Arc<Backpressure>,
-    wall_clock: WallClock,
-    doubts: Mutex<Doubts>,
-    sys_interval: Duration,
-    /// Sessions whose clients did not come back.
-    expired: Mutex<Expired>,
-    /// Who may not connect.
-    bans: Mutex<bans::Table>,
-    flapping_settings: FlappingSettings,
-    flapping: Mutex<bans::Flapping>,
-    /// Members of shared subscriptions whose messages are read for other members.
-    returning: Mutex<Vec<Returning>>,
+    context: Context,
+    catch_up: Arc<CatchUp>,
+    retained: Arc<Retained>,
+    clients: Arc<Clients>,
+    wall_clock: Arc<WallClock>,
+    spool: Arc<DiskSpool>,
+    bans: Arc<Bans>,
+    topics: Arc<TopicRules>,
+    access: Arc<Access>,
+    dispatcher: Arc<Dispatcher>,
+    fetcher: Arc<Fetcher>,
+    replayer: Arc<Replayer>,
+    subscribe: Arc<SubscribeHandler>,
+    fan_out: Arc<FanOut>,
+    delayed: Arc<DelayedMessages>,
+    publish: Arc<PublishHandler>,
+    backpressure: Backpressure,
+    wills: Arc<Wills>,
+    lifecycle: Arc<Lifecycle>,
+    dedup_window: Arc<DedupWindow>,
+    late_messages: Arc<LateMessages>,
+    takeover: Takeover,
+    claims: Claims,
+    gatekeeper: Gatekeeper,
+    connector: Connector,
+    recovery: Recovery,
+    admin_publisher: AdminPublisher,
+    explainer: Explainer,
+    listings: Listings,
+    retained_admin: RetainedAdmin,
+    access_reload: AccessReload,
+    sys: SysTopics,
     /// By how many copies the ledger was out when that was said last.
     ledger_told: AtomicI64,
-    /// Set at the first tick.
-    sys: Mutex<Option<Sys>>,
-    /// Clients are sent to other nodes, and none is taken.
-    draining: AtomicBool,
-    stopping: AtomicBool,
 }
-
-/// The connection has been closed or taken over: its owner must let go.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gone;
 
 impl Broker {
     /// Without a `cluster` the node is on its own.
@@ -203,58 +126,162 @@ impl Broker {
         metrics: Arc<Metrics>,
         cluster: Option<Arc<Cluster>>,
     ) -> Self {
-        let hasher = RandomState::default();
-        let chooser = Chooser { strategy: settings.shared.strategy, seed: hasher.hash_one(0) };
+        Self::with_store(settings, authenticator, metrics, cluster, None, session::Settings::default())
+    }
+
+    /// Builds a broker that keeps sessions and messages in `store`. `away_limits` apply to a session until its client
+    /// has connected to this node.
+    #[must_use]
+    pub fn with_store(
+        settings: Settings,
+        authenticator: Authenticator,
+        metrics: Arc<Metrics>,
+        cluster: Option<Arc<Cluster>>,
+        store: Option<Arc<Store>>,
+        away_limits: session::Settings,
+    ) -> Self {
+        let chooser =
+            Chooser { strategy: settings.shared.strategy, seed: RandomState::default().hash_one(0) };
         let me = cluster.as_ref().map(|cluster| cluster.identity().id);
         metrics.queued.set_max(settings.sessions.queued_max);
         metrics.queued_bytes.set_max(settings.sessions.queued_bytes_max);
         metrics.outbox_bytes.set_max(settings.sessions.outbox_memory_max);
-        Self {
-            authenticator: ArcSwap::from_pointee(authenticator),
-            authorizer: ArcSwap::default(),
-            metrics: Arc::clone(&metrics),
-            cluster,
-            store: None,
-            clients: DashMap::with_hasher(hasher),
-            withdrawn: Mutex::default(),
-            departed: Departed::default(),
-            sessions_settings: settings.sessions,
-            away_limits: Arc::default(),
-            last_wills: LastWills::default(),
-            will_bytes: AtomicUsize::new(0),
-            subscriptions: Subscriptions::new(chooser, settings.overlapping),
-            retained: Retained::new(settings.retained, me),
-            fetches: Mutex::default(),
-            may_replay: AtomicBool::new(me.is_none()),
-            rewrites: settings.rewrite.rules,
-            automatic: Automatic::new(settings.auto_subscribe.subscriptions),
-            delayed: Mutex::new(Delayed::default()),
-            delayed_account: Mutex::new(Account::new(&metrics, Place::Delayed)),
-            delayed_settings: settings.delayed,
-            route_turn: Mutex::new(()),
-            will_turn: Mutex::new(()),
-            timers: Mutex::new(Timers::default()),
-            backpressure: Arc::default(),
-            wall_clock: WallClock::default(),
-            doubts: Mutex::default(),
-            sys_interval: settings.sys_interval,
-            expired: Mutex::default(),
-            bans: Mutex::default(),
-            flapping_settings: settings.flapping,
-            flapping: Mutex::default(),
-            returning: Mutex::default(),
-            ledger_told: AtomicI64::new(0),
-            sys: Mutex::new(None),
-            draining: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
-        }
-    }
 
-    /// The limits of sessions whose clients have not been connected since the node started, or since the sessions came here.
-    #[must_use]
-    pub fn with_away_limits(mut self, limits: session::Settings) -> Self {
-        self.away_limits = Arc::new(limits);
-        self
+        // A feature can call only features that are built before it.
+        let context = Context { metrics, cluster, store };
+        let catch_up = Arc::new(CatchUp::new(me.is_none()));
+        let retained = Arc::new(Retained::new(&context, settings.retained, me));
+        let subscriptions = Arc::new(Subscriptions::new(chooser, settings.overlapping));
+        let clients = Arc::new(Clients::new(&context, settings.sessions, away_limits));
+        let wall_clock = Arc::new(WallClock::new(&clients));
+        let spool = Arc::new(DiskSpool::new(&context));
+        let bans = Arc::new(Bans::new(&context, &clients, settings.flapping));
+        let topics =
+            Arc::new(TopicRules::new(&context, &clients, settings.rewrite.rules, settings.delayed.clone()));
+        let access = Arc::new(Access::new(&context, &clients, &topics, authenticator));
+        let dispatcher = Arc::new(Dispatcher::new(&context, &subscriptions));
+        let fetcher = Arc::new(Fetcher::new(&context, &catch_up, &retained));
+        let replayer = Arc::new(Replayer::new(&context, &catch_up, &retained, &clients, &fetcher));
+        let subscribe =
+            Arc::new(SubscribeHandler::new(&context, &subscriptions, &clients, &dispatcher, &replayer));
+        let auto_subscriber = Arc::new(AutoSubscriber::new(
+            &context,
+            &dispatcher,
+            &replayer,
+            &subscribe,
+            settings.auto_subscribe.subscriptions,
+        ));
+        let fan_out = Arc::new(FanOut::new(&context, &retained, &subscriptions, &dispatcher));
+        let delayed =
+            Arc::new(DelayedMessages::new(&context, &wall_clock, &access, &fan_out, settings.delayed));
+        let publish = Arc::new(PublishHandler::new(
+            &context,
+            &retained,
+            &subscriptions,
+            &clients,
+            &topics,
+            &access,
+            &fan_out,
+            &delayed,
+        ));
+        let backpressure = Backpressure::new(&context, &topics, &publish);
+        let wills = Arc::new(Wills::new(
+            &context, &catch_up, &retained, &clients, &topics, &access, &fan_out, &publish,
+        ));
+        let lifecycle = Arc::new(Lifecycle::new(&context, &clients, &dispatcher, &subscribe, &wills));
+        let dedup_window = Arc::new(DedupWindow::new(&context, &clients));
+        let late_messages = Arc::new(LateMessages::new(&context, &clients, &subscribe));
+        let takeover = Takeover::new(
+            &context,
+            &subscriptions,
+            &clients,
+            &access,
+            &replayer,
+            &subscribe,
+            &auto_subscriber,
+            &wills,
+            &lifecycle,
+            &dedup_window,
+            &late_messages,
+        );
+        let claims = Claims::new(&context, &clients, &access);
+        let gatekeeper = Gatekeeper::new(&context, &clients, &bans, &topics, &access, &wills);
+        let connector = Connector::new(
+            &context,
+            &clients,
+            &bans,
+            &access,
+            &dispatcher,
+            &replayer,
+            &subscribe,
+            &auto_subscriber,
+            &wills,
+            &lifecycle,
+            &dedup_window,
+        );
+        let recovery = Recovery::new(
+            &context,
+            &retained,
+            &clients,
+            &wall_clock,
+            &spool,
+            &bans,
+            &replayer,
+            &subscribe,
+            &delayed,
+            &wills,
+            &dedup_window,
+        );
+        let admin_publisher = AdminPublisher::new(&context, &retained, &topics, &fan_out, &delayed, &publish);
+        let explainer = Explainer::new(
+            &context,
+            &retained,
+            &subscriptions,
+            &clients,
+            &topics,
+            &access,
+            &dispatcher,
+            &lifecycle,
+        );
+        let listings = Listings::new(&context, &clients);
+        let retained_admin = RetainedAdmin::new(&retained);
+        let access_reload = AccessReload::new(&access, &subscribe);
+        let sys = SysTopics::new(&context, &retained, &fan_out, &delayed, settings.sys_interval);
+        Self {
+            context,
+            catch_up,
+            retained,
+            clients,
+            wall_clock,
+            spool,
+            bans,
+            topics,
+            access,
+            dispatcher,
+            fetcher,
+            replayer,
+            subscribe,
+            fan_out,
+            delayed,
+            publish,
+            backpressure,
+            wills,
+            lifecycle,
+            dedup_window,
+            late_messages,
+            takeover,
+            claims,
+            gatekeeper,
+            connector,
+            recovery,
+            admin_publisher,
+            explainer,
+            listings,
+            retained_admin,
+            access_reload,
+            sys,
+            ledger_told: AtomicI64::default(),
+        }
     }
 
     /// One that admits everybody, for the tests of modules above.
@@ -270,14 +297,14 @@ impl Broker {
     /// # Errors
     /// [`Gone`] when `generation` is no longer the client's connection, or has just been closed.
     pub fn on_packet(
-        self: &Arc<Self>,
+        &self,
         now: Instant,
         client: &Arc<Client>,
         generation: Generation,
         packet: Packet<'_>,
         burst: &mut Burst,
     ) -> Result<(), Gone> {
-        let _turn = self.turn();
+        let _transaction = self.context.transaction();
         let is_publish = matches!(packet, Packet::Publish(_));
         let asked: Vec<&str> = match &packet {
             Packet::Subscribe(subscribe) => subscribe.filters.iter().map(|it| it.filter).collect(),
@@ -294,29 +321,29 @@ impl Broker {
         match request {
             Ok(Request::None) => {
                 if is_publish {
-                    self.hold_again(client, generation);
+                    self.clients.hold_again(client, generation);
                 }
                 // It may have been an acknowledgement.
                 self.on_room(now, client, generation, burst);
                 Ok(())
             }
             Ok(Request::Publish(incoming)) => {
-                self.on_publish(now, client, generation, rights.as_deref(), &incoming, burst);
+                self.publish.on_publish(now, client, generation, rights.as_deref(), &incoming, burst);
                 Ok(())
             }
             Ok(Request::Subscribe { packet_id, mut filters }) => {
-                self.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
-                self.authorize_filters(client, rights.as_deref(), &mut filters);
-                self.subscribe(now, client, generation, packet_id, filters, &asked);
+                self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
+                self.access.authorize_filters(client, rights.as_deref(), &mut filters);
+                self.subscribe.on_subscribe(now, client, generation, packet_id, filters, &asked);
                 Ok(())
             }
             Ok(Request::Unsubscribe { packet_id, mut filters }) => {
-                self.rewrite_filters(client, &mut filters, |filter| filter);
-                self.unsubscribe(now, client, generation, packet_id, filters, burst);
+                self.topics.rewrite_filters(client, &mut filters, |filter| filter);
+                self.subscribe.on_unsubscribe(now, client, generation, packet_id, filters, burst);
                 Ok(())
             }
             Ok(Request::Authenticate { method, begins, data }) => {
-                self.authenticate_again(client, generation, method, begins, data)
+                self.gatekeeper.authenticate_again(client, generation, method, begins, data)
             }
             Ok(Request::Disconnect) => {
                 // It may still wait for the answers to what it has said before.
@@ -324,148 +351,51 @@ impl Broker {
                 Err(Gone)
             }
             Err(reason) => {
-                self.refuse(client, generation, reason);
+                self.clients.refuse(client, generation, reason);
                 Err(Gone)
             }
         }
     }
 
-    /// Closes a connection because of what the client sent, or failed to send.
-    pub fn refuse(&self, client: &Arc<Client>, generation: Generation, reason: ReasonCode) {
-        self.refuse_because(client, generation, reason, &"");
-    }
-
-    /// The same; `detail` says more in the log.
-    pub fn refuse_because(
-        &self,
-        client: &Arc<Client>,
-        generation: Generation,
-        reason: ReasonCode,
-        detail: &dyn fmt::Display,
-    ) {
-        let reason_name = crate::metrics::ReasonLabel { reason: reason.name() };
-        self.metrics.protocol_errors.get_or_create(&reason_name).inc();
-        client.close_because(generation, reason, detail);
-    }
-
-    fn on_publish(
-        &self,
-        now: Instant,
-        client: &Arc<Client>,
-        generation: Generation,
-        rights: Option<&Rights>,
-        incoming: &Incoming<'_>,
-        burst: &mut Burst,
-    ) {
-        let mut publication = incoming.publication(client.id().as_str());
-        burst.on_received(publication.payload.len());
-        if LARGE_BYTES < publication.payload.len() {
-            let detail = format_args!("{} bytes to {}", publication.payload.len(), publication.topic);
-            client.tell(Kind::LargeMessage, "large_message", &detail);
-        }
-        let rewritten = self.rewrite_topic(client, publication.topic);
-        if let Ok(Some(topic)) = &rewritten {
-            publication.topic = topic.as_ref();
-        }
-        let destination = match &rewritten {
-            Ok(_) => self.destination(publication.topic),
-            Err(reason) => Err(*reason),
-        };
-        let destination = destination.and_then(|it| self.authorize_publish(client, rights, it, &publication));
-        let is_delayed = matches!(destination, Ok(Destination::Later(_)));
-        let lacks_disk = destination.is_ok() && self.lacks_disk(Some(client), &publication, is_delayed);
-        if lacks_disk {
-            self.metrics.dropped(DropReason::StorageFailing).inc();
-            let version = client.with_connection(generation, |session, _| session.version());
-            // Older clients would take any acknowledgement for a promise.
-            if version.flatten() != Some(ProtocolVersion::V5) {
-                let detail =
-                    "the data directory takes nothing, and this version of MQTT has no way to say so";
-                client.close_because(generation, ReasonCode::QuotaExceeded, &detail);
-                return;
-            }
-        }
-        let reason = match destination {
-            Ok(_) if lacks_disk => ReasonCode::QuotaExceeded,
-            Ok(Destination::Now) if self.refuses_to_retain(now, client, generation, &publication) => {
-                ReasonCode::QuotaExceeded
-            }
-            Ok(destination) => {
-                burst.links().promise_room(); // See `Broker::must_wait`.
-                let author =
-                    || Some(client.with_state(|state| state.session.user().cloned()).unwrap_or_default());
-                let reason = self.publish(now, &destination, &publication, author, burst);
-                self.note_publish(client, burst);
-                reason
-            }
-            Err(reason) => reason,
-        };
-        if reason.is_error() {
-            let is_nodes_own =
-                reason == ReasonCode::NotAuthorized && publication.topic.as_str().starts_with('$');
-            let word = if is_nodes_own { "topic_refused" } else { reason.name() };
-            client.tell(Kind::MessageRefused, word, &publication.topic);
-        } else if publication.retain && publication.topic.as_str().chars().any(char::is_control) {
-            client.tell(Kind::OddTopic, "control_characters", &publication.topic);
-        }
-        if let Some(id) = incoming.packet_id {
-            let (ticket, durability_wait) = (self.ticket(), burst.links().take_durability_wait());
-            // In one go, so that nobody writes the acknowledgement in between.
-            client.with_connected(generation, |state| {
-                let (session, out) = state.session_and_outbox();
-                session.on_published(id, incoming.qos, reason, out);
-                if !reason.is_error() {
-                    client.hold(state, ticket, durability_wait);
-                }
-            });
-        }
-    }
-
-    /// Clients, or somebody over HTTP, have published so much.
-    fn count_received(&self, messages: u64, payload_bytes: u64) {
-        self.metrics.messages_received.inc_by(messages);
-        self.metrics.payload_bytes_received.inc_by(payload_bytes);
-    }
-
     /// The client's socket has room again.
     pub fn on_writable(&self, now: Instant, client: &Arc<Client>, generation: Generation) {
-        let _turn = self.turn();
+        let _transaction = self.context.transaction();
         client.on_writable(generation, now);
         let mut burst = Burst::default();
         self.on_room(now, client, generation, &mut burst);
-        self.flush(&mut burst);
+        burst.flush(&self.context);
     }
 
     /// An acknowledgement or the socket may have made room: what waited for it follows.
     fn on_room(&self, now: Instant, client: &Arc<Client>, generation: Generation, burst: &mut Burst) {
-        if self.continue_replays(now, client, generation) {
+        if self.replayer.advance(now, client, generation) {
             burst.touch(client);
         }
         if client.is_called.load(Ordering::Relaxed) {
-            self.answer_call(now, client, burst);
+            self.dispatcher.answer_call(now, client, burst);
         }
     }
 
     /// Does what has become due. True when that was more than is done at once: call again soon.
     #[must_use]
     pub fn on_tick(&self, now: Instant) -> bool {
-        if let Some(store) = &self.store {
+        if let Some(store) = &self.context.store {
             store.on_tick(now);
             // A disk that does not answer holds up nobody: what it would have to take is refused.
             if !store.is_behind() {
-                self.resume(now, Bottleneck::Store, usize::MAX);
+                self.backpressure.resume(now, Bottleneck::Store, usize::MAX);
             }
         }
-        let _turn = self.turn();
+        let _transaction = self.context.transaction();
         let in_doubt = self.wall_clock.doubted_before(now).is_some();
         let expired = self.retained.expire(now, in_doubt);
         if expired > 0 {
-            self.count_retained();
+            self.retained.update_gauges();
         }
-        self.expire_bans(now, in_doubt);
-        self.release_replays(now);
-        self.look_after_fetches(now);
-        self.settle_doubts(now);
+        self.bans.expire(now, in_doubt);
+        self.replayer.release(now);
+        self.fetcher.on_tick(now);
+        self.dedup_window.narrow_when_settled(now);
         let mut burst = Burst::default();
         let mut is_more_due = expired == EXPIRED_MAX;
         loop {
@@ -473,27 +403,27 @@ impl Broker {
                 is_more_due = true;
                 break;
             }
-            let due = self.timers.lock().pop(now);
-            let due = due.or_else(|| self.pop_end_of_away(now));
+            let due = self.clients.pop_due(now);
+            let due = due.or_else(|| self.wall_clock.pop_end_of_away(now));
             let Some((client, generation, due)) = due else { break };
-            self.on_due(now, &client, generation, due, &mut burst);
+            self.lifecycle.on_due(now, &client, generation, due, &mut burst);
         }
-        is_more_due |= self.go_on_returning(now, &mut burst);
+        is_more_due |= self.dispatcher.continue_redispatch(now, &mut burst);
         // Before, it would miss the subscribers at the other nodes.
-        if self.may_replay.load(Ordering::Acquire) {
-            is_more_due |= self.publish_delayed(now, &mut burst);
+        if self.catch_up.is_done() {
+            is_more_due |= self.delayed.publish_due(now, &mut burst);
         }
-        is_more_due |= self.publish_last_wills(now, &mut burst);
-        self.publish_sys(now, &mut burst);
-        self.flush(&mut burst);
+        is_more_due |= self.wills.publish_last_wills(now, &mut burst);
+        self.sys.on_tick(now, &mut burst);
+        burst.flush(&self.context);
         self.look_at_ledger();
-        self.metrics.incidents.on_tick(now);
+        self.context.metrics.incidents.on_tick(now);
         is_more_due
     }
 
     /// Says so when copies have vanished, or were counted twice. That is a fault of this program, whatever others do.
     fn look_at_ledger(&self) {
-        let difference = self.metrics.ledger.difference();
+        let difference = self.context.metrics.ledger.difference();
         if self.ledger_told.swap(difference, Ordering::Relaxed) < difference {
             error!(
                 copies = difference,
@@ -505,211 +435,147 @@ impl Broker {
     /// Ends every connection with 0x8B, publishes the Wills that are left and takes no more clients; the node
     /// is stopping. What only its memory has is lost. Returns whose persistent sessions may be asked for by other nodes now.
     pub fn shutdown(&self, now: Instant) -> Vec<ClientId> {
-        let _turn = self.turn();
-        self.stopping.store(true, Ordering::SeqCst);
-        let clients: Vec<Arc<Client>> = self.clients.iter().map(|entry| Arc::clone(entry.value())).collect();
+        let _transaction = self.context.transaction();
+        self.gatekeeper.start_stopping();
+        let clients = self.clients.all();
         let is_coming = |client: &&Arc<Client>| {
             client.with_state(|state| state.is_connected() && state.session.is_persistent())
         };
         let coming = clients.iter().filter(is_coming).map(|client| client.id().clone()).collect();
         let mut burst = Burst::default();
         for client in &clients {
-            self.say_last_words(now, client, &mut burst);
+            self.lifecycle.on_shutdown(now, client, &mut burst);
         }
-        self.publish_all_last_wills(now, &mut burst);
-        self.lose_delayed(); // Wills may have come to them.
-        self.flush(&mut burst);
+        self.wills.publish_all_last_wills(now, &mut burst);
+        self.delayed.shutdown(); // Wills may have come to them.
+        burst.flush(&self.context);
         coming
     }
-}
 
-impl Inbound for Broker {
-    fn burst(&self) -> Box<dyn InboundBurst + '_> {
-        Box::new(PeerBurst {
-            broker: self,
-            burst: Burst::default(),
-            entrusted: None,
-            is_late: false,
-            followers: Followers::new(),
-            ticket: 0,
-        })
+    /// From now on the node takes no clients. Cannot be taken back.
+    #[must_use]
+    pub fn start_drain(&self, cluster: Arc<Cluster>, now: Instant) -> Drain {
+        self.gatekeeper.start_draining();
+        Drain::start(&self.context, &self.clients, &self.delayed, cluster, now)
     }
 
-    fn sessions(&self) -> Option<&dyn Sessions> {
-        Some(self)
-    }
-
-    fn retained(&self) -> Option<&dyn RetainedStore> {
-        Some(&self.retained)
-    }
-
-    fn members(&self) -> Option<&dyn Members> {
-        Some(self)
-    }
-
-    fn spool_store(&self) -> Option<&dyn SpoolStore> {
-        self.store.is_some().then_some(self)
-    }
-
-    fn bans(&self) -> Option<&dyn cluster::Bans> {
-        Some(self)
-    }
-
-    fn on_out_of_date(&self, now: Instant, until: Option<Instant>, out_of_date: OutOfDate) {
-        self.let_go_of_the_past(now, until, out_of_date);
-    }
-
-    fn when_written(&self, ticket: u64, then: Box<dyn FnOnce() + Send>) {
-        match &self.store {
-            Some(store) => store.on_written(Ticket::of_number(ticket), then),
-            None => then(),
+    /// Waits until this node may let clients in: what they publish before it knows the other nodes' subscribers would not
+    /// reach those.
+    pub async fn caught_up(&self) {
+        if let Some(cluster) = &self.context.cluster {
+            cluster.caught_up().await;
         }
     }
 
-    fn on_fetched(&self, now: Instant, peer: NodeId, ask: Option<u64>) {
-        self.on_fetched_all(now, peer, ask);
+    /// Why the node cannot keep what it must, if so.
+    #[must_use]
+    pub fn storage_obstacle(&self) -> Option<String> {
+        let problem = self.context.store.as_ref()?.obstacle()?;
+        Some(format!("the data directory cannot be written: {problem}"))
     }
 
-    fn on_arriving(&self, now: Instant, peer: NodeId) {
-        self.prolong_fetches(now, peer);
+    /// The same broker, where clients may do what these rules allow.
+    #[must_use]
+    pub fn with_rules(self, rules: RulesSettings) -> Self {
+        self.access.set_rules(rules);
+        self
     }
 
-    fn is_behind(&self) -> bool {
-        self.is_bottleneck(Bottleneck::Store)
+    /// One turn of a connection: its owner calls this whenever it has handled an input. It sends what was read for the client
+    /// and goes on with its replays. True when more can be done at once: let others have their turn, then call again.
+    #[must_use]
+    pub fn on_turn(&self, now: Instant, client: &Arc<Client>, generation: Generation) -> bool {
+        self.clients.send_read(now, client, generation);
+        self.replayer.on_turn(now, client, generation)
     }
 
-    fn on_relief(&self, now: Instant, peer: NodeId, publishers_max: usize) {
-        self.resume(now, Bottleneck::Peer(peer), publishers_max);
+    /// Writes what a burst has appended: each touched client and link once. Messages are counted before that, so that nobody who
+    /// has got one finds it missing in a figure.
+    pub fn flush(&self, burst: &mut Burst) {
+        burst.flush(&self.context);
     }
 
-    fn on_retain_moved(&self, topic: TopicRef<'_>, stamp: Stamp) {
-        self.retained.on_moved(topic, stamp);
-        self.count_retained();
-    }
-}
-
-/// Messages of a peer, and whom they have touched.
-struct PeerBurst<'a> {
-    broker: &'a Broker,
-    burst: Burst,
-    /// Up to where the peer's messages are taken that this node has to keep, with the message that comes next.
-    entrusted: Option<(NodeId, LogPosition)>,
-    /// Whether the message that comes next is for persistent sessions only.
-    is_late: bool,
-    /// Messages for sessions that have left.
-    followers: Followers,
-    /// Of what was written.
-    ticket: u64,
-}
-
-impl PeerBurst<'_> {
-    /// A peer is trusted to be one of us, not to be free of faults: what it relays is checked before it becomes part of
-    /// packets to clients.
-    fn is_sound(&self, publication: &Publication<'_>) -> bool {
-        let properties = publication.properties;
-        let is_sound = properties.is_empty() || PublishProperties::from_forwarded(properties).is_ok();
-        if !is_sound {
-            self.broker.metrics.dropped(DropReason::PeerMalformed).inc();
-        }
-        is_sound
+    /// The table of this node's clients, connected or away, with their timers.
+    #[must_use]
+    pub fn clients(&self) -> &Clients {
+        &self.clients
     }
 
-    fn publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
-        if !self.broker.departed.is_empty() {
-            let left_out = self.broker.departed.follow(from, id, publication, &mut self.followers);
-            self.broker.metrics.dropped(DropReason::QueueFull).inc_by(left_out as u64);
-        }
-        if std::mem::take(&mut self.is_late) {
-            self.broker.publish_late(now, id, publication, &mut self.burst);
-        } else {
-            self.broker.publish_from_peer(now, from, id, publication, &mut self.burst);
-        }
-    }
-}
-
-impl InboundBurst for PeerBurst<'_> {
-    fn on_publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
-        let _turn = self.broker.turn();
-        self.keep_progress();
-        if self.is_sound(publication) && !self.broker.take_delayed(now, publication) {
-            self.publish(now, from, id, publication);
-        }
-        self.ticket = self.ticket.max(self.broker.ticket().number());
+    /// The table of bans, and the detection of flapping clients.
+    #[must_use]
+    pub fn bans(&self) -> &Bans {
+        &self.bans
     }
 
-    fn on_spooled(&mut self, from: NodeId, mark: LogPosition, is_late: bool) {
-        (self.entrusted, self.is_late) = (Some((from, mark)), is_late);
+    /// Pauses publishers while the store or a link is too full.
+    #[must_use]
+    pub fn backpressure(&self) -> &Backpressure {
+        &self.backpressure
     }
 
-    fn ticket(&self) -> u64 {
-        self.ticket
+    /// Ends connections and sessions.
+    #[must_use]
+    pub fn lifecycle(&self) -> &Lifecycle {
+        &self.lifecycle
     }
 
-    fn on_spooled_for_group(
-        &mut self,
-        now: Instant,
-        id: MessageId,
-        share: &Arc<SubscriptionFilter>,
-        publication: &Publication<'_>,
-    ) {
-        let _turn = self.broker.turn();
-        self.keep_progress();
-        if self.is_sound(publication) {
-            self.broker.take_late_order(now, id, share, publication, &mut self.burst);
-        }
-        self.ticket = self.ticket.max(self.broker.ticket().number());
+    /// Hands sessions to other nodes and installs those that arrive.
+    #[must_use]
+    pub fn takeover(&self) -> &Takeover {
+        &self.takeover
     }
 
-    fn on_shared_delivery(
-        &mut self,
-        now: Instant,
-        id: MessageId,
-        share: &Arc<SubscriptionFilter>,
-        least: Room,
-        receipt: Arc<Receipt>,
-        publication: &Publication<'_>,
-    ) {
-        let _turn = self.broker.turn();
-        if self.is_sound(publication) {
-            let ask = Ask { least, receipt: Some(&receipt) };
-            self.broker.take_order(now, id, share, ask, publication, &mut self.burst);
-            // Whoever gave it forgets it then.
-            self.broker.drop_when_written(receipt);
-        }
+    /// Claims the session of a connecting client from other nodes.
+    #[must_use]
+    pub fn claims(&self) -> &Claims {
+        &self.claims
     }
 
-    fn on_retain(
-        &mut self,
-        now: Instant,
-        from: NodeId,
-        id: MessageId,
-        arrival: cluster::Arrival,
-        stamp: Stamp,
-        publication: &Publication<'_>,
-    ) {
-        let _turn = self.broker.turn();
-        self.keep_progress();
-        // What begins with `$` is each node's own.
-        if self.is_sound(publication) && !publication.topic.is_dollar() {
-            // Kept before it is delivered, as where it was published.
-            self.broker.retain_from_peer(now, from, publication, stamp, arrival);
-            if arrival == cluster::Arrival::Live {
-                self.publish(now, from, id, publication);
-            }
-        }
-        self.ticket = self.ticket.max(self.broker.ticket().number());
+    /// Decides whether a CONNECT is accepted.
+    #[must_use]
+    pub fn gatekeeper(&self) -> &Gatekeeper {
+        &self.gatekeeper
     }
-}
 
-impl Drop for PeerBurst<'_> {
-    fn drop(&mut self) {
-        for (client, (epoch, user, queue)) in std::mem::take(&mut self.followers) {
-            // Who has come back here has got them.
-            if let Some(cluster) = self.broker.cluster.as_ref().filter(|_| !self.broker.has_session(&client))
-            {
-                cluster.takeover().send_late_messages(client, epoch, Snapshot::of_queue(queue).of_user(user));
-            }
-        }
-        self.broker.flush(&mut self.burst);
+    /// Attaches an accepted connection to a new or an existing session.
+    #[must_use]
+    pub fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// Hands the contents of the data directory to the features that own them.
+    #[must_use]
+    pub fn recovery(&self) -> &Recovery {
+        &self.recovery
+    }
+
+    /// Publishes the messages of operators.
+    #[must_use]
+    pub fn admin_publisher(&self) -> &AdminPublisher {
+        &self.admin_publisher
+    }
+
+    /// Predicts the delivery of a message without publishing it.
+    #[must_use]
+    pub fn explainer(&self) -> &Explainer {
+        &self.explainer
+    }
+
+    /// Lists sessions and subscriptions.
+    #[must_use]
+    pub fn listings(&self) -> &Listings {
+        &self.listings
+    }
+
+    /// Lists and removes retained messages for operators.
+    #[must_use]
+    pub fn retained_admin(&self) -> &RetainedAdmin {
+        &self.retained_admin
+    }
+
+    /// Applies new credentials and rules to connected clients.
+    #[must_use]
+    pub fn access_reload(&self) -> &AccessReload {
+        &self.access_reload
     }
 }

@@ -18,7 +18,7 @@ use crate::net::clock;
 /// GET /api/v1/bans
 pub(super) async fn list(Shared(state): Shared<State>) -> Json<Value> {
     let (id, name) = (state.identity.id, &state.identity.name);
-    Json(json!({ "id": id, "name": name, "bans": state.broker.list_bans(clock::now()) }))
+    Json(json!({ "id": id, "name": name, "bans": state.broker.bans().list(clock::now()) }))
 }
 
 #[derive(Deserialize)]
@@ -46,7 +46,7 @@ pub(super) async fn add(
         return Err(Refusal::wrong(format!("reason: it has more than {REASON_BYTES_MAX} bytes")));
     }
     let named = who.to_string();
-    let banned = state.broker.ban(clock::now(), who, seconds.map(Duration::from_secs), &reason);
+    let banned = state.broker.bans().ban(clock::now(), who, seconds.map(Duration::from_secs), &reason);
     let disconnected =
         banned.map_err(|error| Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()))?;
     Ok(Json(json!({ "banned": named, "disconnected": disconnected })))
@@ -61,7 +61,7 @@ pub(super) async fn lift(
     allow(&state, &headers)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &["who"]).map_err(Refusal::wrong)?;
     let who = parse(query.require("who").map_err(Refusal::wrong)?)?;
-    if !state.broker.lift_ban(clock::now(), &who) {
+    if !state.broker.bans().lift(clock::now(), &who) {
         return Err(Refusal::new(StatusCode::NOT_FOUND, format!("{who} is not banned")));
     }
     Ok(Json(json!({ "lifted": who.to_string() })))

@@ -61,14 +61,15 @@ pub(super) async fn publish(
     let message = permit(&state, &headers, body)?;
     let announcement = announcement(message)?;
     state.broker.caught_up().await;
-    state.broker.room_for(&announcement).await;
-    let announced = state.broker.announce(clock::now(), &announcement).map_err(|refused| {
-        let status = match refused {
-            Refused::Topic(_) => StatusCode::FORBIDDEN,
-            Refused::Full | Refused::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
-        };
-        Refusal::new(status, refused.to_string())
-    })?;
+    state.broker.admin_publisher().room_for(&announcement).await;
+    let announced =
+        state.broker.admin_publisher().publish(clock::now(), &announcement).map_err(|refused| {
+            let status = match refused {
+                Refused::Topic(_) => StatusCode::FORBIDDEN,
+                Refused::Full | Refused::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+            };
+            Refusal::new(status, refused.to_string())
+        })?;
     until_safe(&announced.durability).await?;
     let answer = json!({
         "id": state.identity.id,

@@ -355,7 +355,8 @@ impl Conversation {
                 }
             }
         };
-        let granted = checked.and_then(|user| shared.broker.on_password_checked(*negotiated, user));
+        let granted =
+            checked.and_then(|user| shared.broker.gatekeeper().on_password_checked(*negotiated, user));
         let granted = granted.map_err(|reason| self.refuse_connect(reason, ""))?;
         self.in_burst(|this, now, burst| {
             this.on_granted(now, Box::new(granted), None, burst)?;
@@ -401,7 +402,9 @@ impl Conversation {
     /// Whether a PUBLISH waits for room behind this node, and the client with it.
     fn must_wait(&self, now: Instant, publish: &Publish<'_>) -> bool {
         let it = self.attached().filter(|_| !self.takes_all);
-        it.is_some_and(|it| self.shared.broker.must_wait(now, &it.client, it.generation, publish))
+        it.is_some_and(|it| {
+            self.shared.broker.backpressure().must_wait(now, &it.client, it.generation, publish)
+        })
     }
 
     /// Whether a PUBLISH is within the client's rate. If not, it waits.
@@ -567,7 +570,7 @@ impl Conversation {
                 Err(End::Ours)
             }
             (Stage::Proving(candidate), Packet::Auth(auth)) => {
-                let admission = self.shared.broker.on_auth(*candidate, &auth);
+                let admission = self.shared.broker.gatekeeper().on_auth(*candidate, &auth);
                 self.on_admission(now, admission, burst)
             }
             (Stage::Proving(_), Packet::Disconnect(_)) => {
@@ -601,7 +604,8 @@ impl Conversation {
             return self.on_busy(now, away);
         }
         let address = self.entrance.as_ref().map(|entrance| entrance.address.ip());
-        let admission = self.shared.broker.admit(connect, &self.settings, rand::random(), address);
+        let admission =
+            self.shared.broker.gatekeeper().admit(connect, &self.settings, rand::random(), address);
         let outcome = self.on_admission(now, admission, burst);
         // From here on others see this client by the broker, or in the queue.
         self.entrance.as_mut().map(|entrance| entrance.newcomer.take());
@@ -659,7 +663,9 @@ impl Conversation {
 
     fn on_overdue(&self) -> End {
         match self.attached() {
-            Some(it) => self.shared.broker.refuse(&it.client, it.generation, ReasonCode::KeepAliveTimeout),
+            Some(it) => {
+                self.shared.broker.clients().refuse(&it.client, it.generation, ReasonCode::KeepAliveTimeout)
+            }
             None => self.refuse_silently("connect_timeout"),
         }
         End::Ours
@@ -669,7 +675,7 @@ impl Conversation {
 impl Drop for Conversation {
     fn drop(&mut self) {
         if let Some(it) = self.attached() {
-            self.shared.broker.on_closed(clock::now(), &it.client, it.generation);
+            self.shared.broker.lifecycle().on_closed(clock::now(), &it.client, it.generation);
         }
     }
 }

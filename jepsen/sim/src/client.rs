@@ -47,14 +47,14 @@ impl Client {
     ) -> Result<Self, ReasonCode> {
         let name = format!("client{number}");
         let Admission::Granted(negotiated) =
-            broker.admit(&Connect::new(V5, &name), sessions, u128::from(number), None)?
+            broker.gatekeeper().admit(&Connect::new(V5, &name), sessions, u128::from(number), None)?
         else {
             return Err(ReasonCode::NotAuthorized);
         };
         let line = Arc::new(Line::default());
         let wire: Arc<dyn Wire> = Arc::clone(&line) as Arc<dyn Wire>;
         let mut burst = Burst::default();
-        let attached = broker.connect(now, &negotiated, &wire, &mut burst).unwrap();
+        let attached = broker.connector().connect(now, &negotiated, &wire, &mut burst).unwrap();
         broker.flush(&mut burst);
         let broker = Arc::clone(broker);
         Ok(Self { number, life, broker, line, attached, last_id: 0, awaited: BTreeMap::new() })

@@ -196,7 +196,7 @@ impl Running {
 
     /// Whether this node has a session of the client, and does not give it away.
     pub fn has_session(&self, client: &ClientId) -> bool {
-        self.broker.epoch_of(client).is_some()
+        self.broker.takeover().epoch_of(client).is_some()
     }
 
     /// Peers to which this node has a link, in the lives that it knows.

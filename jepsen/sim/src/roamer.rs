@@ -148,7 +148,8 @@ impl Roamers {
             let Ok(client) = ClientId::parse(&name(number), usize::MAX) else { continue };
             let has_it = |slot: &&Arc<Slot>| {
                 slot.running().is_some_and(|running| {
-                    session_of(&running, number).is_some() && running.broker.epoch_of(&client).is_some()
+                    session_of(&running, number).is_some()
+                        && running.broker.takeover().epoch_of(&client).is_some()
                 })
             };
             if 1 < slots.iter().filter(has_it).count() {

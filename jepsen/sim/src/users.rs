@@ -36,9 +36,10 @@ pub fn admit(
     sessions: &Arc<Settings>,
 ) -> Option<Box<Negotiated>> {
     let connect = Connect { user_name: Some(user), password: Some(PASSWORD), ..connect.clone() };
-    let Ok(Admission::Password(negotiated, _)) = broker.admit(&connect, sessions, 0, None) else {
+    let Ok(Admission::Password(negotiated, _)) = broker.gatekeeper().admit(&connect, sessions, 0, None)
+    else {
         return None;
     };
     let user = UserName::parse(user).ok();
-    broker.on_password_checked(*negotiated, user).map(Box::new).ok()
+    broker.gatekeeper().on_password_checked(*negotiated, user).map(Box::new).ok()
 }

@@ -82,14 +82,14 @@ async fn attach(
 ) -> Option<Attached> {
     let wire: Arc<dyn Wire> = Arc::clone(line) as Arc<dyn Wire>;
     let mut burst = Burst::default();
-    let mut claim = broker.claim(negotiated);
+    let mut claim = broker.claims().claim(negotiated);
     if claim.is_none() {
-        let attached = broker.connect_here(clock::now(), negotiated, &wire, &mut burst);
+        let attached = broker.connector().connect_here(clock::now(), negotiated, &wire, &mut burst);
         if attached.is_some() {
             broker.flush(&mut burst);
             return attached;
         }
-        claim = broker.claim(negotiated);
+        claim = broker.claims().claim(negotiated);
     }
     if let Some(claim) = &mut claim {
         let claimed = loop {
@@ -109,7 +109,7 @@ async fn attach(
 
 fn connect_claimed(broker: &Broker, negotiated: &Negotiated, wire: &Arc<dyn Wire>) -> Option<Attached> {
     let mut burst = Burst::default();
-    let attached = broker.connect(clock::now(), negotiated, wire, &mut burst).ok();
+    let attached = broker.connector().connect(clock::now(), negotiated, wire, &mut burst).ok();
     broker.flush(&mut burst);
     attached
 }
@@ -138,7 +138,7 @@ impl Guest {
             }
         }
         let Attached { client, generation } = &self.attached;
-        self.running.broker.on_closed(clock::now(), client, *generation);
+        self.running.broker.lifecycle().on_closed(clock::now(), client, *generation);
     }
 
     fn life(&self) -> Life {
@@ -254,12 +254,12 @@ pub async fn trespass(slot: Arc<Slot>, running: Running, number: usize, sessions
         packet => given.push(format!("a stranger who took the name {name} was sent {packet:?}")),
     });
     slot.history.lock().impossible.extend(given.into_iter().chain(read.err()));
-    running.broker.on_closed(clock::now(), &attached.client, attached.generation);
+    running.broker.lifecycle().on_closed(clock::now(), &attached.client, attached.generation);
 }
 
 /// The roamer's session at a node, not that of a stranger.
 pub fn session_of(running: &Running, number: usize) -> Option<SessionListing> {
-    let session = running.broker.find_session(clock::now(), &name(number));
+    let session = running.broker.listings().find_session(clock::now(), &name(number));
     session.filter(|session| session.user.as_deref() == Some(OWNER))
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 use foldhash::HashMap;
 
 use super::who::Banned;
-use crate::broker::FlappingSettings;
+use crate::broker::settings::FlappingSettings;
 
 /// Clients that are counted at a time. With more, newcomers are not looked at before the next window.
 const CLIENTS_MAX: usize = 100_000;
@@ -13,7 +13,7 @@ const CLIENTS_MAX: usize = 100_000;
 /// Counts the connects of each client since the present window began. Clients of the same name but another user or address are counted
 /// apart, so that nobody gets a client banned by taking its name.
 #[derive(Default)]
-pub(in crate::broker) struct Flapping {
+pub(super) struct Flapping {
     began: Option<Instant>,
     connects: HashMap<Banned, u32>,
 }

@@ -8,21 +8,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use tracing::{debug, info, warn};
 
-pub(super) use self::flapping::Flapping;
-pub(super) use self::table::Table;
-pub use self::table::TooManyBans;
-use self::table::Word;
-pub use self::who::{Banned, BannedError};
-use super::Broker;
-use super::client::Client;
-use super::keeping;
+use super::clients::{Client, Clients};
+use super::clock_jump::Jump;
+use super::context::{Context, stored_stamp};
+use super::settings::FlappingSettings;
 use crate::cluster::{self, Ban, NodeId, Stamp};
 use crate::codec::ReasonCode;
 use crate::session::Negotiated;
 use crate::storage::{self, Write};
+use flapping::Flapping;
+pub use table::TooManyBans;
+use table::{BanEntry, BanTable};
+pub use who::{Banned, BannedError};
 
 /// What a node says that stands alone is older than everything that a flock says.
 const ALONE: Stamp = Stamp { time: 1, node: NodeId::new(0) };
@@ -38,7 +39,31 @@ pub struct BanListing {
     pub reason: String,
 }
 
-impl Broker {
+/// The table of bans, and the detection of flapping clients.
+pub struct Bans {
+    context: Context,
+    clients: Arc<Clients>,
+    /// Who may not connect.
+    table: Mutex<BanTable>,
+    flapping_settings: FlappingSettings,
+    flapping: Mutex<Flapping>,
+}
+
+impl Bans {
+    pub(super) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        flapping_settings: FlappingSettings,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            table: Mutex::default(),
+            flapping_settings,
+            flapping: Mutex::default(),
+        }
+    }
+
     /// Bans somebody for so long, or for ever, in place of an earlier ban; at every node of the flock. Returns how many
     /// clients of this node were disconnected.
     ///
@@ -52,7 +77,8 @@ impl Broker {
         reason: &str,
     ) -> Result<usize, TooManyBans> {
         let until = time.and_then(|time| now.checked_add(time));
-        let word = Word { stamp: self.stamp_of_ban(), until, reason: reason.to_owned(), is_lifted: false };
+        let word =
+            BanEntry { stamp: self.stamp_of_ban(), until, reason: reason.to_owned(), is_lifted: false };
         self.set_ban(who.clone(), word)?;
         info!(%who, reason, "banned");
         self.tell_bans();
@@ -60,12 +86,12 @@ impl Broker {
     }
 
     /// Lifts a ban. False when there was none.
-    pub fn lift_ban(&self, now: Instant, who: &Banned) -> bool {
-        if self.bans.lock().get(who).is_none() {
+    pub fn lift(&self, now: Instant, who: &Banned) -> bool {
+        if self.table.lock().get(who).is_none() {
             return false;
         }
         // It takes the place of the ban.
-        let is_set = self.set_ban(who.clone(), Word::lifted(now, self.stamp_of_ban())).is_ok();
+        let is_set = self.set_ban(who.clone(), BanEntry::lifted(now, self.stamp_of_ban())).is_ok();
         info!(%who, "not banned any more");
         self.tell_bans();
         is_set
@@ -73,9 +99,9 @@ impl Broker {
 
     /// All bans, in the order of whom they are for.
     #[must_use]
-    pub fn list_bans(&self, now: Instant) -> Vec<BanListing> {
-        let bans = self.bans.lock();
-        let listing = |(who, word): (&Banned, &Word)| BanListing {
+    pub fn list(&self, now: Instant) -> Vec<BanListing> {
+        let bans = self.table.lock();
+        let listing = |(who, word): (&Banned, &BanEntry)| BanListing {
             who: who.to_string(),
             seconds_left: word.until.map(|until| until.saturating_duration_since(now).as_secs()),
             reason: word.reason.clone(),
@@ -85,13 +111,13 @@ impl Broker {
 
     /// # Errors
     /// 0x8A: the client is banned, by its name, its user or its address.
-    pub(super) fn check_ban(
+    pub(super) fn check(
         &self,
         client_id: &str,
         user: Option<&str>,
         address: Option<IpAddr>,
     ) -> Result<(), ReasonCode> {
-        let bans = self.bans.lock();
+        let bans = self.table.lock();
         if bans.is_empty() {
             return Ok(());
         }
@@ -131,20 +157,20 @@ impl Broker {
     }
 
     /// Forgets bans that are over; `in_doubt` none that was read from the disk.
-    pub(super) fn expire_bans(&self, now: Instant, in_doubt: bool) {
-        let over = self.bans.lock().expire(now, in_doubt);
-        if let Some(store) = &self.store {
+    pub(super) fn expire(&self, now: Instant, in_doubt: bool) {
+        let over = self.table.lock().expire(now, in_doubt);
+        if let Some(store) = &self.context.store {
             over.iter().for_each(|who| _ = store.push(Write::Unbanned { who: who.to_string() }));
         }
     }
 
     /// What the disk had.
-    pub(super) fn recover_bans(&self, bans: Vec<storage::Ban>) {
-        let mut table = self.bans.lock();
+    pub(super) fn recover(&self, bans: Vec<storage::Ban>) {
+        let mut table = self.table.lock();
         for ban in bans {
             let storage::Ban { who, stamp, until, reason, is_lifted } = ban;
             let mut stamp = Stamp { time: stamp.time, node: NodeId::new(stamp.node) };
-            if let Some(cluster) = &self.cluster {
+            if let Some(cluster) = &self.context.cluster {
                 if stamp == ALONE {
                     // No two nodes say the same, should they have stood alone both.
                     stamp.node = cluster.identity().id;
@@ -153,27 +179,27 @@ impl Broker {
             }
             // What a later release has banned means nothing to this one.
             if let Ok(who) = who.parse() {
-                _ = table.set(who, Word { stamp, until, reason, is_lifted });
+                _ = table.set(who, BanEntry { stamp, until, reason, is_lifted });
             }
         }
         table.on_read();
     }
 
     fn stamp_of_ban(&self) -> Stamp {
-        self.cluster.as_ref().map_or(ALONE, |cluster| cluster.context().stamp())
+        self.context.cluster.as_ref().map_or(ALONE, |cluster| cluster.context().stamp())
     }
 
-    fn set_ban(&self, who: Banned, word: Word) -> Result<(), TooManyBans> {
-        let mut bans = self.bans.lock();
+    fn set_ban(&self, who: Banned, word: BanEntry) -> Result<(), TooManyBans> {
+        let mut bans = self.table.lock();
         let ban = storage::Ban {
             who: who.to_string(),
-            stamp: keeping::stamp(word.stamp),
+            stamp: stored_stamp(word.stamp),
             until: word.until,
             reason: word.reason.clone(),
             is_lifted: word.is_lifted,
         };
         bans.set(who, word)?;
-        if let Some(store) = &self.store {
+        if let Some(store) = &self.context.store {
             // With the lock held, so that the last word is the last on the disk.
             store.push(Write::Banned(ban));
         }
@@ -181,7 +207,7 @@ impl Broker {
     }
 
     fn tell_bans(&self) {
-        if let Some(cluster) = &self.cluster {
+        if let Some(cluster) = &self.context.cluster {
             cluster.bans().tell_bans();
         }
     }
@@ -191,10 +217,8 @@ impl Broker {
         let clients: Vec<Arc<Client>> = match who {
             Banned::Client(id)
             | Banned::ClientOf { client: id, .. }
-            | Banned::ClientAt { client: id, .. } => self.client(id).into_iter().collect(),
-            Banned::User(_) | Banned::Address(_) => {
-                self.clients.iter().map(|entry| Arc::clone(entry.value())).collect()
-            }
+            | Banned::ClientAt { client: id, .. } => self.clients.get(id).into_iter().collect(),
+            Banned::User(_) | Banned::Address(_) => self.clients.all(),
         };
         let is_meant = |client: &&Arc<Client>| {
             let survey = client.survey().filter(|survey| survey.is_connected);
@@ -216,22 +240,27 @@ impl Broker {
         meant.iter().for_each(|client| client.close(client.generation(), ReasonCode::AdministrativeAction));
         meant.len()
     }
+
+    /// Moves the times that were read from the disk by a jump of the wall clock.
+    pub(super) fn on_jump(&self, jump: Jump) {
+        self.table.lock().on_jump(jump);
+    }
 }
 
-impl cluster::Bans for Broker {
+impl cluster::Bans for Bans {
     fn since(&self, now: Instant, told: u64, max: usize) -> (Vec<Ban>, u64) {
-        self.bans.lock().since(now, told, max)
+        self.table.lock().since(now, told, max)
     }
 
     fn take(&self, now: Instant, told: Vec<Ban>) {
         let mut has_news = false;
         for Ban { who, stamp, left, reason, is_lifted } in told {
             let Ok(who) = who.parse::<Banned>() else { continue };
-            if !self.bans.lock().is_news(&who, stamp) {
+            if !self.table.lock().is_news(&who, stamp) {
                 continue;
             }
             let until = left.and_then(|left| now.checked_add(left));
-            if let Err(error) = self.set_ban(who.clone(), Word { stamp, until, reason, is_lifted }) {
+            if let Err(error) = self.set_ban(who.clone(), BanEntry { stamp, until, reason, is_lifted }) {
                 warn!(%who, %error, "a ban of another node is not kept");
                 continue;
             }

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 
 use super::who::Banned;
-use crate::broker::wall_clock::Jump;
+use crate::broker::clock_jump::Jump;
 use crate::cluster::{Ban, Stamp};
 
 /// Bans and lifted ones together.
-pub(super) const BANS_MAX: usize = 10_000;
+const BANS_MAX: usize = 10_000;
+
 /// How long it is remembered that a ban was lifted. A node that was away for longer may bring it back.
 const LIFTED_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
@@ -22,7 +23,7 @@ pub struct TooManyBans;
 
 /// The last word on one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Word {
+pub(super) struct BanEntry {
     pub(super) stamp: Stamp,
     /// When it is over; `None`: never.
     pub(super) until: Option<Instant>,
@@ -30,7 +31,7 @@ pub(super) struct Word {
     pub(super) is_lifted: bool,
 }
 
-impl Word {
+impl BanEntry {
     /// What lifts a ban.
     pub(super) fn lifted(now: Instant, stamp: Stamp) -> Self {
         Self { stamp, until: now.checked_add(LIFTED_MAX), reason: String::new(), is_lifted: true }
@@ -38,8 +39,8 @@ impl Word {
 }
 
 #[derive(Default)]
-pub(in crate::broker) struct Table {
-    words: BTreeMap<Banned, (Word, u64)>,
+pub(super) struct BanTable {
+    words: BTreeMap<Banned, (BanEntry, u64)>,
     /// Whom each change was about, but for those that have changed again since.
     changes: BTreeMap<u64, Banned>,
     last_change: u64,
@@ -49,9 +50,9 @@ pub(in crate::broker) struct Table {
     read_through: u64,
 }
 
-impl Table {
+impl BanTable {
     /// Replaces the word on somebody, whatever it was.
-    pub(super) fn set(&mut self, who: Banned, word: Word) -> Result<(), TooManyBans> {
+    pub(super) fn set(&mut self, who: Banned, word: BanEntry) -> Result<(), TooManyBans> {
         if BANS_MAX <= self.words.len() && !self.words.contains_key(&who) {
             return Err(TooManyBans);
         }
@@ -70,11 +71,11 @@ impl Table {
     }
 
     /// What was banned and is not over.
-    pub(super) fn get(&self, who: &Banned) -> Option<&Word> {
+    pub(super) fn get(&self, who: &Banned) -> Option<&BanEntry> {
         self.words.get(who).map(|(word, _)| word).filter(|word| !word.is_lifted)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Banned, &Word)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Banned, &BanEntry)> {
         self.words.iter().map(|(who, (word, _))| (who, word)).filter(|(_, word)| !word.is_lifted)
     }
 
@@ -118,7 +119,7 @@ impl Table {
     }
 
     /// The wall clock has jumped: what was read from the disk is over at other times.
-    pub(in crate::broker) fn on_jump(&mut self, jump: Jump) {
+    pub(super) fn on_jump(&mut self, jump: Jump) {
         let read = self.words.values_mut().filter(|(_, change)| *change <= self.read_through);
         read.for_each(|(word, _)| word.until = word.until.map(|until| jump.plan(until)));
         self.not_before = self.words.values().filter_map(|(word, _)| word.until).min();
@@ -130,7 +131,7 @@ impl Table {
             return Vec::new();
         }
         let read_through = if in_doubt { self.read_through } else { 0 };
-        let is_over = |word: &Word| word.until.is_some_and(|until| until <= now);
+        let is_over = |word: &BanEntry| word.until.is_some_and(|until| until <= now);
         let over = self.words.iter().filter(|(_, (word, change))| is_over(word) && read_through < *change);
         let over: Vec<Banned> = over.map(|(who, _)| who.clone()).collect();
         for who in &over {
@@ -149,8 +150,13 @@ mod tests {
     use crate::cluster::NodeId;
     use crate::net::clock;
 
-    fn word(time: u64, until: Option<Instant>) -> Word {
-        Word { stamp: Stamp { time, node: NodeId::new(1) }, until, reason: "r".to_owned(), is_lifted: false }
+    fn word(time: u64, until: Option<Instant>) -> BanEntry {
+        BanEntry {
+            stamp: Stamp { time, node: NodeId::new(1) },
+            until,
+            reason: "r".to_owned(),
+            is_lifted: false,
+        }
     }
 
     fn who(text: &str) -> Banned {
@@ -159,7 +165,7 @@ mod tests {
 
     #[test]
     fn an_address_is_found_in_every_network_around_it() {
-        let mut table = Table::default();
+        let mut table = BanTable::default();
         for text in ["address:10.0.0.0/8", "address:192.168.1.7", "address:2001:db8::/32"] {
             table.set(who(text), word(1, None)).unwrap();
         }
@@ -178,7 +184,7 @@ mod tests {
 
     #[test]
     fn changes_are_told_once_and_the_last_word_only() {
-        let (mut table, now) = (Table::default(), clock::now());
+        let (mut table, now) = (BanTable::default(), clock::now());
         table.set(who("client:a"), word(1, None)).unwrap();
         table.set(who("client:b"), word(2, Some(now + Duration::from_secs(5)))).unwrap();
         table.set(who("client:a"), word(3, None)).unwrap();
@@ -198,7 +204,7 @@ mod tests {
 
     #[test]
     fn there_are_only_so_many() {
-        let mut table = Table::default();
+        let mut table = BanTable::default();
         for number in 0..BANS_MAX {
             table.set(Banned::Client(number.to_string()), word(1, None)).unwrap();
         }

@@ -3,7 +3,7 @@
 use super::authorizing::rules;
 use super::replaying::{keep, one_by_one};
 use super::{Node, Peer, Settings, secs};
-use crate::broker::publish::Burst;
+use crate::broker::Burst;
 use crate::broker::subscriptions::Sharing;
 use crate::cluster::Applicant;
 use crate::cluster::{MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
@@ -28,7 +28,7 @@ fn arrive(node: &Node, seq: u64) {
         publisher: None,
     };
     let mut burst = Burst::default();
-    node.broker.fan_out(node.clock.now(), Some(id), &publication, Sharing::Nobody, &mut burst);
+    node.broker.fan_out.copy_locally(node.clock.now(), Some(id), &publication, Sharing::Nobody, &mut burst);
     node.broker.flush(&mut burst);
 }
 
@@ -45,15 +45,15 @@ fn move_session(from: &Node, to: &Node) {
         epoch,
         by: Applicant::Unsaid,
     };
-    let TakeoverReply::Session(snapshot, was) = from.broker.yield_session(now, &wish) else {
+    let TakeoverReply::Session(snapshot, was) = from.broker.takeover().yield_session(now, &wish) else {
         panic!("there is a session")
     };
-    to.broker.install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();
-    to.broker.end_arrival(&client, true);
+    to.broker.takeover().install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();
+    to.broker.takeover().end_arrival(&client, true);
 }
 
 fn waiting(node: &Node) -> usize {
-    let session = node.broker.find_session(node.clock.now(), "c").unwrap();
+    let session = node.broker.listings().find_session(node.clock.now(), "c").unwrap();
     session.queued + session.in_flight
 }
 

@@ -4,11 +4,14 @@ use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::super::*;
 use crate::auth::Authenticator;
+use crate::cluster::NodeId;
 use crate::codec::{
-    Connect, ConnectProperties, ProtocolVersion, Publish, Qos, RetainHandling, Subscribe, SubscribeFilter,
-    SubscribeOptions, UserProperties, peek,
+    Connect, ConnectProperties, ProtocolVersion, Publish, PublishProperties, Qos, RetainHandling, Subscribe,
+    SubscribeFilter, SubscribeOptions, UserProperties, peek,
 };
 use crate::net::clock;
 use crate::session;
@@ -77,11 +80,11 @@ impl Case {
     fn connect(&self, name: &str, clean_start: bool, expiry: u32) -> Peer {
         let properties = ConnectProperties { session_expiry: Some(expiry), ..Default::default() };
         let connect = Connect { clean_start, properties, ..Connect::new(V5, name) };
-        let negotiated = self.broker.negotiate(&connect, &self.sessions, 1).unwrap();
+        let negotiated = self.broker.gatekeeper().negotiate(&connect, &self.sessions, 1).unwrap();
         let socket = Arc::new(Socket { room: AtomicUsize::new(usize::MAX), ..Default::default() });
         let wire = Arc::clone(&socket) as Arc<dyn Wire>;
         let mut burst = Burst::default();
-        let attached = self.broker.connect(self.now, &negotiated, &wire, &mut burst).unwrap();
+        let attached = self.broker.connector().connect(self.now, &negotiated, &wire, &mut burst).unwrap();
         self.broker.flush(&mut burst);
         Peer { socket, attached }
     }
@@ -122,7 +125,7 @@ impl Case {
     }
 
     fn close(&self, peer: Peer) {
-        self.broker.on_closed(self.now, &peer.attached.client, peer.attached.generation);
+        self.broker.lifecycle().on_closed(self.now, &peer.attached.client, peer.attached.generation);
     }
 }
 
@@ -192,16 +195,16 @@ fn all_clients_that_do_not_read_have_a_bounded_memory_together_and_nobody_else_n
     }
     for _ in 0..MESSAGES {
         case.publish(&publisher, "t", &[0; 100], false);
-        let waiting = case.broker.metrics.outbox_bytes.get() as usize;
+        let waiting = case.broker.context.metrics.outbox_bytes.get() as usize;
         assert!(waiting < ALL_MAX + 20 * 110, "{waiting} bytes wait");
     }
-    assert!(ALL_MAX <= case.broker.metrics.outbox_bytes.get() as usize);
+    assert!(ALL_MAX <= case.broker.context.metrics.outbox_bytes.get() as usize);
     assert_eq!(reader.socket.publishes(), MESSAGES);
     for client in &stalled {
         client.socket.room.store(usize::MAX, Ordering::Relaxed);
         case.settle(client);
     }
-    assert_eq!(case.broker.metrics.outbox_bytes.get(), 0);
+    assert_eq!(case.broker.context.metrics.outbox_bytes.get(), 0);
     let before: Vec<usize> = stalled.iter().map(|client| client.socket.publishes()).collect();
     case.publish(&publisher, "t", &[0; 100], false);
     for (client, before) in stalled.iter().zip(before) {
@@ -223,7 +226,7 @@ fn queues_have_a_bounded_memory_together_and_leave_each_a_part() {
     let publish = |topic: &str| {
         let (qos, packet_id) = (Qos::AtLeastOnce, crate::codec::PacketId::new(1));
         case.send(&publisher, Packet::Publish(Publish { qos, packet_id, ..Publish::new(topic, b"x") }));
-        case.broker.metrics.queued.get()
+        case.broker.context.metrics.queued.get()
     };
     // One that has more than its part gets nothing more from three quarters on, and the others get theirs.
     assert_eq!((0..200).fold(0, |_, _| publish("first/t")), 75);
@@ -237,7 +240,7 @@ fn publishers_go_on_in_their_order_when_there_is_room_behind_the_node() {
     let publishers: Vec<Peer> = (0..4).map(|n| case.connect(&format!("publisher{n}"), true, 0)).collect();
     for (publisher, bottleneck) in publishers.iter().zip([near, far, near, near]) {
         let Attached { client, generation } = &publisher.attached;
-        assert!(case.broker.pause(case.now, client, *generation, bottleneck));
+        assert!(case.broker.backpressure().pause(case.now, client, *generation, bottleneck));
     }
     // Whoever has gone meanwhile holds up nobody, and its next connection does not wait.
     let again = case.connect("publisher2", true, 0);
@@ -247,13 +250,13 @@ fn publishers_go_on_in_their_order_when_there_is_room_behind_the_node() {
     };
     check([Duty::AwaitWakeUp, Duty::AwaitWakeUp, Duty::Wait, Duty::AwaitWakeUp]);
     case.now += Duration::from_secs(2);
-    case.broker.resume(case.now, near, 1);
+    case.broker.backpressure().resume(case.now, near, 1);
     check([Duty::Wait, Duty::AwaitWakeUp, Duty::Wait, Duty::AwaitWakeUp]);
-    case.broker.resume(case.now, near, usize::MAX);
+    case.broker.backpressure().resume(case.now, near, usize::MAX);
     check([Duty::Wait, Duty::AwaitWakeUp, Duty::Wait, Duty::Wait]);
-    case.broker.resume(case.now, far, usize::MAX);
+    case.broker.backpressure().resume(case.now, far, usize::MAX);
     check([Duty::Wait; 4]);
-    assert_eq!(case.broker.metrics.throttled_seconds.get(), 8.0);
+    assert_eq!(case.broker.context.metrics.throttled_seconds.get(), 8.0);
 }
 
 #[test]
@@ -275,8 +278,8 @@ fn reconnections_do_not_pile_up_timers() {
         case.close(client);
         case.now += Duration::from_millis(1);
     }
-    assert!(case.broker.timers.lock().len() < 2_000);
-    assert_eq!(case.broker.clients.len(), 1);
+    assert!(case.broker.clients.timer_count() < 2_000);
+    assert_eq!(case.broker.clients.all().len(), 1);
     while case.broker.on_tick(case.now + Duration::from_secs(3_600)) {}
-    assert_eq!(case.broker.clients.len(), 0, "the timer of the last connection is still there");
+    assert_eq!(case.broker.clients.all().len(), 0, "the timer of the last connection is still there");
 }

@@ -8,7 +8,7 @@ use crate::cluster::{Ban, Bans, NodeId, Stamp};
 
 fn ban(node: &Node, who: &str, seconds: Option<u64>) -> usize {
     let who: Banned = who.parse().unwrap();
-    node.broker.ban(node.clock.now(), who, seconds.map(Duration::from_secs), "why").unwrap()
+    node.broker.bans().ban(node.clock.now(), who, seconds.map(Duration::from_secs), "why").unwrap()
 }
 
 #[test]
@@ -28,9 +28,9 @@ fn whoever_is_banned_is_sent_away_and_does_not_come_back() {
     // A name that is only said is banned as one that is proven.
     ban(&node, "user:fin", None);
     let named = |name| Connect { user_name: Some(name), ..Connect::new(V5, "any") };
-    assert_eq!(node.broker.check_ban("any", Some("fin"), None), Err(ReasonCode::Banned));
+    assert_eq!(node.broker.bans().check("any", Some("fin"), None), Err(ReasonCode::Banned));
     assert_eq!(node.try_connect(&named("fin")).err(), Some(ReasonCode::Banned));
-    assert_eq!(node.broker.check_ban("any", Some("gus"), None), Ok(()));
+    assert_eq!(node.broker.bans().check("any", Some("gus"), None), Ok(()));
 
     ban(&node, "address:10.1.0.0/16", None);
     let from = |address: &str| node.connect_from(address.parse().ok(), &Connect::new(V5, "any")).err();
@@ -46,14 +46,14 @@ fn a_ban_ends_with_its_time_or_when_it_is_lifted() {
     let listed =
         |who: &str, seconds_left| BanListing { who: who.to_owned(), seconds_left, reason: "why".to_owned() };
     node.advance(secs(20));
-    let bans = node.broker.list_bans(node.clock.now());
+    let bans = node.broker.bans().list(node.clock.now());
     assert_eq!(bans, [listed("client:a", Some(40)), listed("client:b", None)]);
     node.advance(secs(40));
     node.client("a");
     let b = "client:b".parse().unwrap();
-    assert!(node.broker.lift_ban(node.clock.now(), &b) && !node.broker.lift_ban(node.clock.now(), &b));
+    assert!(node.broker.bans().lift(node.clock.now(), &b) && !node.broker.bans().lift(node.clock.now(), &b));
     node.client("b");
-    assert_eq!(node.broker.list_bans(node.clock.now()), []);
+    assert_eq!(node.broker.bans().list(node.clock.now()), []);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_client_that_connects_again_and_again_is_banned_for_a_while() {
     assert_eq!(last.received(), ["DISCONNECT AdministrativeAction"]);
     assert_eq!(node.try_connect(&Connect::new(V5, "a")).err(), Some(ReasonCode::Banned));
     node.client("b");
-    let bans = node.broker.list_bans(node.clock.now());
+    let bans = node.broker.bans().list(node.clock.now());
     assert_eq!(bans[0].reason, "flapping: more than 3 connects");
     node.advance(secs(300));
     node.client("a");
@@ -91,16 +91,16 @@ fn a_stranger_does_not_get_the_client_banned_whose_name_it_takes() {
     }
     assert_eq!(node.connect_from(other, &connect).err(), Some(ReasonCode::Banned));
     node.connect_from(own, &connect).unwrap();
-    assert_eq!(node.broker.list_bans(node.clock.now())[0].who, "client-at:[2001:db8::1]:a");
+    assert_eq!(node.broker.bans().list(node.clock.now())[0].who, "client-at:[2001:db8::1]:a");
 }
 
 /// What two nodes tell each other until neither has anything new.
 fn exchange(nodes: [&Node; 2], told: &mut [u64; 2], now: Instant) {
     for _ in 0..3 {
         for (from, to) in [(0, 1), (1, 0)] {
-            let (bans, through) = Bans::since(&*nodes[from].broker, now, told[from], 100);
+            let (bans, through) = Bans::since(nodes[from].broker.bans(), now, told[from], 100);
             told[from] = through;
-            Bans::take(&*nodes[to].broker, now, bans);
+            Bans::take(nodes[to].broker.bans(), now, bans);
         }
     }
 }
@@ -112,10 +112,10 @@ fn of_what_two_nodes_say_the_later_word_counts_at_both() {
     let say = |node: &Node, time, is_lifted, reason: &str| {
         let stamp = Stamp { time, node: NodeId::new(7) };
         let ban = Ban { who: "client:a".to_owned(), stamp, left: None, reason: reason.to_owned(), is_lifted };
-        Bans::take(&*node.broker, now, vec![ban]);
+        Bans::take(node.broker.bans(), now, vec![ban]);
     };
     let reasons = |node: &Node| -> Vec<String> {
-        node.broker.list_bans(now).into_iter().map(|ban| ban.reason).collect()
+        node.broker.bans().list(now).into_iter().map(|ban| ban.reason).collect()
     };
     let client = there.client("a");
     say(&here, 5, false, "first");

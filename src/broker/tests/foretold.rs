@@ -159,13 +159,13 @@ impl World {
     fn publish(&self, topic: &str, publisher: Option<&str>, qos: Qos, payload: &[u8]) {
         let publication = publication(topic, publisher, qos, payload);
         let mut burst = Burst::default();
-        self.node.broker.publish_now(self.node.clock.now(), &publication, &mut burst);
+        self.node.broker.fan_out.publish_now(self.node.clock.now(), &publication, &mut burst);
         self.node.broker.flush(&mut burst);
     }
 
     fn loads(&self) -> BTreeMap<&'static str, i64> {
         let load = |name: &'static str| {
-            let client = self.node.broker.client(name);
+            let client = self.node.broker.clients().get(name);
             (name, client.map_or(0, |it| it.with_state(|state| state.session.load()) as i64))
         };
         NAMES.into_iter().map(load).collect()
@@ -186,7 +186,7 @@ impl World {
             question = question.by_publisher(publisher).unwrap();
         }
         let mut effect = before;
-        for copy in self.node.broker.explain(self.node.clock.now(), &question).copies {
+        for copy in self.node.broker.explainer().explain(self.node.clock.now(), &question).copies {
             let load = effect.loads.get_mut(copy.client.as_str()).unwrap();
             match copy.outcome {
                 Outcome::Sent => {

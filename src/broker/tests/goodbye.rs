@@ -36,7 +36,7 @@ impl Wire for Interrupted {
 
 fn admit(node: &Node) -> Box<Negotiated> {
     let connect = Connect::new(V5, "reader");
-    match node.broker.admit(&connect, &node.sessions, 1, None) {
+    match node.broker.gatekeeper().admit(&connect, &node.sessions, 1, None) {
         Ok(Admission::Granted(negotiated)) => negotiated,
         _ => panic!("the CONNECT is accepted"),
     }
@@ -47,7 +47,8 @@ impl Interrupted {
         let negotiated = admit(node);
         let wire: Arc<dyn Wire> = Arc::clone(self) as Arc<dyn Wire>;
         let mut burst = Burst::default();
-        let attached = node.broker.connect(node.clock.now(), &negotiated, &wire, &mut burst).unwrap();
+        let attached =
+            node.broker.connector().connect(node.clock.now(), &negotiated, &wire, &mut burst).unwrap();
         node.broker.flush(&mut burst);
         attached.client.flush();
         attached
@@ -79,7 +80,11 @@ fn nothing_follows_the_goodbye() {
             reader.subscribe(filter, qos);
             reader.stop_reading();
             publisher.publish("t", "before", qos);
-            node.broker.refuse(reader.client(), reader.client().generation(), ReasonCode::MalformedPacket);
+            node.broker.clients().refuse(
+                reader.client(),
+                reader.client().generation(),
+                ReasonCode::MalformedPacket,
+            );
             publisher.publish("t", "after", qos);
             reader.let_through();
             let (client, generation) = (reader.client(), reader.client().generation());
@@ -107,7 +112,7 @@ fn a_connection_is_closed_once_its_goodbye_is_written() {
     reader.stop_reading();
     node.client("publisher").publish("t", "1", Qos::AtMostOnce);
     assert_eq!(client.duty(generation), Duty::AwaitRoom);
-    node.broker.refuse(client, generation, ReasonCode::MalformedPacket);
+    node.broker.clients().refuse(client, generation, ReasonCode::MalformedPacket);
     assert_eq!(client.duty(generation), Duty::Part { room: true });
     reader.let_through();
     node.broker.on_writable(node.clock.now(), client, generation);
@@ -120,7 +125,7 @@ fn a_connection_that_fails_is_not_waited_for() {
     let node = Node::new();
     let reader = node.client("reader");
     reader.break_line();
-    node.broker.refuse(reader.client(), reader.client().generation(), ReasonCode::MalformedPacket);
+    node.broker.clients().refuse(reader.client(), reader.client().generation(), ReasonCode::MalformedPacket);
     assert!(reader.is_closed());
 }
 
@@ -152,7 +157,7 @@ fn a_goodbye_said_during_a_write_is_written() {
         assert_eq!(wire.packets(), [CONNACK, PINGRESP, DISCONNECT]);
         assert_eq!(attached.client.duty(generation), Duty::Close);
     };
-    check(|node, it| node.broker.refuse(&it.client, it.generation, ReasonCode::MalformedPacket));
+    check(|node, it| node.broker.clients().refuse(&it.client, it.generation, ReasonCode::MalformedPacket));
     check(|node, _| drop(node.durable("reader"))); // Takes over.
     check(|node, _| drop(node.broker.shutdown(node.clock.now())));
 }
@@ -184,18 +189,23 @@ fn takeover_asks_for_the_last_packets_of_a_connection_that_was_faster() {
     let node = Node::new();
     let attentive = || Arc::new(Interrupted { has_attentive_owner: true, ..Interrupted::default() });
     let negotiated = admit(&node);
-    assert!(node.broker.last_packets(&negotiated.client_id, None).is_none(), "nobody is there");
+    assert!(node.broker.clients().last_packets(&negotiated.client_id, None).is_none(), "nobody is there");
     let faster = attentive().attach(&node);
     let wire: Arc<dyn Wire> = attentive();
     let connect = |heard| {
         let mut burst = Burst::default();
         node.broker
+            .connector()
             .connect_behind(node.clock.now(), &negotiated, &wire, heard, &mut burst)
             .map(|it| it.generation)
     };
     assert_eq!(connect(None), Err(NotYet::Unheard));
     assert_eq!(faster.client.duty(faster.generation), Duty::Wait, "it is still in");
-    let last = node.broker.last_packets(&negotiated.client_id, None).expect("it may have something to say");
+    let last = node
+        .broker
+        .clients()
+        .last_packets(&negotiated.client_id, None)
+        .expect("it may have something to say");
     assert_eq!(faster.client.duty(faster.generation), Duty::TakeLastPackets);
     assert!(connect(Some(&last)).is_ok(), "it was heard, or had its time");
 }

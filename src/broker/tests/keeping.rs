@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::super::client::Client;
+use super::super::clients::Client;
 use super::super::{Announcement, Duty, Refused, Safety};
 use super::replaying::one_by_one;
 use super::*;
@@ -100,9 +100,9 @@ impl Keeper {
         let (store, writer, recovered) =
             Store::open(Box::new(engine), settings, moment, Arc::clone(&node.metrics)).unwrap();
         let authenticator = Authenticator::with_credentials(true, None);
-        let broker = Broker::new(limits, authenticator, Arc::clone(&node.metrics), None);
-        let broker = broker.with_store(store).with_away_limits((*node.sessions).clone());
-        broker.recover(node.clock.now(), recovered);
+        let (metrics, away_limits) = (Arc::clone(&node.metrics), (*node.sessions).clone());
+        let broker = Broker::with_store(limits, authenticator, metrics, None, Some(store), away_limits);
+        broker.recovery().recover(node.clock.now(), recovered);
         node.broker = Arc::new(broker);
         Self { node, writer }
     }
@@ -494,7 +494,7 @@ fn what_an_operator_publishes_is_safe_before_it_is_said_to_be() {
     let (broker, now) = (Arc::clone(&keeper.node.broker), keeper.node.clock.now());
     let announce = |topic: &str, qos, retain| {
         let announcement = Announcement::new(topic, b"x".to_vec()).and_then(|it| it.at_qos(qos)).unwrap();
-        broker.announce(now, &announcement.retained(retain)).map(|it| it.durability)
+        broker.admin_publisher().publish(now, &announcement.retained(retain)).map(|it| it.durability)
     };
     let check_kept = |writer: &mut Writer, topic, qos, retain| {
         let durability = announce(topic, qos, retain).unwrap();
@@ -541,13 +541,13 @@ fn bans_outlive_the_node_as_long_as_they_last() {
     let mut keeper = Keeper::start(memory.clone());
     let (broker, now) = (&keeper.node.broker, keeper.node.clock.now());
     for (who, seconds) in [("client:a", None), ("user:b", Some(1_000)), ("address:10.0.0.0/8", None)] {
-        broker.ban(now, who.parse().unwrap(), seconds.map(secs), "why").unwrap();
+        broker.bans().ban(now, who.parse().unwrap(), seconds.map(secs), "why").unwrap();
     }
-    assert!(broker.lift_ban(now, &"client:a".parse().unwrap()));
+    assert!(broker.bans().lift(now, &"client:a".parse().unwrap()));
     keeper.writer.write();
     drop(keeper);
     let keeper = Keeper::start(memory.clone());
-    let listed = || keeper.node.broker.list_bans(keeper.node.clock.now());
+    let listed = || keeper.node.broker.bans().list(keeper.node.clock.now());
     let who: Vec<String> = listed().into_iter().map(|ban| ban.who).collect();
     assert_eq!(who, ["user:b", "address:10.0.0.0/8"]);
     assert!(listed()[0].seconds_left.is_some_and(|left| (990..=1_000).contains(&left)), "{:?}", listed());

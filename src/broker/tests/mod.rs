@@ -134,14 +134,16 @@ impl Node {
 
     /// The same for a client at this address.
     fn connect_from(&self, address: Option<IpAddr>, connect: &Connect<'_>) -> Result<Peer, ReasonCode> {
-        let Admission::Granted(negotiated) = self.broker.admit(connect, &self.sessions, 0xF10C, address)?
+        let Admission::Granted(negotiated) =
+            self.broker.gatekeeper().admit(connect, &self.sessions, 0xF10C, address)?
         else {
             panic!("anonymous clients have nothing to prove")
         };
         let line = Arc::new(Line::default());
         let wire: Arc<dyn Wire> = Arc::clone(&line) as Arc<dyn Wire>;
         let mut burst = Burst::default();
-        let attached = self.broker.connect(self.clock.now(), &negotiated, &wire, &mut burst).unwrap();
+        let attached =
+            self.broker.connector().connect(self.clock.now(), &negotiated, &wire, &mut burst).unwrap();
         self.broker.flush(&mut burst);
         Ok(Peer::new(self, line, attached, connect.version))
     }

@@ -112,12 +112,12 @@ impl Peer {
 
     /// The network fails, or the connection's owner has to let go.
     pub(super) fn lose_connection(&self) {
-        self.broker.on_closed(self.clock.now(), &self.attached.client, self.attached.generation);
+        self.broker.lifecycle().on_closed(self.clock.now(), &self.attached.client, self.attached.generation);
     }
 
     /// The node closes the connection with a reason of its own, such as a keep alive that has run out.
     pub(super) fn be_refused(&self, reason: ReasonCode) {
-        self.broker.refuse(&self.attached.client, self.attached.generation, reason);
+        self.broker.clients().refuse(&self.attached.client, self.attached.generation, reason);
         self.lose_connection();
     }
 
@@ -146,7 +146,7 @@ impl Peer {
     fn attend(&self) {
         let (client, generation) = (&self.attached.client, self.attached.generation);
         client.settle(generation);
-        self.broker.send_read(self.clock.now(), client, generation);
+        self.broker.clients().send_read(self.clock.now(), client, generation);
         let has_room = || !self.line.state.lock().is_full;
         while has_room() && matches!(client.duty(generation), Duty::AwaitRoom | Duty::AwaitRoomOnly) {
             self.broker.on_writable(self.clock.now(), client, generation);

@@ -1,6 +1,6 @@
 //! Retained messages as subscribers get them.
 
-use super::super::replay::TURN_VISITS_MAX;
+use super::super::clients::TURN_VISITS_MAX;
 use super::*;
 use crate::codec::{
     Packet, Publish, PublishProperties, Qos, RetainHandling, Subscribe, SubscribeFilter, SubscribeOptions,

@@ -7,12 +7,14 @@ use parking_lot::Mutex;
 
 use super::secs;
 use crate::broker::RetainedSettings;
-use crate::broker::last_wills::LateWill;
+use crate::broker::context::Context;
+use crate::broker::retained::LateWill;
 use crate::broker::retained::{Retained, Taken};
 use crate::cluster::retained::{Fetch, Room};
 use crate::cluster::{Arrival, NodeId, RetainedStore as _, Stamp};
 use crate::codec::Qos;
 use crate::message::Publication;
+use crate::metrics::Metrics;
 use crate::net::clock;
 use crate::topic::{TopicFilter, TopicName, TopicRef};
 
@@ -29,7 +31,13 @@ struct Bench {
 
 impl Bench {
     fn new(settings: RetainedSettings) -> Self {
-        Self { retained: Retained::new(settings, Some(HERE)), now: clock::now(), time: 0, keeps_own: false }
+        let context = Context { metrics: Arc::new(Metrics::new()), cluster: None, store: None };
+        Self {
+            retained: Retained::new(&context, settings, Some(HERE)),
+            now: clock::now(),
+            time: 0,
+            keeps_own: false,
+        }
     }
 
     fn publication<'a>(&self, topic: &'a str, payload: &'a str, expiry: Option<u64>) -> Publication<'a> {

@@ -348,7 +348,7 @@ fn what_is_known_of_a_client_is_true_after_each_step() {
             expires_at: None,
             publisher: None,
         };
-        node.broker.publish_now(node.clock.now(), &publication, burst);
+        node.broker.fan_out.publish_now(node.clock.now(), &publication, burst);
     };
     publish(&mut burst, &[b'x'; 70]);
     check(&peer, "outbox full before the flush", [Room::Full, Room::Queue]);
@@ -379,7 +379,7 @@ fn what_waits_for_a_group_goes_to_a_member_that_comes_back_in_pieces() {
     away.iter().for_each(Peer::lose_connection);
     let publisher = node.client("publisher");
     publish_all(&publisher, Qos::AtLeastOnce, 0..MESSAGES);
-    let waiting = |name: &str| node.broker.find_session(node.clock.now(), name).unwrap().queued;
+    let waiting = |name: &str| node.broker.listings().find_session(node.clock.now(), name).unwrap().queued;
     let before = waiting("member-1") + waiting("member-2");
     let back = node.welcome(&narrow("member-0", 100));
     let left = waiting("member-1") + waiting("member-2");

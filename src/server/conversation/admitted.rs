@@ -116,7 +116,7 @@ impl Conversation {
         heard: Option<&LastPackets>,
         burst: &mut Burst,
     ) -> Result<(), End> {
-        let may_claim = self.shared.broker.may_claim(&negotiated);
+        let may_claim = self.shared.broker.claims().may_claim(&negotiated);
         let Some(earlier) = self.earlier(&negotiated.client_id, may_claim, heard)? else {
             return self.claim(now, negotiated, may_claim, heard, burst);
         };
@@ -138,7 +138,7 @@ impl Conversation {
                 return Ok(Some(Earlier::Connect(turn)));
             }
         }
-        Ok(self.shared.broker.last_packets(client, heard).map(Earlier::Packets))
+        Ok(self.shared.broker.clients().last_packets(client, heard).map(Earlier::Packets))
     }
 
     /// Waits for what goes before this connection: for the last packets of one connection for [`LAST_PACKETS_WAIT_MAX`] at most.
@@ -189,7 +189,7 @@ impl Conversation {
         burst: &mut Burst,
     ) -> Result<(), End> {
         let is_unseen = |entrance: &Entrance| {
-            entrance.has_end.is_none() && self.shared.broker.may_be_old(now, entrance.came)
+            entrance.has_end.is_none() && self.shared.broker.claims().may_be_old(now, entrance.came)
         };
         if may_claim && self.entrance.as_deref().is_some_and(is_unseen) {
             self.wait_for_node(&negotiated.client_id)?;
@@ -198,14 +198,14 @@ impl Conversation {
         }
         let claimant = if may_claim { self.claimant() } else { Claimant::default() };
         let is_gone = claimant.has_left.is_some() && !claimant.has_said_more;
-        if is_gone && self.shared.broker.has_peers_to_ask() {
+        if is_gone && self.shared.broker.claims().has_peers_to_ask() {
             debug!(client = %negotiated.client_id, "client gone before its session was asked for");
             return Err(End::Network);
         }
-        let mut claim = self.shared.broker.claim_for(&negotiated, claimant);
+        let mut claim = self.shared.broker.claims().claim_for(&negotiated, claimant);
         if claim.is_none() {
             let wire = self.prepare(now, &negotiated)?;
-            match self.shared.broker.connect_behind(now, &negotiated, &wire, heard, burst) {
+            match self.shared.broker.connector().connect_behind(now, &negotiated, &wire, heard, burst) {
                 Ok(attached) => {
                     self.on_attached(now, &negotiated, attached);
                     return Ok(());
@@ -215,7 +215,7 @@ impl Conversation {
                 Err(NotYet::NotTheirs) => {
                     return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
                 }
-                Err(NotYet::OnItsWay) => claim = self.shared.broker.claim_for(&negotiated, claimant),
+                Err(NotYet::OnItsWay) => claim = self.shared.broker.claims().claim_for(&negotiated, claimant),
             }
         }
         let Some(claim) = claim else { return self.attach(now, &negotiated, None, burst) };
@@ -292,8 +292,8 @@ impl Conversation {
         let wire = self.prepare(now, negotiated)?;
         let broker = &self.shared.broker;
         let attached = match claim {
-            Some(claim) => broker.connect_under(now, negotiated, &wire, claim, burst),
-            None => broker.connect(now, negotiated, &wire, burst),
+            Some(claim) => broker.connector().connect_under(now, negotiated, &wire, claim, burst),
+            None => broker.connector().connect(now, negotiated, &wire, burst),
         };
         let attached = attached.map_err(|reason| self.refuse_connect(reason, ""))?;
         self.on_attached(now, negotiated, attached);

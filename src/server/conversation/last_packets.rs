@@ -23,7 +23,7 @@ impl Conversation {
         let handled = self.handle_arrived().await;
         if handled.is_err() && !newcomers.is_empty() {
             // Its Will goes out before anything that the next connection says.
-            self.shared.broker.on_closed(clock::now(), &client, generation);
+            self.shared.broker.lifecycle().on_closed(clock::now(), &client, generation);
         }
         client.let_in(generation, newcomers);
         handled

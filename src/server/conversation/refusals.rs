@@ -22,7 +22,7 @@ impl Conversation {
         let reason = error.reason_code();
         match &self.stage {
             Stage::Attached(it) => {
-                self.shared.broker.refuse_because(&it.client, it.generation, reason, error);
+                self.shared.broker.clients().refuse_because(&it.client, it.generation, reason, error);
                 End::Ours
             }
             // In the version of the CONNECT that began it, which is 5.
@@ -74,7 +74,7 @@ impl Conversation {
         let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
         let because = match (because, reason, names) {
             ("", ReasonCode::NotAuthorized, Some((client, user))) => {
-                self.shared.broker.why_not_authorized(client, user.as_deref())
+                self.shared.broker.gatekeeper().why_not_authorized(client, user.as_deref())
             }
             ("", ..) => reason.name(),
             (because, ..) => because,
@@ -84,7 +84,7 @@ impl Conversation {
             return End::Ours;
         }
         let elsewhere = match reason {
-            ReasonCode::UseAnotherServer => self.shared.broker.another_server(),
+            ReasonCode::UseAnotherServer => self.shared.broker.gatekeeper().another_server(),
             _ => None,
         };
         let away = self.busy().map(|away| away.as_millis().to_string());

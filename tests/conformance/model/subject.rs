@@ -171,7 +171,7 @@ impl Subject {
     pub(super) fn lines_before_takeover(&mut self, client: usize) -> Vec<String> {
         let Some(mut old) = self.taken_over[client].take() else { return Vec::new() };
         assert_eq!(old.attached.client.duty(old.attached.generation), Duty::Close);
-        self.broker.on_closed(self.now, &old.attached.client, old.attached.generation);
+        self.broker.lifecycle().on_closed(self.now, &old.attached.client, old.attached.generation);
         old.lines()
     }
 
@@ -179,13 +179,15 @@ impl Subject {
         let Ok(Packet::Connect(connect)) = codec::decode(ProtocolVersion::V5, bytes) else {
             panic!("the history's CONNECT does not decode")
         };
-        let Ok(Admission::Granted(negotiated)) = self.broker.admit(&connect, &self.limits, 0, None) else {
+        let Ok(Admission::Granted(negotiated)) =
+            self.broker.gatekeeper().admit(&connect, &self.limits, 0, None)
+        else {
             panic!("every history's CONNECT is fine")
         };
         let cable = Arc::new(Cable::default());
         let mut burst = Burst::default();
         let wire: Arc<dyn Wire> = Arc::clone(&cable) as Arc<dyn Wire>;
-        let attached = self.broker.connect(self.now, &negotiated, &wire, &mut burst).unwrap();
+        let attached = self.broker.connector().connect(self.now, &negotiated, &wire, &mut burst).unwrap();
         self.broker.flush(&mut burst);
         attached.client.flush();
         self.taken_over[client] = self.connections[client].replace(Connection {
@@ -225,7 +227,7 @@ impl Subject {
 
     fn close(&mut self, client: usize) {
         if let Some(Connection { attached, .. }) = self.connections[client].take() {
-            self.broker.on_closed(self.now, &attached.client, attached.generation);
+            self.broker.lifecycle().on_closed(self.now, &attached.client, attached.generation);
         }
     }
 

@@ -18,7 +18,7 @@ const TICK: Duration = Duration::from_millis(100);
 fn tick(keeper: &Keeper, start: (Instant, u64)) {
     let now = keeper.node.clock.now();
     let unix_ms = start.1 + now.saturating_duration_since(start.0).as_millis() as u64;
-    keeper.node.broker.on_wall_clock(now, unix_ms.saturating_add_signed(WRONG_BY_MS.get()));
+    keeper.node.broker.recovery().on_wall_clock(now, unix_ms.saturating_add_signed(WRONG_BY_MS.get()));
     keeper.node.advance(TICK);
 }
 
@@ -41,7 +41,12 @@ fn fill(keeper: &mut Keeper) {
         ..Publish::new("kept", b"x")
     }));
     peer.lose_connection();
-    keeper.node.broker.ban(keeper.node.clock.now(), "client:x".parse().unwrap(), Some(secs(20)), "").unwrap();
+    keeper
+        .node
+        .broker
+        .bans()
+        .ban(keeper.node.clock.now(), "client:x".parse().unwrap(), Some(secs(20)), "")
+        .unwrap();
     keeper.writer.write();
 }
 
@@ -63,7 +68,7 @@ fn times(keeper: &Keeper, start: (Instant, u64), right_at: usize) -> [usize; 5] 
             came("will"),
             metrics.retained.get() == 0,
             metrics.sessions.get() == 1,
-            broker.list_bans(clock.now()).is_empty(),
+            broker.bans().list(clock.now()).is_empty(),
         ];
         for (time, _) in times.iter_mut().zip(is_over).filter(|(time, is_over)| **time == 0 && *is_over) {
             *time = tenth;

@@ -57,7 +57,7 @@ fn check_goes_on(export: &str) {
     assert_eq!(other.take("PUBLISH"), "kept:21.5 q0 retain");
     other.publish("near/4", "new", Qos::AtMostOnce);
     assert_eq!(near.consume(), ["near/4:new"]);
-    let bans = keeper.node.broker.list_bans(keeper.node.clock.now());
+    let bans = keeper.node.broker.bans().list(keeper.node.clock.now());
     assert_eq!(bans.iter().map(|ban| ban.who.as_str()).collect::<Vec<_>>(), ["client:troublemaker"]);
 }
 

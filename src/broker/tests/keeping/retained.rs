@@ -129,7 +129,12 @@ fn what_is_on_the_disk_only_is_listed_expires_and_is_removed_like_the_rest() {
     let query = RetainedQuery::new("#").unwrap();
     let list = |keeper: &Keeper| {
         let page = Page::first(10).unwrap();
-        let listed = keeper.node.broker.list_retained(keeper.node.clock.now(), &query, &page).unwrap();
+        let listed = keeper
+            .node
+            .broker
+            .retained_admin()
+            .list_retained(keeper.node.clock.now(), &query, &page)
+            .unwrap();
         let row = |row: &crate::broker::RetainedListing| {
             (row.topic.clone(), row.payload_bytes, row.expires_in_seconds)
         };
@@ -138,7 +143,7 @@ fn what_is_on_the_disk_only_is_listed_expires_and_is_removed_like_the_rest() {
     let row = |topic: &str, expiry| (topic.to_owned(), PADDING + 1, expiry);
     assert_eq!(list(&keeper), [row("a", None), row("b", Some(10)), row("c", None)]);
     keeper.node.advance(secs(11));
-    assert!(keeper.node.broker.remove_retained(keeper.node.clock.now(), "c").unwrap());
+    assert!(keeper.node.broker.retained_admin().remove_retained(keeper.node.clock.now(), "c").unwrap());
     assert_eq!(list(&keeper), [row("a", None)]);
     assert_eq!(keeper.subscribe("viewer", "#", Qos::AtMostOnce), ["a:1"]);
 }

@@ -127,7 +127,7 @@ fn publishers_of_what_the_disk_must_take_wait_while_it_is_behind() {
     };
     let must_wait = |publish: &Publish<'_>| {
         let (client, broker) = (from.client(), &keeper.node.broker);
-        broker.must_wait(keeper.node.clock.now(), client, client.generation(), publish)
+        broker.backpressure().must_wait(keeper.node.clock.now(), client, client.generation(), publish)
     };
     let kept = message("kept/a", Qos::AtLeastOnce);
     for id in 1..=9 {

@@ -214,7 +214,7 @@ fn a_queue_is_as_long_after_a_start_as_before_and_ends_as_soon() {
     place.sleeper((0..5).map(|number| number.to_string()));
     place.restart();
     let now = place.keeper.node.clock.now();
-    let listed = place.keeper.node.broker.find_session(now, "receiver").unwrap();
+    let listed = place.keeper.node.broker.listings().find_session(now, "receiver").unwrap();
     assert_eq!(listed.away_seconds, None, "nobody knows since when");
     assert!(
         listed.expires_in_seconds.is_some_and(|seconds| (3_500..=3_600).contains(&seconds)),
@@ -232,7 +232,7 @@ fn what_has_gone_from_a_queue_on_its_way_elsewhere_is_not_called_unreadable() {
     let read = Arc::new(Mutex::new(None));
     let answer = Arc::clone(&read);
     let then = Box::new(move |snapshot| *answer.lock() = Some(snapshot));
-    crate::cluster::Sessions::read_waiting(&*place.keeper.node.broker, 1, vec![1, 2, 1_000], then);
+    crate::cluster::Sessions::read_waiting(place.keeper.node.broker.takeover(), 1, vec![1, 2, 1_000], then);
     place.keeper.writer.write();
     let read: Option<session::Snapshot> = read.lock().take();
     assert_eq!(read.map(|snapshot| snapshot.queue.len()), Some(2));
@@ -405,7 +405,7 @@ impl Side {
                     self.dropped = self.dropped();
                     // What was sent a moment ago is written now, and not some milliseconds later.
                     let Keeper { node, writer } = &mut self.place.keeper;
-                    node.broker.store.as_ref().unwrap().close();
+                    node.broker.context.store.as_ref().unwrap().close();
                     writer.write();
                     self.place.restart();
                 } else {

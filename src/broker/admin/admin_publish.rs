@@ -1,0 +1,264 @@
+//! Messages that an operator publishes, without a client.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::broker::clients::Burst;
+use crate::broker::context::Context;
+use crate::broker::persistence::PublishDurability;
+use crate::broker::publish::{DelayedMessages, FanOut, PublishHandler, Reached};
+use crate::broker::retained::Retained;
+use crate::broker::topics::{Destination, TopicRules};
+use crate::codec::{PayloadFormat, PublishProperties, Qos, ReasonCode, UserProperties};
+use crate::message::{DurabilityWait, Publication};
+use crate::metrics::DropReason;
+use crate::topic::{NameError, TopicName, TopicRef};
+
+/// A message that can be published.
+#[derive(Clone, Debug)]
+pub struct Announcement {
+    topic: TopicName,
+    payload: Vec<u8>,
+    qos: Qos,
+    retain: bool,
+    message_expiry: Option<u32>,
+    /// As they travel, without the expiry.
+    properties: Vec<u8>,
+}
+
+/// MQTT 5 properties of an [`Announcement`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Properties<'a> {
+    /// Whether the payload is called UTF-8 text.
+    pub is_utf8: bool,
+    /// Seconds after which it is worth nothing.
+    pub message_expiry: Option<u32>,
+    /// Where an answer is awaited.
+    pub response_topic: Option<&'a str>,
+    /// What the answer is to carry.
+    pub correlation_data: Option<&'a [u8]>,
+    /// What the payload is.
+    pub content_type: Option<&'a str>,
+    /// Names and values.
+    pub user: &'a [(&'a str, &'a str)],
+}
+
+/// Why there is no such message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AnnouncementError {
+    /// The text is no Topic Name.
+    #[error("topic: {0}")]
+    Topic(NameError),
+    /// There is no such QoS.
+    #[error("qos: a QoS is 0, 1 or 2")]
+    Qos,
+    /// The text is no Topic Name.
+    #[error("response_topic: {0}")]
+    ResponseTopic(NameError),
+    /// The payload is called text and is none.
+    #[error("payload_format is \"utf8\" and the payload is not UTF-8")]
+    NotUtf8,
+    /// They do not fit a packet.
+    #[error("properties: {0}")]
+    Properties(String),
+}
+
+/// Why a message is not published.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refused {
+    /// Nobody may publish to the topic.
+    #[error("{0}")]
+    Topic(String),
+    /// A limit of `[retained]` or `[delayed]` is reached.
+    #[error("there is no room for it: see the limits under [retained] and [delayed]")]
+    Full,
+    /// The disk has to take the message, and cannot.
+    #[error("the data directory cannot be written: {0}")]
+    Storage(String),
+}
+
+/// What became of a message.
+#[derive(Clone)]
+pub struct Announced {
+    /// Where it went, after `[[rewrite]]`.
+    pub topic: String,
+    /// Copies for clients of this node.
+    pub copies: usize,
+    /// Peers that got a copy for their clients.
+    pub nodes: usize,
+    /// Seconds until it is published; then there are no copies yet.
+    pub delay_seconds: Option<u64>,
+    /// What has to be safe before anybody is told that the message was published.
+    pub durability: PublishDurability,
+}
+
+impl Announcement {
+    /// A message with QoS 0 that is not retained.
+    ///
+    /// # Errors
+    /// `topic` is no Topic Name.
+    pub fn new(topic: &str, payload: Vec<u8>) -> Result<Self, AnnouncementError> {
+        Ok(Self {
+            topic: TopicName::parse(topic).map_err(AnnouncementError::Topic)?,
+            payload,
+            qos: Qos::AtMostOnce,
+            retain: false,
+            message_expiry: None,
+            properties: Vec::new(),
+        })
+    }
+
+    /// Says at which QoS it is published, by its number.
+    ///
+    /// # Errors
+    /// There is no such QoS.
+    pub fn at_qos(self, qos: u8) -> Result<Self, AnnouncementError> {
+        Ok(Self { qos: Qos::from_u8(qos).ok_or(AnnouncementError::Qos)?, ..self })
+    }
+
+    /// Says whether it is kept for later subscribers.
+    #[must_use]
+    pub fn retained(self, retain: bool) -> Self {
+        Self { retain, ..self }
+    }
+
+    /// Gives it properties.
+    ///
+    /// # Errors
+    /// They contradict the message, or do not fit a packet.
+    pub fn with_properties(self, properties: &Properties<'_>) -> Result<Self, AnnouncementError> {
+        if properties.is_utf8 && simdutf8::basic::from_utf8(&self.payload).is_err() {
+            return Err(AnnouncementError::NotUtf8);
+        }
+        if let Some(topic) = properties.response_topic {
+            TopicRef::parse(topic).map_err(AnnouncementError::ResponseTopic)?;
+        }
+        let on_wire = PublishProperties {
+            payload_format: properties.is_utf8.then_some(PayloadFormat::Utf8),
+            response_topic: properties.response_topic,
+            correlation_data: properties.correlation_data,
+            content_type: properties.content_type,
+            user: UserProperties::from(properties.user),
+            ..PublishProperties::default()
+        };
+        on_wire.check().map_err(|error| AnnouncementError::Properties(error.to_string()))?;
+        let message_expiry = properties.message_expiry;
+        Ok(Self { message_expiry, properties: on_wire.forwarded().into_owned(), ..self })
+    }
+}
+
+/// Publishes the messages of operators.
+pub struct AdminPublisher {
+    context: Context,
+    retained: Arc<Retained>,
+    topics: Arc<TopicRules>,
+    fan_out: Arc<FanOut>,
+    delayed: Arc<DelayedMessages>,
+    publish: Arc<PublishHandler>,
+}
+
+impl AdminPublisher {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        retained: &Arc<Retained>,
+        topics: &Arc<TopicRules>,
+        fan_out: &Arc<FanOut>,
+        delayed: &Arc<DelayedMessages>,
+        publish: &Arc<PublishHandler>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            retained: Arc::clone(retained),
+            topics: Arc::clone(topics),
+            fan_out: Arc::clone(fan_out),
+            delayed: Arc::clone(delayed),
+            publish: Arc::clone(publish),
+        }
+    }
+
+    /// Waits until there is room for the message on its way to other nodes, as a client's message does.
+    pub async fn room_for(&self, announcement: &Announcement) {
+        let Announcement { topic, qos, retain, .. } = announcement;
+        let rewritten = self.topics.look_up_rewrite(None, topic.as_ref()).ok().flatten();
+        let topic = rewritten.as_ref().unwrap_or(topic).as_ref();
+        if let (Some(cluster), false) = (&self.context.cluster, topic.is_dollar()) {
+            cluster.forwarding().decongested(topic, *qos, *retain).await;
+        }
+    }
+
+    /// Publishes a message as a client without a name would: by the rules of `[[rewrite]]`, `$delayed/` and `$`
+    /// topics, here and at the peers.
+    ///
+    /// # Errors
+    /// Why it is not published; nothing was done then.
+    pub fn publish(&self, now: Instant, announcement: &Announcement) -> Result<Announced, Refused> {
+        let _transaction = self.context.transaction();
+        let asked = announcement.topic.as_ref();
+        let rewritten = self
+            .topics
+            .look_up_rewrite(None, asked)
+            .map_err(|error| Refused::Topic(format!("a rewrite rule applies and makes no topic: {error}")))?;
+        let topic = rewritten.as_ref().map_or(asked, TopicName::as_ref);
+        let destination = self
+            .topics
+            .look_up_destination(topic)
+            .map_err(|reason| Refused::Topic(self.topics.refusal(reason, topic)))?;
+        let expiry = announcement.message_expiry.map(|seconds| Duration::from_secs(u64::from(seconds)));
+        let publication = Publication {
+            topic,
+            payload: &announcement.payload,
+            qos: announcement.qos,
+            retain: announcement.retain,
+            properties: &announcement.properties,
+            expires_at: expiry.and_then(|expiry| now.checked_add(expiry)),
+            publisher: None,
+        };
+        let is_delayed = matches!(destination, Destination::Later(_));
+        self.check_disk(&publication, is_delayed)?;
+        match destination {
+            Destination::Now => self.publish_now(now, &publication),
+            Destination::Later(delay) => {
+                self.context.count_received(1, publication.payload.len() as u64);
+                if self.delayed.delay(now, &delay, &publication, None) == ReasonCode::QuotaExceeded {
+                    return Err(Refused::Full);
+                }
+                let topic = delay.topic.as_str().to_owned();
+                let delay_seconds = Some(delay.after.as_secs());
+                let durability = self.durability(DurabilityWait::default());
+                Ok(Announced { topic, copies: 0, nodes: 0, delay_seconds, durability })
+            }
+        }
+    }
+
+    fn publish_now(&self, now: Instant, publication: &Publication<'_>) -> Result<Announced, Refused> {
+        let wants_room = publication.retain && !publication.payload.is_empty();
+        if wants_room && self.retained.is_full_for(publication) {
+            return Err(Refused::Full);
+        }
+        self.context.count_received(1, publication.payload.len() as u64);
+        let mut burst = Burst::default();
+        burst.links().promise_room(); // See `AdminPublisher::room_for`.
+        let Reached { here, peers } = self.fan_out.publish_now(now, publication, &mut burst);
+        let durability = self.durability(burst.links().take_durability_wait());
+        burst.flush(&self.context);
+        let topic = publication.topic.as_str().to_owned();
+        Ok(Announced { topic, copies: here, nodes: peers, delay_seconds: None, durability })
+    }
+
+    /// The answer is an acknowledgement at every QoS. So what is kept at QoS 0 as well, retained and delayed messages, needs
+    /// the disk at QoS 0 as well.
+    fn check_disk(&self, publication: &Publication<'_>, is_delayed: bool) -> Result<(), Refused> {
+        let qos = if publication.retain || is_delayed { Qos::AtLeastOnce } else { publication.qos };
+        if !self.publish.lacks_disk(None, &Publication { qos, ..*publication }, is_delayed) {
+            return Ok(());
+        }
+        self.context.metrics.dropped(DropReason::StorageFailing).inc();
+        let obstacle = self.context.store.as_ref().and_then(|store| store.obstacle());
+        Err(Refused::Storage(obstacle.unwrap_or_else(|| "it does not keep up".to_owned())))
+    }
+
+    /// For what was published in this turn.
+    fn durability(&self, durability_wait: DurabilityWait) -> PublishDurability {
+        PublishDurability::new(self.context.store.as_ref(), self.context.ticket(), durability_wait)
+    }
+}

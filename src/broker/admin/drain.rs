@@ -1,0 +1,264 @@
+//! Draining: this node sends its clients away and gives everything that only it has to its peers, before it leaves.
+//!
+//! What is left is found by looking, again and again: so nothing is forgotten that arrives while the node is drained,
+//! and what a peer did not take is offered to the next one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+
+use crate::broker::clients::{Client, Clients};
+use crate::broker::context::Context;
+use crate::broker::publish::DelayedMessages;
+use crate::cluster::{Cluster, NodeId, Stamp};
+use crate::codec::ReasonCode;
+use crate::metrics::Metrics;
+use crate::session::ClientId;
+
+/// How long after its client's departure a session waits for it to come for it elsewhere, before it is offered.
+const RETURN_MAX: Duration = Duration::from_secs(1);
+
+/// Sessions that are offered and still here.
+const OFFERED_MAX: usize = 256;
+
+/// How long a peer may take to begin to fetch a session; then the next one is asked.
+const OFFER_MAX: Duration = Duration::from_secs(5);
+
+/// The pause between two looks at all clients.
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+
+/// The order to drain a node, and how far that has come: shared by those who give it, do it and tell of it.
+#[derive(Debug, Default)]
+pub struct DrainOrder {
+    given: CancellationToken,
+    report: Mutex<Option<DrainReport>>,
+    end_is_known: CancellationToken,
+}
+
+/// How far a node is drained.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct DrainReport {
+    /// Nothing is left that lives only on this node.
+    pub done: bool,
+    /// Live peers that take something over.
+    pub peers: usize,
+    /// What is still here.
+    #[serde(flatten)]
+    pub remains: Remains,
+}
+
+/// What a node has that no other one has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Remains {
+    /// Clients that are connected.
+    pub connections: u64,
+    /// Sessions, those of connected clients included.
+    pub sessions: u64,
+    /// Sessions whose move is not complete, if there are any.
+    pub moving: bool,
+    /// Messages that wait for their time.
+    pub delayed: u64,
+    /// Messages on their way to live peers that they have not acknowledged.
+    pub unacknowledged: u64,
+    /// Retained messages, as long as no peer has said that it has the same.
+    pub retained: u64,
+}
+
+impl Remains {
+    /// Whether there is nothing.
+    #[must_use]
+    pub fn is_nothing(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl DrainOrder {
+    /// Whether a second time or not.
+    pub fn give(&self) {
+        self.given.cancel();
+    }
+
+    /// Waits for the order.
+    pub async fn given(&self) {
+        self.given.cancelled().await;
+    }
+
+    /// Says how far it is.
+    pub fn set_report(&self, report: DrainReport) {
+        *self.report.lock() = Some(report);
+    }
+
+    /// How far it is; `None` before it began.
+    #[must_use]
+    pub fn report(&self) -> Option<DrainReport> {
+        self.report.lock().clone()
+    }
+
+    /// Whoever gave the order knows that it is done: nobody else has to be waited for.
+    pub fn on_end_known(&self) {
+        self.end_is_known.cancel();
+    }
+
+    /// Waits for that.
+    pub async fn end_known(&self) {
+        self.end_is_known.cancelled().await;
+    }
+}
+
+/// A node that is being drained. Whoever has it calls [`Drain::turn`] every few milliseconds.
+pub struct Drain {
+    metrics: Arc<Metrics>,
+    clients: Arc<Clients>,
+    delayed: Arc<DelayedMessages>,
+    cluster: Arc<Cluster>,
+    /// Time in which nobody was sent away yet; each client takes its part of a second.
+    unused: Duration,
+    turned_at: Instant,
+    /// Clients that were connected at the last look and have not been sent away.
+    connected: Vec<Arc<Client>>,
+    looked_at: Option<Instant>,
+    /// Whom sessions were offered to, and when.
+    offered: BTreeMap<ClientId, Instant>,
+    /// Counts up, so that peers take turns.
+    next: usize,
+    retained_is_elsewhere: bool,
+}
+
+impl Drain {
+    pub(in crate::broker) fn start(
+        context: &Context,
+        clients: &Arc<Clients>,
+        delayed: &Arc<DelayedMessages>,
+        cluster: Arc<Cluster>,
+        now: Instant,
+    ) -> Self {
+        cluster.takeover().start_draining();
+        Self {
+            metrics: Arc::clone(&context.metrics),
+            clients: Arc::clone(clients),
+            delayed: Arc::clone(delayed),
+            cluster,
+            unused: Duration::ZERO,
+            turned_at: now,
+            connected: Vec::new(),
+            looked_at: None,
+            offered: BTreeMap::new(),
+            next: 0,
+            retained_is_elsewhere: false,
+        }
+    }
+
+    /// Does as much as is due at `now` and says what is left.
+    pub fn turn(&mut self, now: Instant) -> DrainReport {
+        let heirs = self.cluster.membership().heirs();
+        let is_time_to_look = self.looked_at.is_none_or(|at| LOOK_PAUSE <= now.saturating_duration_since(at));
+        if is_time_to_look {
+            self.looked_at = Some(now);
+            let offline = self.look(now);
+            self.offer(now, offline, &heirs);
+        }
+        self.send_clients_away(now);
+        self.turned_at = now;
+        self.give_delayed(now, &heirs);
+        let remains = self.remains();
+        DrainReport { done: remains.is_nothing(), peers: heirs.len(), remains }
+    }
+
+    /// Finds clients that are connected, unless some are known, and returns the sessions that can be offered.
+    fn look(&mut self, now: Instant) -> Vec<(ClientId, Stamp)> {
+        let needs_connected = self.connected.is_empty();
+        let mut offline = Vec::new();
+        let clients = self.clients.all();
+        for client in clients {
+            let (is_staying, offer) = client.with_state(|state| {
+                let is_back_late = |since: Instant| RETURN_MAX <= now.saturating_duration_since(since);
+                let is_offline = !state.ended
+                    && !state.is_connected()
+                    && state.is_whole()
+                    && state.away_since().is_none_or(is_back_late);
+                (state.is_staying(), is_offline.then_some(state.epoch))
+            });
+            if is_staying && needs_connected {
+                self.connected.push(Arc::clone(&client));
+            }
+            offline.extend(offer.map(|epoch| (client.id().clone(), epoch)));
+        }
+        offline
+    }
+
+    /// Offers as many sessions as may be under way, to the peers in turn.
+    fn offer(&mut self, now: Instant, offline: Vec<(ClientId, Stamp)>, heirs: &[NodeId]) {
+        self.offered.retain(|client, _| self.clients.get(client.as_str()).is_some());
+        if heirs.is_empty() {
+            return;
+        }
+        let mut offers: BTreeMap<NodeId, Vec<(ClientId, Stamp)>> = BTreeMap::new();
+        for (client, epoch) in offline {
+            let is_known = self.offered.contains_key(&client);
+            let is_under_way =
+                self.offered.get(&client).is_some_and(|at| now.saturating_duration_since(*at) < OFFER_MAX);
+            if is_under_way || (!is_known && OFFERED_MAX <= self.offered.len()) {
+                continue;
+            }
+            self.offered.insert(client.clone(), now);
+            self.next += 1;
+            offers.entry(heirs[self.next % heirs.len()]).or_default().push((client, epoch));
+        }
+        for (heir, sessions) in offers {
+            self.cluster.takeover().offer_sessions(heir, sessions);
+        }
+    }
+
+    fn send_clients_away(&mut self, now: Instant) {
+        const UNUSED_MAX: Duration = Duration::from_secs(1);
+        let passed = now.saturating_duration_since(self.turned_at);
+        self.unused = (self.unused + passed).min(UNUSED_MAX);
+        if self.connected.is_empty() {
+            return;
+        }
+        let price = Duration::from_secs(1) / self.cluster.drain_rate().get();
+        let references = self.cluster.membership().server_references();
+        while price <= self.unused
+            && let Some(client) = self.connected.pop()
+        {
+            self.unused -= price;
+            self.next += 1;
+            let reference = references.get(self.next % references.len().max(1));
+            client.give_notice(ReasonCode::UseAnotherServer, reference.map(String::as_str));
+        }
+    }
+
+    fn give_delayed(&mut self, now: Instant, heirs: &[NodeId]) {
+        if heirs.is_empty() {
+            return;
+        }
+        let (cluster, next) = (&self.cluster, &mut self.next);
+        self.delayed.hand_over(now, |publication| {
+            *next += 1;
+            cluster.forwarding().hand_over(heirs[*next % heirs.len()], publication)
+        });
+    }
+
+    fn remains(&mut self) -> Remains {
+        let gauge = |value: i64| u64::try_from(value).unwrap_or_default();
+        let metrics = &self.metrics;
+        let connections = gauge(metrics.connections.get());
+        let retained = gauge(metrics.retained.get());
+        // Whatever clients of this node have retained, they have by now.
+        let may_be_elsewhere =
+            connections == 0 && (retained == 0 || self.cluster.retained().retained_is_elsewhere());
+        self.retained_is_elsewhere |= may_be_elsewhere;
+        Remains {
+            connections,
+            sessions: gauge(metrics.sessions.get()),
+            moving: self.cluster.takeover().is_moving_sessions(),
+            delayed: gauge(metrics.delayed.get()),
+            unacknowledged: self.cluster.forwarding().unacknowledged(),
+            retained: if self.retained_is_elsewhere { 0 } else { retained },
+        }
+    }
+}

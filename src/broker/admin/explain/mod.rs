@@ -1,0 +1,346 @@
+//! Who would get a message, and why the others would not: for people who ask, so nothing changes.
+//!
+//! It goes the way of a PUBLISH with an empty payload: rewriting, the rules for `$` topics, the index of
+//! subscriptions, the members of groups, each client's session. What only a real message has is not known: its size
+//! (so neither whether it is too large for a client nor whether it fits what is left of a queue's bytes), its
+//! properties and its expiry.
+
+mod copies;
+mod report;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::broker::access::Access;
+use crate::broker::clients::{Client, Clients};
+use crate::broker::context::Context;
+use crate::broker::retained::Retained;
+use crate::broker::sessions::Lifecycle;
+use crate::broker::shared::{Dispatcher, Foreseen};
+use crate::broker::subscriptions::{Found, Subscriptions};
+use crate::broker::topics::{Destination, SYS_PREFIX, TopicRules};
+use crate::cluster::{GroupState, Hop, NodeLoad};
+use crate::codec::Qos;
+use crate::message::Publication;
+use crate::session::{Ahead, ClientId, Session};
+use crate::topic::{NameError, TopicName, TopicRef};
+use copies::Fates;
+pub use report::{
+    ClientReport, CopyReport, Explanation, GroupNode, GroupReport, NotMatching, NoteReport, Outcome,
+    RetainedReport, SessionReport,
+};
+
+/// Matching subscriptions that are looked at one by one, and subscriptions of one client that do not match.
+const LISTED_MAX: usize = 1_000;
+
+/// What is asked: a message to this topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Question {
+    topic: TopicName,
+    qos: Qos,
+    client: Option<ClientId>,
+    publisher: Option<String>,
+    is_forwarded: bool,
+}
+
+/// Why there is no such question. The text says what to ask instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QuestionError {
+    /// The text is a Topic Filter.
+    #[error("{0}; ask about one topic that a message could be published to, such as sensors/1/temperature")]
+    Wildcard(NameError),
+    /// The text is no Topic Name.
+    #[error("{0}")]
+    Topic(NameError),
+    /// There is no such QoS.
+    #[error("a QoS is 0, 1 or 2")]
+    Qos,
+    /// No client has it.
+    #[error("a Client Identifier has at least one character and at most {CLIENT_ID_BYTES_MAX} bytes")]
+    ClientId,
+}
+
+/// No string of MQTT is longer.
+pub(in crate::broker) const CLIENT_ID_BYTES_MAX: usize = 65_535;
+
+impl Question {
+    /// A message to `topic`, published at this node with QoS 1 by a client that has no name, and whoever gets it.
+    ///
+    /// # Errors
+    /// Nobody can publish to `topic`, whatever the node.
+    pub fn new(topic: &str) -> Result<Self, QuestionError> {
+        let topic = TopicName::parse(topic).map_err(|error| match error {
+            NameError::Wildcard => QuestionError::Wildcard(error),
+            NameError::Empty | NameError::TooLong | NameError::Null => QuestionError::Topic(error),
+        })?;
+        Ok(Self { topic, qos: Qos::AtLeastOnce, client: None, publisher: None, is_forwarded: false })
+    }
+
+    /// Asks whether one client gets it, and about its other subscriptions.
+    ///
+    /// # Errors
+    /// No client can have that name.
+    pub fn for_client(self, client: &str) -> Result<Self, QuestionError> {
+        let client = ClientId::parse(client, CLIENT_ID_BYTES_MAX).map_err(|_| QuestionError::ClientId)?;
+        Ok(Self { client: Some(client), ..self })
+    }
+
+    /// Says who publishes: No Local, groups and rewriting may depend on it.
+    ///
+    /// # Errors
+    /// No client can have that name.
+    pub fn by_publisher(self, publisher: &str) -> Result<Self, QuestionError> {
+        ClientId::parse(publisher, CLIENT_ID_BYTES_MAX).map_err(|_| QuestionError::ClientId)?;
+        Ok(Self { publisher: Some(publisher.to_owned()), ..self })
+    }
+
+    /// Says at which QoS it is published, by its number.
+    ///
+    /// # Errors
+    /// There is no such QoS.
+    pub fn at_qos(self, qos: u8) -> Result<Self, QuestionError> {
+        Ok(Self { qos: Qos::from_u8(qos).ok_or(QuestionError::Qos)?, ..self })
+    }
+
+    /// The message comes from a peer: it was rewritten there, and goes no further.
+    #[must_use]
+    pub fn forwarded(self) -> Self {
+        Self { is_forwarded: true, ..self }
+    }
+}
+
+/// What becomes of a topic before anybody's subscription is looked at.
+struct Way {
+    topic: TopicName,
+    delay_seconds: Option<u64>,
+    refused: Option<String>,
+}
+
+/// Predicts the delivery of a message without publishing it.
+pub struct Explainer {
+    context: Context,
+    retained: Arc<Retained>,
+    subscriptions: Arc<Subscriptions>,
+    clients: Arc<Clients>,
+    topics: Arc<TopicRules>,
+    access: Arc<Access>,
+    dispatcher: Arc<Dispatcher>,
+    lifecycle: Arc<Lifecycle>,
+}
+
+impl Explainer {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
+    pub(in crate::broker) fn new(
+        context: &Context,
+        retained: &Arc<Retained>,
+        subscriptions: &Arc<Subscriptions>,
+        clients: &Arc<Clients>,
+        topics: &Arc<TopicRules>,
+        access: &Arc<Access>,
+        dispatcher: &Arc<Dispatcher>,
+        lifecycle: &Arc<Lifecycle>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            retained: Arc::clone(retained),
+            subscriptions: Arc::clone(subscriptions),
+            clients: Arc::clone(clients),
+            topics: Arc::clone(topics),
+            access: Arc::clone(access),
+            dispatcher: Arc::clone(dispatcher),
+            lifecycle: Arc::clone(lifecycle),
+        }
+    }
+
+    /// Answers a question. At most 1,000 subscriptions are looked at one by one, the others are counted.
+    #[must_use]
+    pub fn explain(&self, now: Instant, question: &Question) -> Explanation {
+        let way = self.way(question);
+        let topic = way.topic.as_ref();
+        let publication = Publication {
+            topic,
+            payload: &[],
+            qos: question.qos,
+            retain: false,
+            properties: &[],
+            expires_at: None,
+            publisher: question.publisher.as_deref(),
+        };
+        let asked = question.client.as_ref().map(|id| (id, self.clients.get(id.as_str())));
+        // What nobody can publish has subscribers only when the node itself does.
+        let is_published = way.refused.is_none() || topic.as_str().starts_with(SYS_PREFIX);
+        let found = match &asked {
+            _ if !is_published => Found::default(),
+            Some((_, None)) => Found::default(),
+            Some((_, Some(client))) => self.subscriptions.explain(&publication, Some(client), LISTED_MAX),
+            None => self.subscriptions.explain(&publication, None, LISTED_MAX),
+        };
+        let goes_on = way.refused.is_none() && !question.is_forwarded;
+        let nodes = self
+            .context
+            .cluster
+            .as_ref()
+            .filter(|_| goes_on)
+            .map(|cluster| cluster.admin().explain(topic, question.qos));
+        let mut nodes = nodes.unwrap_or_default();
+        let foreseen = if goes_on { self.dispatcher.foresee(&publication) } else { Vec::new() };
+        let groups = self.groups(&foreseen, &mut nodes);
+        let fates = Fates::new(&self.subscriptions, &publication, &groups);
+        let (unlisted, copies) = (found.unlisted, fates.of(&found));
+        let is_other = way.topic != question.topic;
+        let explanation = Explanation {
+            verdict: String::new(),
+            topic: question.topic.as_str().to_owned(),
+            published_as: way.refused.is_none().then(|| topic.as_str().to_owned()),
+            refused: way.refused,
+            delay_seconds: way.delay_seconds,
+            qos: question.qos as u8,
+            publisher: question.publisher.clone(),
+            not_matching: asked
+                .as_ref()
+                .and_then(|(_, client)| client.as_ref())
+                .map(|client| not_matching(client, topic))
+                .unwrap_or_default(),
+            client: asked.map(|(id, client)| ClientReport {
+                id: id.as_str().to_owned(),
+                notes: self.notes(now, id, client.as_deref(), topic),
+                session: client.map(|client| session(&client)),
+            }),
+            retained: self.retained.get(topic).and_then(|message| {
+                // What has expired is collected a moment later.
+                let expires_in_seconds = message.remaining_expiry(now).transpose().ok()?;
+                let (qos, payload_bytes) = (message.qos() as u8, message.payload_len());
+                Some(RetainedReport { qos, payload_bytes, expires_in_seconds })
+            }),
+            copies,
+            unlisted,
+            truncated: unlisted > 0,
+            nodes,
+            groups,
+            rewritten: is_other && way.delay_seconds.is_none(),
+        };
+        explanation.with_verdict()
+    }
+
+    /// The way of a message up to the index: as [`Broker::on_packet`] goes it.
+    fn way(&self, question: &Question) -> Way {
+        let asked = question.topic.clone();
+        if question.is_forwarded {
+            return Way { topic: asked, delay_seconds: None, refused: None };
+        }
+        let topic = match self.topics.look_up_rewrite(question.publisher.as_deref(), asked.as_ref()) {
+            Ok(rewritten) => rewritten.unwrap_or(asked),
+            Err(error) => {
+                let refused = format!("a rewrite rule applies and makes no topic: {error}");
+                return Way { topic: asked, delay_seconds: None, refused: Some(refused) };
+            }
+        };
+        match self.topics.look_up_destination(topic.as_ref()) {
+            Ok(Destination::Now) => {
+                let refused = self.forbidden(question, topic.as_ref());
+                Way { topic, delay_seconds: None, refused }
+            }
+            Ok(Destination::Later(delay)) => {
+                let delay_seconds = Some(delay.after.as_secs());
+                let refused = self.forbidden(question, delay.topic);
+                Way { topic: delay.topic.into(), delay_seconds, refused }
+            }
+            Err(reason) => {
+                let refused = Some(self.topics.refusal(reason, topic.as_ref()));
+                Way { topic, delay_seconds: None, refused }
+            }
+        }
+    }
+
+    /// Why the rules of `[auth]` keep the publisher from it, if one is named.
+    fn forbidden(&self, question: &Question, topic: TopicRef<'_>) -> Option<String> {
+        let publisher = question.publisher.as_deref()?;
+        let (rights, doubt) = self.access.look_up_rights(publisher)?;
+        let verdict = rights.to_publish(topic, question.qos as u8, false);
+        (!verdict.is_allowed).then(|| format!("{publisher} may not publish to it, by {verdict}{doubt}"))
+    }
+
+    /// What else there is to say of a client that gets nothing.
+    fn notes(
+        &self,
+        now: Instant,
+        id: &ClientId,
+        client: Option<&Client>,
+        topic: TopicRef<'_>,
+    ) -> Vec<NoteReport> {
+        let mut notes = Vec::new();
+        let Some(client) = client else {
+            if let Some(expired) = self.lifecycle.find_expired(id) {
+                let (seconds, subscriptions) =
+                    (now.saturating_duration_since(expired.at).as_secs(), expired.subscriptions);
+                let why = format!("its session expired {seconds} s ago (subscriptions: {subscriptions})");
+                notes.push(NoteReport { reason: "expired", why });
+            }
+            return notes;
+        };
+        if let Some((rights, doubt)) = self.access.look_up_rights(id.as_str()) {
+            let verdict = rights.to_receive(topic);
+            if !verdict.is_allowed {
+                let why = format!("it may not subscribe to {topic}, by {verdict}{doubt}");
+                notes.push(NoteReport { reason: "not_authorized", why });
+            }
+        }
+        let expired = client.with_state(|state| state.session.expired(now, topic));
+        if 0 < expired {
+            let why = format!("earlier messages of this topic that have expired in its queue: {expired}");
+            notes.push(NoteReport { reason: "expired", why });
+        }
+        notes
+    }
+
+    /// Tells of the groups with members at several nodes, and of the nodes that they choose.
+    fn groups(&self, foreseen: &[Foreseen], hops: &mut [Hop]) -> Vec<GroupReport> {
+        let me = self.context.cluster.as_ref().map(|cluster| cluster.identity());
+        let strategy = self.subscriptions.strategy_name();
+        let report = |foreseen: &Foreseen| {
+            let share = foreseen.share.to_string();
+            let mut name = me.map(|me| me.name.clone()).unwrap_or_default();
+            if let Some(hop) = hops.iter_mut().find(|hop| hop.id == foreseen.node) {
+                name.clone_from(&hop.name);
+                let given = format!("given to one of its members of {share}, chosen by {strategy}");
+                hop.why = if hop.forwarded { format!("{}; {given}", hop.why) } else { given };
+                hop.forwarded = true;
+            }
+            let node = |view: &NodeLoad| {
+                let GroupState { ready, busy, away, full, .. } = view.state;
+                GroupNode { id: view.node, ready, busy, away, full }
+            };
+            let nodes = foreseen.roll.views.iter().map(node).collect();
+            let is_here = me.is_some_and(|me| me.id == foreseen.node);
+            GroupReport { share, node: foreseen.node, name, here: is_here, strategy, nodes }
+        };
+        foreseen.iter().map(report).collect()
+    }
+}
+
+fn session(client: &Client) -> SessionReport {
+    let prospect = client.prospect(Qos::AtMostOnce, 0, &Ahead::default());
+    let backlog = prospect.backlog;
+    SessionReport {
+        connected: prospect.is_connected,
+        persistent: prospect.is_persistent,
+        subscriptions: client.with_state(|state| state.session.subscriptions().count()),
+        queued: backlog.queued,
+        queued_max: backlog.queued_max,
+        unacknowledged: backlog.unacknowledged,
+        unacknowledged_max: backlog.unacknowledged_max,
+    }
+}
+
+/// The client's subscriptions that do not match, each with the level at which it parts from the topic.
+fn not_matching(client: &Client, topic: TopicRef<'_>) -> Vec<NotMatching> {
+    let part = |session: &Session| {
+        let subscriptions = session.subscriptions();
+        let parting = subscriptions.filter_map(|subscription| {
+            let why = subscription.filter.filter.mismatch(topic)?.to_string();
+            Some(NotMatching { filter: subscription.filter.to_string(), why })
+        });
+        parting.take(LISTED_MAX).collect()
+    };
+    client.with_state(|state| part(&state.session))
+}

@@ -1,0 +1,109 @@
+//! What people write to find names: a part of them, or a pattern with `*` and `?`.
+
+/// Bytes of a pattern.
+pub(in crate::broker) const PATTERN_BYTES_MAX: usize = 256;
+
+/// A pattern for names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pattern(Form);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Form {
+    /// The name has this text somewhere.
+    Part(String),
+    /// The whole name is like this.
+    Whole(Vec<char>),
+}
+
+/// Why a text is no pattern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PatternError {
+    /// Nothing to look for.
+    #[error("a pattern has at least one character")]
+    Empty,
+    /// Each byte costs a look at every name.
+    #[error("a pattern has at most {PATTERN_BYTES_MAX} bytes")]
+    TooLong,
+}
+
+impl Pattern {
+    /// With a `*` (any text) or a `?` (any one character) it stands for whole names, else for a part of them.
+    ///
+    /// # Errors
+    /// The text is empty or too long.
+    pub fn parse(text: &str) -> Result<Self, PatternError> {
+        match text.len() {
+            0 => Err(PatternError::Empty),
+            len if PATTERN_BYTES_MAX < len => Err(PatternError::TooLong),
+            _ if text.contains(['*', '?']) => Ok(Self(Form::Whole(text.chars().collect()))),
+            _ => Ok(Self(Form::Part(text.to_owned()))),
+        }
+    }
+
+    /// Whether a name is one of those that are looked for.
+    #[must_use]
+    pub fn matches(&self, name: &str) -> bool {
+        match &self.0 {
+            Form::Part(part) => name.contains(part.as_str()),
+            Form::Whole(pattern) => is_like(pattern, name),
+        }
+    }
+}
+
+/// Goes back to the last `*` only: what an earlier one took can stay.
+fn is_like(pattern: &[char], name: &str) -> bool {
+    let (mut at, mut rest) = (0, name.chars());
+    let mut retry = None;
+    loop {
+        let mut ahead = rest.clone();
+        let next = ahead.next();
+        match (pattern.get(at), next) {
+            (Some('*'), _) => {
+                at += 1;
+                retry = Some((at, rest.clone()));
+                continue;
+            }
+            (Some('?'), Some(_)) => {}
+            (Some(wanted), Some(found)) if *wanted == found => {}
+            (None, None) => return true,
+            _ => {
+                let Some((after, from)) = &mut retry else { return false };
+                if from.next().is_none() {
+                    return false;
+                }
+                (at, rest) = (*after, from.clone());
+                continue;
+            }
+        }
+        (at, rest) = (at + 1, ahead);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_finds_what_it_says() {
+        let check = |pattern: &str, name: &str, expected: bool| {
+            let found = Pattern::parse(pattern).unwrap().matches(name);
+            assert_eq!(found, expected, "{pattern:?} and {name:?}");
+        };
+        check("sens", "my-sensor", true);
+        check("sensor", "senso", false);
+        check("sens*", "my-sensor", false);
+        check("*sens*", "my-sensor", true);
+        check("a?c", "abc", true);
+        check("a?c", "aéc", true);
+        check("a?c", "ac", false);
+        check("*", "", true);
+        check("?", "", false);
+        check("a*b*c", "a-b-b-c", true);
+        check("a*b*c", "a-c-b", false);
+        check("*ab", "aab", true);
+        check("a**", "a", true);
+        check("*x", &"y".repeat(1_000), false);
+        assert_eq!(Pattern::parse(""), Err(PatternError::Empty));
+        assert_eq!(Pattern::parse(&"x".repeat(257)), Err(PatternError::TooLong));
+    }
+}

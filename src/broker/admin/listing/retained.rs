@@ -1,0 +1,213 @@
+//! Retained messages, in the order of their topics.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+
+use super::page::{Listed, Page, Sheet};
+use crate::broker::retained::Retained;
+use crate::message::{Publication, StoredMessage};
+use crate::topic::{FilterError, NameError, Step, TopicFilter, TopicName};
+
+/// Topics that are looked at while the store is locked.
+const LOOKS_PER_LOCK: usize = 1_000;
+
+const _: () = assert!(1 < LOOKS_PER_LOCK, "the first one was looked at before");
+
+/// Text of a row beside its topic, about.
+const ROW_BYTES: usize = 150;
+
+/// Lists and removes retained messages for operators.
+pub struct RetainedAdmin {
+    retained: Arc<Retained>,
+}
+
+/// Which retained messages are wanted.
+#[derive(Clone, Debug)]
+pub struct RetainedQuery {
+    filter: TopicFilter,
+    /// So many bytes of each payload are wanted; `None` for none of it.
+    pub payload_bytes_max: Option<usize>,
+}
+
+/// One retained message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RetainedListing {
+    /// What it was published to.
+    pub topic: String,
+    /// Its QoS.
+    pub qos: u8,
+    /// The size of its payload.
+    pub payload_bytes: usize,
+    /// When it expires; `None`: never.
+    pub expires_in_seconds: Option<u32>,
+    /// Who published it.
+    pub publisher: Option<String>,
+    /// What it says, if that was asked for and the disk gives it back.
+    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<PayloadListing>,
+}
+
+/// The beginning of a payload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PayloadListing {
+    /// As text, when it is UTF-8.
+    #[serde(rename = "payload", skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// In base64, when it is not.
+    #[serde(rename = "payload_base64", skip_serializing_if = "Option::is_none")]
+    pub base64: Option<String>,
+    /// Whether there is more of it.
+    #[serde(rename = "payload_truncated")]
+    pub is_truncated: bool,
+}
+
+impl RetainedAdmin {
+    pub(in crate::broker) fn new(retained: &Arc<Retained>) -> Self {
+        Self { retained: Arc::clone(retained) }
+    }
+
+    /// One page of what this node retains.
+    ///
+    /// # Errors
+    /// The page is to begin behind something that is no topic.
+    pub fn list_retained(
+        &self,
+        now: Instant,
+        query: &RetainedQuery,
+        page: &Page,
+    ) -> Result<Listed<RetainedListing>, NameError> {
+        let mut from = page.after.as_deref().map(TopicName::parse).transpose()?;
+        let mut sheet = Sheet::new(page);
+        let mut last = None;
+        loop {
+            let (found, cut_at) = self.retained_from(&query.filter, from.as_ref());
+            sheet.look(LOOKS_PER_LOCK);
+            for (topic, message) in found.iter().filter(|(topic, _)| Some(topic) > from.as_ref()) {
+                if sheet.is_full() {
+                    return Ok(sheet.end(last));
+                }
+                last = Some(topic.as_str().to_owned());
+                if let Some(row) = self.list_message(now, topic, message, query) {
+                    let payload = row.payload_bytes.min(query.payload_bytes_max.unwrap_or_default());
+                    let bytes = row.topic.len() + payload + ROW_BYTES;
+                    sheet.add(row, bytes);
+                }
+            }
+            let Some(at) = cut_at else { return Ok(sheet.end(None)) };
+            if sheet.is_full() {
+                return Ok(sheet.end(Some(at.as_str().to_owned())));
+            }
+            from = Some(at);
+        }
+    }
+
+    /// Some of the messages that the filter matches from a topic on, and the last topic that was looked at when there
+    /// may be more.
+    fn retained_from(
+        &self,
+        filter: &TopicFilter,
+        from: Option<&TopicName>,
+    ) -> (Vec<(TopicName, StoredMessage)>, Option<TopicName>) {
+        let store = self.retained.read();
+        let mut looks = LOOKS_PER_LOCK;
+        let mut found = Vec::new();
+        let mut matches = match from {
+            Some(from) => store.messages.matches_from(filter, from),
+            None => store.messages.matches(filter),
+        };
+        loop {
+            match matches.step(&mut looks) {
+                Step::Match(topic, entry) => found.push((topic.clone(), entry.message.clone())),
+                Step::End => return (found, None),
+                Step::Cut(name) => {
+                    // It counts as looked at, so that whoever goes on behind it misses nothing.
+                    if filter.matches(name.as_ref())
+                        && let Some(entry) = store.messages.get(name.as_str())
+                    {
+                        found.push((name.clone(), entry.message.clone()));
+                    }
+                    return (found, Some(name.clone()));
+                }
+            }
+        }
+    }
+
+    /// Removes what is retained for a topic, here. False when there is nothing.
+    ///
+    /// # Errors
+    /// It is no Topic Name.
+    pub fn remove_retained(&self, now: Instant, topic: &str) -> Result<bool, NameError> {
+        let topic = TopicName::parse(topic)?;
+        let Some(old) = self.retained.get(topic.as_ref()) else { return Ok(false) };
+        // As a publisher does it [MQTT5-3.3.1-6], but no subscriber is told. Peers learn it when they compare.
+        let removal = Publication {
+            topic: topic.as_ref(),
+            payload: &[],
+            qos: old.qos(),
+            retain: true,
+            properties: &[],
+            expires_at: None,
+            publisher: old.publisher(),
+        };
+        _ = self.retained.retain(now, &removal);
+        Ok(!matches!(old.remaining_expiry(now), Some(Err(_))))
+    }
+
+    /// `None` when it has expired.
+    fn list_message(
+        &self,
+        now: Instant,
+        topic: &TopicName,
+        message: &StoredMessage,
+        query: &RetainedQuery,
+    ) -> Option<RetainedListing> {
+        let expires_in_seconds = message.remaining_expiry(now).transpose().ok()?;
+        let payload = query.payload_bytes_max.and_then(|max| {
+            let message = self.retained.read_now(topic, message)?;
+            Some(beginning(message.payload(), max))
+        });
+        Some(RetainedListing {
+            topic: topic.as_str().to_owned(),
+            qos: message.qos() as u8,
+            payload_bytes: message.payload_len(),
+            expires_in_seconds,
+            publisher: message.publisher().map(str::to_owned),
+            payload,
+        })
+    }
+
+    /// Whether this node keeps the retained messages of all, so that no other one has more.
+    #[must_use]
+    pub fn mirrors_retained(&self) -> bool {
+        !self.retained.is_fetched()
+    }
+}
+
+impl RetainedQuery {
+    /// Those whose topics this Topic Filter matches, without their payloads.
+    ///
+    /// # Errors
+    /// It is no Topic Filter.
+    pub fn new(filter: &str) -> Result<Self, FilterError> {
+        Ok(Self { filter: TopicFilter::parse(filter)?, payload_bytes_max: None })
+    }
+}
+
+fn beginning(payload: &[u8], bytes_max: usize) -> PayloadListing {
+    let shown = &payload[..payload.len().min(bytes_max)];
+    let is_truncated = shown.len() < payload.len();
+    let text = match std::str::from_utf8(shown) {
+        Ok(text) => Some(text.to_owned()),
+        // Cut within a character.
+        Err(error) if is_truncated && error.error_len().is_none() => {
+            std::str::from_utf8(&shown[..error.valid_up_to()]).ok().map(str::to_owned)
+        }
+        Err(_) => None,
+    };
+    let base64 = text.is_none().then(|| STANDARD.encode(shown));
+    PayloadListing { text, base64, is_truncated }
+}

@@ -1,0 +1,146 @@
+//! Clients and their sessions, in the order of the Client Identifiers.
+
+use std::time::Instant;
+
+use serde::Serialize;
+
+use super::Listings;
+use super::page::{Listed, Page, Sheet};
+use super::pattern::Pattern;
+use crate::broker::clients::{Client, Survey};
+use crate::session::{Expiry, Overview};
+
+/// Text of a row beside its names, about.
+const ROW_BYTES: usize = 400;
+
+/// Which sessions are wanted; by default all.
+#[derive(Clone, Debug, Default)]
+pub struct SessionQuery {
+    /// By Client Identifier.
+    pub client: Option<Pattern>,
+    /// By the user that the client proved to be.
+    pub user: Option<Pattern>,
+    /// Those with a connection only, or those without.
+    pub connected: Option<bool>,
+}
+
+/// One session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SessionListing {
+    /// The Client Identifier.
+    pub client: String,
+    /// Who the client proved to be; `None` for an anonymous one.
+    pub user: Option<String>,
+    /// When and at which node of a flock its client connected last: of two sessions of a client, at two nodes, the one
+    /// whose epoch is the higher text goes on. `None` at a node that has no peers.
+    pub epoch: Option<String>,
+    /// Whether it has a connection.
+    pub connected: bool,
+    /// How long the session outlives its connection, in seconds: 0 when it ends with it, `None` when it never ends.
+    pub expiry_seconds: Option<u32>,
+    /// How long the client has been away.
+    pub away_seconds: Option<u64>,
+    /// When the session of a client that is away ends.
+    pub expires_in_seconds: Option<u64>,
+    /// Subscriptions.
+    pub subscriptions: usize,
+    /// Messages that wait for the client.
+    pub queued: usize,
+    /// Most of them.
+    pub queued_max: usize,
+    /// Memory of the waiting messages, in bytes.
+    pub queued_bytes: usize,
+    /// QoS 1 and 2 messages to the client that are sent and not acknowledged.
+    pub in_flight: usize,
+    /// QoS 2 messages of the client that wait for its PUBREL.
+    pub in_flight_in: usize,
+    /// The present connection.
+    pub connection: Option<ConnectionListing>,
+}
+
+/// One connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ConnectionListing {
+    /// `3.1`, `3.1.1` or `5.0`.
+    pub version: String,
+    /// Where the client is; behind a balancer, as that says.
+    pub address: Option<String>,
+    /// How long it has been connected.
+    pub connected_seconds: Option<u64>,
+    /// Seconds of the keep alive in force; 0 is off.
+    pub keep_alive: Option<u16>,
+    /// Clean Start of its CONNECT.
+    pub clean_start: Option<bool>,
+    /// QoS 1 and 2 messages that are sent unacknowledged at most: the client's Receive Maximum, or this node's limit.
+    pub in_flight_max: u16,
+    /// Bytes that wait for the client's socket.
+    pub outbox_bytes: usize,
+}
+
+impl Listings {
+    /// One page of this node's sessions.
+    #[must_use]
+    pub fn list_sessions(&self, now: Instant, query: &SessionQuery, page: &Page) -> Listed<SessionListing> {
+        let after = page.after.as_deref().unwrap_or_default();
+        let name_matches = |id: &str| query.client.as_ref().is_none_or(|pattern| pattern.matches(id));
+        let mut sheet = Sheet::new(page);
+        let mut last = None;
+        for client in self.in_order(|id| after < id && name_matches(id)) {
+            if sheet.is_full() {
+                return sheet.end(last);
+            }
+            sheet.look(1);
+            if let Some(row) = self.list_session(now, &client).filter(|row| query.wants(row)) {
+                let bytes = row.client.len() + row.user.as_ref().map_or(0, String::len) + ROW_BYTES;
+                sheet.add(row, bytes);
+            }
+            last = Some(client.id().as_str().to_owned());
+        }
+        sheet.end(None)
+    }
+
+    /// The session of one client, if it is here.
+    #[must_use]
+    pub fn find_session(&self, now: Instant, client_id: &str) -> Option<SessionListing> {
+        self.list_session(now, &*self.clients.get(client_id)?)
+    }
+
+    fn list_session(&self, now: Instant, client: &Client) -> Option<SessionListing> {
+        let Survey { user, overview, is_connected, arrival, away_since, ends_at, epoch } = client.survey()?;
+        let Overview { version, expiry, subscriptions, backlog, unreleased } = overview;
+        let since = |at: Instant| now.saturating_duration_since(at).as_secs();
+        let connection = version.filter(|_| is_connected).map(|version| ConnectionListing {
+            version: version.to_string(),
+            address: arrival.map(|arrival| arrival.address.to_string()),
+            connected_seconds: arrival.map(|arrival| since(arrival.at)),
+            keep_alive: arrival.map(|arrival| arrival.keep_alive),
+            clean_start: arrival.map(|arrival| arrival.clean_start),
+            in_flight_max: backlog.unacknowledged_max,
+            outbox_bytes: backlog.outbox_bytes,
+        });
+        Some(SessionListing {
+            client: client.id().as_str().to_owned(),
+            user: user.map(|user| user.as_ref().to_owned()),
+            epoch: self.context.cluster.as_ref().map(|_| epoch.to_string()),
+            connected: is_connected,
+            expiry_seconds: (expiry != Expiry::Never).then(|| expiry.seconds()),
+            away_seconds: away_since.map(since),
+            expires_in_seconds: ends_at.map(|at| at.saturating_duration_since(now).as_secs()),
+            subscriptions,
+            queued: backlog.queued,
+            queued_max: backlog.queued_max,
+            queued_bytes: backlog.queued_bytes,
+            in_flight: backlog.unacknowledged,
+            in_flight_in: unreleased,
+            connection,
+        })
+    }
+}
+
+impl SessionQuery {
+    fn wants(&self, row: &SessionListing) -> bool {
+        let is_user = |pattern: &Pattern| row.user.as_deref().is_some_and(|user| pattern.matches(user));
+        self.connected.is_none_or(|connected| connected == row.connected)
+            && self.user.as_ref().is_none_or(is_user)
+    }
+}

@@ -1,0 +1,23 @@
+//! Features for operators: listings, explain, publishing, drain, reload and `$SYS`.
+
+mod access_reload;
+mod admin_publish;
+mod drain;
+mod explain;
+mod listing;
+mod load;
+mod sys;
+
+pub use access_reload::AccessReload;
+pub use admin_publish::{AdminPublisher, Announced, Announcement, AnnouncementError, Properties, Refused};
+pub use drain::{Drain, DrainOrder, DrainReport, Remains};
+pub use explain::{
+    ClientReport, CopyReport, Explainer, Explanation, GroupNode, GroupReport, NotMatching, NoteReport,
+    Outcome, Question, QuestionError, RetainedReport, SessionReport,
+};
+pub use listing::{
+    ConnectionListing, Listed, Listings, Page, PageError, Pattern, PatternError, PayloadListing,
+    RetainedAdmin, RetainedListing, RetainedQuery, SessionListing, SessionQuery, SubscriptionListing,
+    SubscriptionQuery,
+};
+pub(super) use sys::SysTopics;

@@ -1,0 +1,317 @@
+//! Connections that this node closes, with the reason for the client and for people.
+//!
+//! What the end of a client's connection leaves to do.
+//!
+//! Packets that have arrived on a client's connection when another connection comes to take its place: they are
+//! handled before the newcomer is let in.
+//!
+//! The connection's owner handles them; see [`Duty::TakeLastPackets`](super::Duty::TakeLastPackets). The newcomer waits,
+//! for [`LAST_PACKETS_WAIT_MAX`](super::LAST_PACKETS_WAIT_MAX) at most.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::Clients;
+use super::client::{Client, Generation, Wire, write_all};
+use super::state::ClientState;
+use crate::codec::ReasonCode;
+use crate::incidents::{Kind, Who};
+use crate::seeded_bugs::{self, Bug};
+use crate::session::{ClientId, Packets};
+
+/// Connections that are asked for their last packets at once when the node stops.
+const ASKED_MAX: usize = 1_024;
+
+/// What few clients have, and only for moments.
+#[derive(Default)]
+pub(super) struct Ending {
+    /// The last words of a connection that was taken away while somebody was writing to it.
+    parting: Option<Parting>,
+    /// Those who want to take the place of the present connection, or of the last one.
+    newcomers: Newcomers,
+    /// The Will of the last connection is being published.
+    has_will: bool,
+    /// The present connection is to be closed once its last packets are handled.
+    pub(super) notice: Option<LeaveNotice>,
+}
+
+/// What the writer of a connection that is gone has to write at the end.
+pub(super) struct Parting {
+    generation: Generation,
+    packets: Packets,
+}
+
+/// The wait for the last packets of one connection. Dropping it ends the wait, and the packets are handled all the same.
+pub struct LastPackets {
+    client: Arc<Client>,
+    generation: Generation,
+    handled: oneshot::Receiver<()>,
+}
+
+/// Newcomers that wait for the last packets of a connection. Dropping it lets them go on.
+#[derive(Default)]
+pub struct Newcomers(Vec<oneshot::Sender<()>>);
+
+/// Why a client is to leave, and where it can go.
+pub(super) struct LeaveNotice {
+    reason: ReasonCode,
+    server_reference: Option<Box<str>>,
+}
+
+impl Client {
+    /// Says goodbye with `reason` and asks the owner to close the connection.
+    pub(in crate::broker) fn close(&self, generation: Generation, reason: ReasonCode) {
+        self.close_because(generation, reason, &"");
+    }
+
+    /// The same; `detail` says more in the log.
+    pub(in crate::broker) fn close_because(
+        &self,
+        generation: Generation,
+        reason: ReasonCode,
+        detail: &dyn fmt::Display,
+    ) {
+        let is_open = self.with_state(|state| state.generation == generation && !state.closing);
+        self.send_away(generation, reason, None);
+        if is_open {
+            self.tell(Kind::CutOff, reason.name(), detail);
+        }
+    }
+
+    /// Tells people of the client's trouble.
+    pub(in crate::broker) fn tell(&self, kind: Kind, reason: &'static str, detail: &dyn fmt::Display) {
+        let (metrics, user, address) = self.with_state(|state| {
+            let metrics = Arc::clone(state.waiting.account().metrics());
+            (metrics, state.session.user().cloned(), state.address())
+        });
+        let who = Who { client: self.id().as_str(), user: user.as_deref(), address };
+        metrics.incidents.tell(kind, who, reason, detail);
+    }
+
+    /// The same, and says where else the client can go.
+    fn send_away(&self, generation: Generation, reason: ReasonCode, server_reference: Option<&str>) {
+        let wire = {
+            let mut state = self.state.lock();
+            if state.generation != generation || state.closing {
+                return;
+            }
+            let wire = state.say_goodbye(reason, server_reference);
+            self.note(&state);
+            wire
+        };
+        self.flush();
+        if let Some(wire) = wire {
+            wire.wake();
+        }
+    }
+
+    /// Writes the last words of a connection that was taken away during a write; what is left of that write itself
+    /// cannot be followed by anything.
+    pub(super) fn write_parting(&self, wire: &dyn Wire, generation: Generation, was_all_written: bool) {
+        let packets = self.with_state(|state| {
+            state.parting(generation).map(|parting| std::mem::take(&mut parting.packets))
+        });
+        let Some(packets) = packets else { return };
+        if was_all_written {
+            _ = write_all(wire, &packets);
+        }
+        // Only now may its owner close it.
+        self.with_state(|state| state.end_parting(generation));
+        wire.wake();
+    }
+
+    /// The owner of this connection begins to handle what has arrived. Newcomers that come from now on ask anew.
+    #[must_use]
+    pub fn take_newcomers(&self, generation: Generation) -> Newcomers {
+        self.with_connected(generation, ClientState::take_newcomers).unwrap_or_default()
+    }
+
+    /// Everything that had arrived on this connection is handled, or as much as is handled at all.
+    pub fn let_in(&self, generation: Generation, newcomers: Newcomers) {
+        let notice = self.with_connected(generation, |state| {
+            state.end_if_broken();
+            state.take_notice()
+        });
+        if let Some(LeaveNotice { reason, server_reference }) = notice.flatten() {
+            self.send_away(generation, reason, server_reference.as_deref());
+        }
+        drop(newcomers);
+    }
+
+    /// Closes the client's connection with `reason` as soon as all packets that have arrived on it are handled.
+    pub(in crate::broker) fn give_notice(&self, reason: ReasonCode, server_reference: Option<&str>) {
+        let generation = self.with_state(|state| {
+            let wire = state.wire.as_ref().filter(|wire| !state.closing && wire.takes_last_packets());
+            let Some(wire) = wire else { return Some(state.generation) };
+            wire.wake();
+            let server_reference = server_reference.map(Box::from);
+            state.ending.get_or_insert_default().notice = Some(LeaveNotice { reason, server_reference });
+            None
+        });
+        if let Some(generation) = generation {
+            self.send_away(generation, reason, server_reference);
+        }
+    }
+}
+
+impl ClientState {
+    /// The address of the client, if it is connected.
+    pub(in crate::broker) fn address(&self) -> Option<SocketAddr> {
+        Some(self.wire.as_ref()?.arrival()?.address)
+    }
+
+    fn say_goodbye(&mut self, reason: ReasonCode, server_reference: Option<&str>) -> Option<Arc<dyn Wire>> {
+        self.session.say_where_to_go(reason, server_reference, &mut self.outbox);
+        self.closing = true;
+        drop(self.take_newcomers());
+        self.wire.clone()
+    }
+
+    /// Whoever is writing to the present connection, which ends now, writes this behind it.
+    pub(super) fn leave_to_writer(&mut self, packets: Packets) {
+        let parting = Parting { generation: self.generation, packets };
+        self.ending.get_or_insert_default().parting = Some(parting);
+    }
+
+    /// What this connection's writer has yet to write, if the connection is gone.
+    pub(super) fn parting(&mut self, generation: Generation) -> Option<&mut Parting> {
+        let parting = self.ending.as_mut()?.parting.as_mut();
+        parting.filter(|parting| parting.generation == generation)
+    }
+
+    fn end_parting(&mut self, generation: Generation) {
+        if let Some(ending) = &mut self.ending {
+            ending.parting.take_if(|parting| parting.generation == generation);
+        }
+        self.ending.take_if(|ending| ending.is_over());
+    }
+
+    /// Whether the client has a connection on which something may have arrived, other than the one that was `heard`.
+    pub(in crate::broker) fn has_last_packets(
+        &self,
+        client: &Arc<Client>,
+        heard: Option<&LastPackets>,
+    ) -> bool {
+        let is_heard = heard.is_some_and(|heard| heard.are_of(client, self.generation));
+        !is_heard && self.open_wire().is_some()
+    }
+
+    /// The present connection, if what arrives on it is still handled.
+    fn open_wire(&self) -> Option<&Arc<dyn Wire>> {
+        let is_over = self.closing || seeded_bugs::has(Bug::LastPacketsForgotten);
+        self.wire.as_ref().filter(|wire| !is_over && wire.takes_last_packets())
+    }
+
+    /// `None` when nothing that arrives on the connection is handled any more, or there is none.
+    fn await_last_packets(&mut self) -> Option<oneshot::Receiver<()>> {
+        let has_will = self.ending.as_ref().is_some_and(|ending| ending.has_will);
+        match self.open_wire() {
+            Some(wire) => wire.wake(),
+            None if has_will && self.wire.is_none() => {}
+            None => return None,
+        }
+        let (newcomer, handled) = oneshot::channel();
+        self.ending.get_or_insert_default().newcomers.0.push(newcomer);
+        Some(handled)
+    }
+
+    /// The connection has ended and its Will is published now: newcomers wait for that.
+    pub(in crate::broker) fn begin_will(&mut self) {
+        self.ending.get_or_insert_default().has_will = true;
+    }
+
+    /// The end of the last connection leaves nothing more to do: newcomers go on, unless there is a new connection that sees to
+    /// them.
+    pub(in crate::broker) fn end_will(&mut self) -> Newcomers {
+        if let Some(ending) = &mut self.ending {
+            ending.has_will = false;
+        }
+        if self.wire.is_none() { self.take_newcomers() } else { Newcomers::default() }
+    }
+
+    /// Whether somebody waits for the last packets of the present connection.
+    pub(super) fn awaits_last_packets(&self) -> bool {
+        self.ending.as_ref().is_some_and(|ending| !ending.newcomers.is_empty() || ending.notice.is_some())
+    }
+
+    pub(super) fn take_notice(&mut self) -> Option<LeaveNotice> {
+        let notice = self.ending.as_mut()?.notice.take();
+        self.ending.take_if(|ending| ending.is_over());
+        notice
+    }
+
+    /// Nothing that arrives on the present connection is handled from here on, or it is being handled.
+    pub(in crate::broker) fn take_newcomers(&mut self) -> Newcomers {
+        let newcomers = self.ending.as_mut().map(|ending| std::mem::take(&mut ending.newcomers));
+        self.ending.take_if(|ending| ending.is_over());
+        newcomers.unwrap_or_default()
+    }
+}
+
+impl Ending {
+    pub(super) fn is_over(&self) -> bool {
+        self.parting.is_none() && self.newcomers.is_empty() && !self.has_will && self.notice.is_none()
+    }
+}
+
+impl LastPackets {
+    /// Returns once the packets are handled, or the connection is closed or taken over. Cancelling loses nothing.
+    pub async fn handled(&mut self) {
+        // The sender is dropped, never used.
+        _ = (&mut self.handled).await;
+    }
+
+    fn are_of(&self, client: &Arc<Client>, generation: Generation) -> bool {
+        Arc::ptr_eq(&self.client, client) && self.generation == generation
+    }
+}
+
+impl Clients {
+    /// Asks the owner of the client's connection at this node to handle all packets that have arrived on it by now: in
+    /// order, whatever rates the client has, up to the bounds that `server` states. Returns `None` when there is nothing to
+    /// wait for: the client has no connection, or its connection is the one that `before` was about.
+    ///
+    /// Call it before [`Connector::connect`] or [`Connector::connect_here`], and before a session is given to another node; wait for
+    /// [`LastPackets::handled`], at most for [`LAST_PACKETS_WAIT_MAX`](super::LAST_PACKETS_WAIT_MAX); then call it again with the outcome, since another
+    /// newcomer may have been faster. Afterwards:
+    ///
+    /// - Every PUBLISH among these packets has been published, before anything that the newcomer sends.
+    /// - A DISCONNECT among them counts: no Will is published, and the session ends or goes on as that packet says.
+    /// - A connection whose client had closed it is gone, and its Will is published if there was no DISCONNECT.
+    /// - Any other connection is still open and in use. It ends when the newcomer takes it over, as ever.
+    #[must_use]
+    pub fn last_packets(&self, client: &ClientId, before: Option<&LastPackets>) -> Option<LastPackets> {
+        let client = self.get(client.as_str())?;
+        let (generation, handled) = client.with_state(|state| {
+            let is_known = before.is_some_and(|before| before.are_of(&client, state.generation));
+            if is_known {
+                None
+            } else {
+                state.await_last_packets().map(|handled| (state.generation, handled))
+            }
+        })?;
+        Some(LastPackets { client, generation, handled })
+    }
+
+    /// Waits for the last packets of all connections, before the node stops.
+    pub async fn all_last_packets(&self) {
+        let clients: Vec<ClientId> = self.by_id.iter().map(|entry| entry.key().clone()).collect();
+        for clients in clients.chunks(ASKED_MAX) {
+            let asked = clients.iter().filter_map(|client| self.last_packets(client, None));
+            for mut last in asked.collect::<Vec<_>>() {
+                last.handled().await;
+            }
+        }
+    }
+}
+
+impl Newcomers {
+    /// Whether nobody waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}

@@ -1,0 +1,185 @@
+//! The clients of this node: the table of them, and the state that each keeps under its own lock.
+
+mod burst;
+mod client;
+mod closing;
+mod last_publishes;
+mod member_load;
+mod moving;
+mod persistence;
+mod queue_metrics;
+mod replays;
+mod roster;
+mod state;
+mod timers;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use dashmap::{DashMap, Entry};
+use foldhash::fast::RandomState;
+use parking_lot::Mutex;
+
+use super::context::Context;
+use super::settings::SessionsSettings;
+use crate::codec::ReasonCode;
+use crate::session::{self, ClientId};
+pub use burst::Burst;
+pub use client::{Arrival, Attached, Client, Duty, Generation, Gone, Wire};
+pub(super) use client::{Offered, Prospect, Survey};
+pub use closing::{LastPackets, Newcomers};
+use last_publishes::LastPublishes;
+pub(super) use moving::{Moving, end_of};
+pub(super) use persistence::{Kept, ReadSlot, on_disk};
+pub(super) use replays::Replay;
+#[cfg(test)]
+pub(super) use replays::TURN_VISITS_MAX;
+pub(super) use roster::Roster;
+pub(super) use state::{ClientState, PendingWill, is_withheld};
+pub(super) use timers::Due;
+use timers::Timers;
+
+/// The table of this node's clients, connected or away, with their timers.
+pub struct Clients {
+    context: Context,
+    by_id: DashMap<ClientId, Arc<Client>, RandomState>,
+    settings: SessionsSettings,
+    /// Of sessions whose clients have never been connected here.
+    away_limits: Arc<session::Settings>,
+    timers: Mutex<Timers>,
+}
+
+impl Clients {
+    pub(super) fn new(context: &Context, settings: SessionsSettings, away_limits: session::Settings) -> Self {
+        Self {
+            context: context.clone(),
+            by_id: DashMap::default(),
+            settings,
+            away_limits: Arc::new(away_limits),
+            timers: Mutex::default(),
+        }
+    }
+
+    /// The client of this name, if it has a session here.
+    pub(super) fn get(&self, id: &str) -> Option<Arc<Client>> {
+        let id = ClientId::parse(id, usize::MAX).ok()?;
+        self.find(&id)
+    }
+
+    /// The client with this identifier, if it is in the table.
+    pub(super) fn find(&self, id: &ClientId) -> Option<Arc<Client>> {
+        self.by_id.get(id).map(|entry| Arc::clone(entry.value()))
+    }
+
+    /// All clients, copied out of the table so that no shard stays locked.
+    pub(super) fn all(&self) -> Vec<Arc<Client>> {
+        self.select(|_, _| true)
+    }
+
+    /// The clients that `is_wanted` accepts. A shard of the table is locked while it runs.
+    pub(super) fn select(&self, is_wanted: impl Fn(&ClientId, &Client) -> bool) -> Vec<Arc<Client>> {
+        let wanted = self.by_id.iter().filter(|entry| is_wanted(entry.key(), entry.value()));
+        wanted.map(|entry| Arc::clone(entry.value())).collect()
+    }
+
+    /// Adds a client. Returns false when its identifier is taken.
+    pub(super) fn insert(&self, client: &Arc<Client>) -> bool {
+        match self.by_id.entry(client.id().clone()) {
+            Entry::Occupied(_) => false,
+            Entry::Vacant(place) => {
+                place.insert(Arc::clone(client));
+                true
+            }
+        }
+    }
+
+    /// Removes this client, but not a successor with the same identifier.
+    pub(super) fn remove(&self, client: &Arc<Client>) {
+        self.by_id.remove_if(client.id(), |_, found| Arc::ptr_eq(found, client));
+    }
+
+    /// Sets a timer, which the next connection of the client cancels.
+    pub(super) fn schedule(&self, at: Instant, client: &Arc<Client>, generation: Generation, due: Due) {
+        self.timers.lock().add(at, client, generation, due);
+    }
+
+    /// Takes the next timer that is due.
+    pub(super) fn pop_due(&self, now: Instant) -> Option<(Arc<Client>, Generation, Due)> {
+        self.timers.lock().pop(now)
+    }
+
+    pub(super) fn settings(&self) -> &SessionsSettings {
+        &self.settings
+    }
+
+    /// The limits of sessions whose clients have not been connected since the node started, or since the sessions came here.
+    pub(super) fn away_limits(&self) -> &Arc<session::Settings> {
+        &self.away_limits
+    }
+
+    #[cfg(test)]
+    pub(super) fn timer_count(&self) -> usize {
+        self.timers.lock().len()
+    }
+
+    /// Whether the client's session is here, so that nobody has to be asked for it.
+    pub(super) fn has_session(&self, client: &ClientId) -> bool {
+        self.get(client.as_str())
+            .is_some_and(|client| client.with_state(|state| state.is_here() && state.is_at_rest()))
+    }
+
+    /// All clients that are connected.
+    #[must_use]
+    pub fn connected(&self) -> Vec<Arc<Client>> {
+        let clients = self.all();
+        clients.into_iter().filter(|client| client.with_state(|state| state.is_connected())).collect()
+    }
+
+    /// For a session that is here and has never had a connection here.
+    pub(super) fn set_timers(&self, client: &Arc<Client>, generation: Generation) {
+        let (will_at, ends_at) = client.with_state(|state| (state.will_at(), state.ends_at));
+        let mut timers = self.timers.lock();
+        if let Some(at) = will_at {
+            timers.add(at, client, generation, Due::Will);
+        }
+        if let Some(at) = ends_at {
+            timers.add(at, client, generation, Due::SessionEnd);
+        }
+    }
+
+    /// Closes a connection because of what the client sent, or failed to send.
+    pub fn refuse(&self, client: &Arc<Client>, generation: Generation, reason: ReasonCode) {
+        self.refuse_because(client, generation, reason, &"");
+    }
+
+    /// The same; `detail` says more in the log.
+    pub fn refuse_because(
+        &self,
+        client: &Arc<Client>,
+        generation: Generation,
+        reason: ReasonCode,
+        detail: &dyn fmt::Display,
+    ) {
+        let reason_name = crate::metrics::ReasonLabel { reason: reason.name() };
+        self.context.metrics.protocol_errors.get_or_create(&reason_name).inc();
+        client.close_because(generation, reason, detail);
+    }
+
+    /// `None` where clients do not come to other nodes.
+    pub(super) fn last_publishes<'a>(&'a self, client: &'a Client) -> Option<LastPublishes<'a>> {
+        let cluster = self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())?;
+        cluster.publish_order().begin_parting(client.id());
+        Some(LastPublishes { cluster, client })
+    }
+
+    /// The client has published something, which is on the links of `burst` if it is for other nodes.
+    pub(super) fn note_publish(&self, client: &Client, burst: &mut Burst) {
+        if let Some(cluster) = &self.context.cluster
+            && !burst.links().is_empty()
+        {
+            client.covered_by.store(cluster.publish_order().next_checkpoint(), Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! What the node's numbers have of one client: the copies that it has, what waits in its queue, and what became of the rest.
+
+use std::sync::Arc;
+
+use crate::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
+use crate::session::{ClientId, QueueRoom, Session, Tally, Traffic};
+
+/// The part of one client. It counts for as long as this is there.
+pub(in crate::broker) struct QueueMetrics {
+    account: Account,
+    /// `None` until something has waited.
+    told: Option<Box<Told>>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Told {
+    messages: usize,
+    bytes: usize,
+    /// How much of that is in memory.
+    bytes_here: usize,
+    /// What waits for its socket, in bytes.
+    outbox: usize,
+}
+
+impl QueueMetrics {
+    pub(in crate::broker) fn new(metrics: &Arc<Metrics>) -> Self {
+        Self { account: Account::new(metrics, Place::Sessions), told: None }
+    }
+
+    /// For copies that come or go in other ways than by the session's own doing.
+    pub(in crate::broker) fn account(&mut self) -> &mut Account {
+        &mut self.account
+    }
+
+    /// This is what the client has now; `None` once its session has ended. Costs nothing while that stays the same.
+    pub(in crate::broker) fn set(&mut self, session: Option<&Session>) {
+        self.account.settle(session.map_or(0, Session::pending));
+        let old = self.told.as_deref().copied().unwrap_or_default();
+        let outbox = old.outbox;
+        let new = session.map_or(Told { outbox, ..Told::default() }, |session| {
+            let (messages, bytes) = session.queued();
+            Told { messages, bytes, bytes_here: session.queued_here(), outbox }
+        });
+        if new == old {
+            return;
+        }
+        **self.told.get_or_insert_default() = new;
+        let more = |new: usize, old: usize| new as i64 - old as i64;
+        let metrics = self.account.metrics();
+        metrics.queued.add(more(new.messages, old.messages));
+        metrics.queued_bytes.add(more(new.bytes, old.bytes));
+        metrics.queued_memory_bytes.inc_by(more(new.bytes_here, old.bytes_here));
+    }
+
+    /// So much waits for the client's socket.
+    pub(super) fn set_outbox(&mut self, bytes: usize) {
+        let before = self.told.as_ref().map_or(0, |told| told.outbox);
+        if before != bytes {
+            self.told.get_or_insert_default().outbox = bytes;
+            self.account.metrics().outbox_bytes.add(bytes as i64 - before as i64);
+        }
+    }
+
+    /// Whether the clients that do not read have as much together as they may.
+    pub(super) fn are_outboxes_full(&self) -> bool {
+        self.account.metrics().outbox_bytes.fullness() == Fullness::Full
+    }
+
+    /// The room that all queues of the node leave to each.
+    pub(super) fn queue_room(&self) -> QueueRoom {
+        let metrics = self.account.metrics();
+        match metrics.queued.fullness().max(metrics.queued_bytes.fullness()) {
+            Fullness::Low => QueueRoom::Plenty,
+            Fullness::High => QueueRoom::Little,
+            Fullness::Full => QueueRoom::Nothing,
+        }
+    }
+
+    /// What all queues of the node take of memory, in bytes.
+    pub(super) fn bytes_here_in_all(&self) -> usize {
+        usize::try_from(self.account.metrics().queued_memory_bytes.get()).unwrap_or_default()
+    }
+
+    /// Counts what the session did with copies.
+    pub(in crate::broker) fn count(&mut self, client: &ClientId, tally: &Tally, traffic: &Traffic) {
+        let Traffic { published, replayed, done } = *traffic;
+        self.account.add(Arrival::Published, published as usize);
+        self.account.add(Arrival::Retained, replayed as usize);
+        self.account.remove(Departure::Delivered, done as usize);
+        let metrics = self.account.metrics();
+        if 0 < tally.delivered {
+            metrics.messages_delivered.inc_by(u64::from(tally.delivered));
+        }
+        let dropped = tally.dropped();
+        if dropped == 0 {
+            return;
+        }
+        let drops = [
+            (DropReason::Expired, tally.expired),
+            (DropReason::PacketTooLarge, tally.too_large),
+            (DropReason::OutboxFull, tally.outbox_full),
+            (DropReason::Offline, tally.offline),
+            (DropReason::QueueFull, tally.queue_full),
+            (DropReason::NotAuthorized, tally.withheld),
+            (DropReason::Unreadable, tally.unreadable),
+        ];
+        for (reason, copies) in drops {
+            metrics.dropped(reason).inc_by(u64::from(copies));
+        }
+        // The others are as their publishers, their clients or the rules want it.
+        for (reason, copies) in [
+            ("queue_full", tally.queue_full),
+            ("outbox_full", tally.outbox_full),
+            ("packet_too_large", tally.too_large),
+            ("unreadable", tally.unreadable),
+        ] {
+            metrics.incidents.on_dropped(client.as_str(), reason, u64::from(copies));
+        }
+        self.account.remove(Departure::Dropped, dropped as usize);
+    }
+
+    /// These copies are dropped by the broker.
+    pub(in crate::broker) fn on_dropped(&mut self, reason: DropReason, copies: usize) {
+        self.account.metrics().dropped(reason).inc_by(copies as u64);
+        self.account.remove(Departure::Dropped, copies);
+    }
+}
+
+impl Drop for QueueMetrics {
+    fn drop(&mut self) {
+        self.set_outbox(0);
+        self.set(None);
+    }
+}

@@ -1,0 +1,426 @@
+//! The replay of retained messages to new subscriptions: at the client's own pace, in turns of bounded work.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as Slot;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::client::Wire;
+use super::state::is_withheld;
+use crate::auth::Rights;
+use crate::broker::retained::{RetainedEntry, RetainedTable, SharedFetch};
+use crate::cluster::{NodeId, Stamp};
+use crate::codec::Qos;
+use crate::message::{Body, ReadAhead, StoredMessage};
+use crate::session::{Change, Outbox, Outstanding, Session, Subscription};
+use crate::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
+
+/// Topics that are looked at for one client in one turn of its connection, whether they match or not. The store and
+/// the client are locked meanwhile, and others wait for the thread: this is a fraction of a millisecond.
+pub(in crate::broker) const TURN_VISITS_MAX: usize = 1_024;
+
+/// Messages that are sent in one turn. Each costs about as much as some dozen topics that are passed by.
+const TURN_MESSAGES_MAX: usize = 128;
+
+/// The replay that one subscription still has to get.
+#[derive(Clone, Debug)]
+pub(in crate::broker) struct Replay {
+    filter: SubscriptionFilter,
+    qos_max: Qos,
+    subscription_id: Option<u32>,
+    /// Its SUBACK was sent, or nobody waits for that.
+    is_open: bool,
+    /// What was stored later reached the subscription as it was published.
+    until_version: u64,
+    /// When that was, for a node that goes on with this replay.
+    until: Option<Stamp>,
+    /// It began at another node, or in an earlier life of this one: `until` counts as well.
+    is_resumed: bool,
+    /// The first topic that has not been dealt with, once it is known.
+    next: Option<TopicName>,
+    /// What the other nodes keep of it, where they keep their own. It begins when all have answered, or have had their
+    /// time.
+    fetch: Option<SharedFetch>,
+    /// Where the messages of the other nodes stand, once those of this one are through.
+    fetched: Option<Fetching>,
+}
+
+/// The last topic of the other nodes that was dealt with.
+type Fetching = Option<TopicName>;
+
+/// What a client's subscriptions still have to get: at most one replay for each.
+#[derive(Debug)]
+pub(in crate::broker) struct Replays {
+    pending: BTreeMap<SubscriptionFilter, Replay>,
+    /// Those that have come further, or have ended, since somebody asked.
+    pub(super) touched: Vec<SubscriptionFilter>,
+    pause: Pause,
+    pub(super) allowance: Allowance,
+    /// Messages that had to be read.
+    ahead: ReadAhead,
+    /// Some copy did not reach the client since `lost_version` was set.
+    pub(super) has_losses: bool,
+    /// Up to here what was published may have been lost on its way to the client.
+    lost_version: u64,
+    /// The rights of the client; `None` stands for all.
+    pub(in crate::broker) rights: Option<Arc<Rights>>,
+    /// Topics looked at so far.
+    #[cfg(test)]
+    pub(in crate::broker) visited: usize,
+}
+
+/// What a replay waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pause {
+    /// The next turn.
+    Turn,
+    /// Room for a message that goes out at this QoS.
+    Room(Qos),
+    /// A message that is on the disk only.
+    Disk,
+}
+
+/// The work that is left until the connection's next turn.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    visits: usize,
+    messages: usize,
+}
+
+pub(super) const WHOLE: Allowance = Allowance { visits: TURN_VISITS_MAX, messages: TURN_MESSAGES_MAX };
+
+impl Replay {
+    /// A replay that waits for its SUBACK.
+    pub(in crate::broker) fn new(
+        subscription: &Subscription,
+        until_version: u64,
+        until: Option<Stamp>,
+        fetch: Option<SharedFetch>,
+    ) -> Self {
+        Self {
+            filter: subscription.filter.clone(),
+            qos_max: subscription.options.qos,
+            subscription_id: subscription.id,
+            is_open: false,
+            until_version,
+            until,
+            is_resumed: false,
+            next: None,
+            fetch,
+            fetched: None,
+        }
+    }
+
+    /// Goes on with what a subscription has not got of a replay that began elsewhere.
+    pub(in crate::broker) fn resume(self, outstanding: Outstanding) -> Self {
+        let until = outstanding.until.map(|(time, node)| Stamp { time, node: NodeId::new(node) });
+        // Other nodes may keep other messages up to there.
+        let next = outstanding.next.filter(|_| self.fetch.is_none());
+        Self { next, until, is_resumed: true, ..self }
+    }
+
+    /// Whether it waits neither for its SUBACK nor for other nodes.
+    fn may_begin(&self) -> bool {
+        self.is_open && self.fetch.as_ref().is_none_or(|fetch| fetch.lock().is_closed())
+    }
+
+    /// Whether the subscription got the message as it was published.
+    fn had_live(
+        &self,
+        stored: &RetainedEntry,
+        stamp: impl FnOnce() -> Option<Stamp>,
+        lost_version: u64,
+    ) -> bool {
+        let is_newer = |until| stamp().is_some_and(|stamp| until < stamp);
+        self.until_version.max(lost_version) < stored.version
+            || (self.is_resumed && self.until.is_some_and(is_newer))
+    }
+
+    /// Sends what the other nodes have. True when that is all.
+    fn advance_fetched(
+        &mut self,
+        now: Instant,
+        session: &mut Session,
+        out: &mut Outbox,
+        store: &RetainedTable,
+        rights: Option<&Rights>,
+        allowance: &mut Allowance,
+    ) -> Result<bool, Qos> {
+        let Some(fetch) = &self.fetch else { return Ok(true) };
+        let after = self.fetched.get_or_insert(None);
+        let fetch = fetch.lock();
+        while let Some((topic, stamp, message)) = fetch.next(after.as_ref()) {
+            if allowance.visits == 0 || allowance.messages == 0 {
+                return Ok(false);
+            }
+            allowance.visits -= 1;
+            // Of two that are the same this node's was sent; and what was deleted here is not to be sent.
+            let is_newest = store.stamp(topic).is_none_or(|here| here < stamp);
+            let is_wanted = is_newest && !is_withheld(rights, topic.as_ref());
+            if is_wanted {
+                let ids = self.subscription_id.as_slice();
+                if !session.deliver_retained(now, message, self.qos_max, ids, out) {
+                    return Err(message.qos().min(self.qos_max));
+                }
+                allowance.messages -= 1;
+            }
+            *after = Some(topic.clone());
+        }
+        Ok(true)
+    }
+}
+
+impl Default for Replays {
+    fn default() -> Self {
+        Self {
+            pending: BTreeMap::new(),
+            touched: Vec::new(),
+            pause: Pause::Turn,
+            allowance: WHOLE,
+            ahead: ReadAhead::default(),
+            has_losses: false,
+            lost_version: 0,
+            rights: None,
+            #[cfg(test)]
+            visited: 0,
+        }
+    }
+}
+
+impl Replays {
+    /// Adds a replay, in place of the one that is under way for the same subscription.
+    pub(in crate::broker) fn put(&mut self, replay: Replay) {
+        self.touched.push(replay.filter.clone());
+        self.pending.insert(replay.filter.clone(), replay);
+        self.pause = Pause::Turn;
+    }
+
+    /// The subscription has other options from now on.
+    pub(in crate::broker) fn revise(&mut self, subscription: &Subscription) {
+        if let Some(replay) = self.pending.get_mut(&subscription.filter) {
+            replay.qos_max = subscription.options.qos;
+            replay.subscription_id = subscription.id;
+            self.pause = Pause::Turn;
+        }
+    }
+
+    pub(in crate::broker) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// No more for this subscription.
+    pub(in crate::broker) fn stop(&mut self, filter: &SubscriptionFilter) {
+        self.pending.remove(filter);
+        self.touched.push(filter.clone());
+        self.pause = Pause::Turn;
+        self.ahead.clear();
+    }
+
+    /// The client is away: what was read for it is not sent soon.
+    pub(super) fn on_gone(&mut self) {
+        self.ahead.clear();
+    }
+
+    /// What is still to come, for whoever goes on with the session.
+    pub(in crate::broker) fn outstanding(&self) -> Vec<Outstanding> {
+        self.pending.values().map(|replay| self.left_of(replay)).collect()
+    }
+
+    fn left_of(&self, replay: &Replay) -> Outstanding {
+        let is_certain = !self.has_losses && self.lost_version <= replay.until_version;
+        Outstanding {
+            filter: replay.filter.clone(),
+            next: replay.next.clone(),
+            until: replay.until.filter(|_| is_certain).map(|stamp| (stamp.time, stamp.node.as_u128())),
+        }
+    }
+
+    /// The next answer of [`Replays::take_changes`] has all replays.
+    pub(super) fn touch_all(&mut self) {
+        self.touched = self.pending.keys().cloned().collect();
+    }
+
+    pub(super) fn is_as_new(&self) -> bool {
+        let is_whole = self.allowance.visits == WHOLE.visits && self.allowance.messages == WHOLE.messages;
+        self.is_empty() && is_whole && !self.has_losses && self.lost_version == 0
+    }
+
+    /// What has changed since the last call, for whoever writes the session down.
+    pub(super) fn take_changes(&mut self) -> Vec<Change> {
+        let touched = std::mem::take(&mut self.touched);
+        let change = |filter: SubscriptionFilter| match self.pending.get(&filter) {
+            Some(replay) => Change::Outstanding(self.left_of(replay)),
+            None => Change::Replayed(filter),
+        };
+        touched.into_iter().map(change).collect()
+    }
+
+    /// The client is back: what room there was says nothing any more.
+    pub(in crate::broker) fn on_connected(&mut self) {
+        self.pause = Pause::Turn;
+    }
+
+    /// Whether something can be done now or in the next turn. Looks at nothing that is stored.
+    pub(in crate::broker) fn is_ready(&self, session: &Session, out: &Outbox) -> bool {
+        let has_room = match self.pause {
+            Pause::Turn => true,
+            Pause::Room(qos) => session.takes_retained(qos, out),
+            Pause::Disk => !self.ahead.is_waiting(),
+        };
+        has_room && self.pending.values().any(Replay::may_begin)
+    }
+
+    /// Some answer of other nodes is complete.
+    pub(in crate::broker) fn on_fetched(&mut self) {
+        self.pause = Pause::Turn;
+    }
+
+    /// Whether the present turn allows more.
+    pub(in crate::broker) fn has_allowance(&self) -> bool {
+        self.allowance.visits > 0 && self.allowance.messages > 0
+    }
+
+    /// Goes on until the allowance is used up, there is no room, or nothing is left. Wakes the `wire` when a message was read
+    /// that it waits for.
+    pub(in crate::broker) fn advance(
+        &mut self,
+        now: Instant,
+        session: &mut Session,
+        out: &mut Outbox,
+        store: &RetainedTable,
+        wire: &Arc<dyn Wire>,
+    ) {
+        if std::mem::take(&mut self.has_losses) {
+            self.lost_version = store.version;
+        }
+        #[cfg(test)]
+        let before = self.allowance.visits;
+        self.pause = Pause::Turn;
+        let allowance = &mut self.allowance;
+        while 0 < allowance.visits {
+            // Those that wait for other nodes keep nobody waiting.
+            let ready = self.pending.iter().find(|(_, replay)| replay.may_begin());
+            let Some(filter) = ready.map(|(filter, _)| filter.clone()) else { break };
+            self.touched.push(filter.clone());
+            let Slot::Occupied(mut entry) = self.pending.entry(filter) else { break };
+            let replay = entry.get_mut();
+            if replay.fetched.is_some() {
+                match replay.advance_fetched(now, session, out, store, self.rights.as_deref(), allowance) {
+                    Ok(true) => {
+                        entry.remove();
+                        continue;
+                    }
+                    Ok(false) => break,
+                    Err(qos) => {
+                        self.pause = Pause::Room(qos);
+                        break;
+                    }
+                }
+            }
+            let Allowance { visits, messages } = &mut *allowance;
+            let mut search = match &replay.next {
+                Some(next) => store.messages.matches_from(&replay.filter.filter, next),
+                None => store.messages.matches(&replay.filter.filter),
+            };
+            let mut is_first = true;
+            let stopped_at = loop {
+                let (topic, stored) = match search.step(visits) {
+                    Step::Match(topic, stored) => (topic, stored),
+                    Step::Cut(topic) => break Some(topic),
+                    Step::End => break None,
+                };
+                is_first = false;
+                if is_withheld(self.rights.as_deref(), topic.as_ref()) {
+                    continue;
+                }
+                if replay.had_live(stored, || store.stamp(topic), self.lost_version) {
+                    continue;
+                }
+                let elsewhere = replay.fetch.as_ref().zip(store.stamp(topic));
+                if elsewhere.is_some_and(|(fetch, stamp)| fetch.lock().covers(topic, stamp)) {
+                    continue; // Another node has the same or a newer one, or it was deleted or sent as published.
+                }
+                if *messages == 0 {
+                    break Some(topic);
+                }
+                let qos = stored.message.qos().min(replay.qos_max);
+                let read;
+                let message = match &stored.message {
+                    StoredMessage::InMemory(message) => message,
+                    StoredMessage::OnDisk(_) if !session.takes_retained(qos, out) => {
+                        self.pause = Pause::Room(qos);
+                        break Some(topic);
+                    }
+                    StoredMessage::OnDisk(outline) => {
+                        let filter = &replay.filter.filter;
+                        match self.ahead.get(outline, || store.read_from(filter, topic, waking(wire))) {
+                            Body::Here(message) => {
+                                read = message;
+                                &read
+                            }
+                            Body::Awaited => {
+                                self.pause = Pause::Disk;
+                                break Some(topic);
+                            }
+                            Body::Lost => continue,
+                        }
+                    }
+                };
+                let ids = replay.subscription_id.as_slice();
+                if !session.deliver_retained(now, message, replay.qos_max, ids, out) {
+                    self.pause = Pause::Room(qos);
+                    break Some(topic);
+                }
+                *messages -= 1;
+            };
+            // A search costs something even if it comes to nothing.
+            *visits = visits.saturating_sub(usize::from(is_first));
+            if let Some(topic) = stopped_at {
+                replay.next = Some(topic.clone());
+                break;
+            }
+            match replay.advance_fetched(now, session, out, store, self.rights.as_deref(), allowance) {
+                Ok(true) => {
+                    entry.remove();
+                }
+                Ok(false) => break,
+                Err(qos) => {
+                    self.pause = Pause::Room(qos);
+                    break;
+                }
+            }
+        }
+        if self.is_empty() || matches!(self.pause, Pause::Room(_)) {
+            self.ahead.clear(); // Others may need the memory meanwhile.
+        }
+        #[cfg(test)]
+        {
+            self.visited += before - self.allowance.visits;
+        }
+    }
+
+    /// Lets the replays of these filters begin. Returns the fetches that have to be sent to other nodes.
+    pub(in crate::broker) fn open(
+        &mut self,
+        filters: &[SubscriptionFilter],
+    ) -> Vec<(TopicFilter, SharedFetch)> {
+        let mut questions = Vec::new();
+        for filter in filters {
+            let Some(replay) = self.pending.get_mut(filter) else { continue };
+            if !std::mem::replace(&mut replay.is_open, true) {
+                questions.extend(replay.fetch.clone().map(|fetch| (filter.filter.clone(), fetch)));
+            }
+        }
+        questions
+    }
+
+    pub(in crate::broker) fn set_rights(&mut self, rights: Option<Arc<Rights>>) {
+        self.rights = rights;
+    }
+}
+
+/// Wakes the owner of a connection.
+fn waking(wire: &Arc<dyn Wire>) -> Box<dyn FnOnce() + Send> {
+    let wire = Arc::clone(wire);
+    Box::new(move || wire.wake())
+}

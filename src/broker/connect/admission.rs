@@ -1,0 +1,296 @@
+//! A CONNECT on its way to a session: who its client is, and what the client and this node agree on.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::auth::{Denied, Exchange, PasswordCheck, Presented, Proof, Step, UserName};
+use crate::broker::access::Access;
+use crate::broker::bans::Bans;
+use crate::broker::clients::{Client, Clients, Generation, Gone};
+use crate::broker::context::Context;
+use crate::broker::settings::SessionsSettings;
+use crate::broker::topics::TopicRules;
+use crate::broker::wills::Wills;
+use crate::codec::{Auth, Connect, ReasonCode, UserProperties};
+use crate::session::{Negotiated, Settings};
+
+/// How far a CONNECT has come that was not refused.
+pub enum Admission {
+    /// The client may have its session.
+    Granted(Box<Negotiated>),
+    /// Run the check where a few milliseconds hold up nobody, then call [`Gatekeeper::on_password_checked`].
+    Password(Box<Negotiated>, PasswordCheck),
+    /// Send the client this packet, an AUTH; its answer goes to [`Gatekeeper::on_auth`].
+    Challenged(Box<Candidate>, Vec<u8>),
+}
+
+/// A client in the middle of an enhanced authentication, before its CONNACK.
+pub struct Candidate {
+    negotiated: Negotiated,
+    method: &'static str,
+    exchange: Box<dyn Exchange>,
+}
+
+/// Decides whether a CONNECT is accepted.
+pub struct Gatekeeper {
+    context: Context,
+    clients: Arc<Clients>,
+    bans: Arc<Bans>,
+    topics: Arc<TopicRules>,
+    access: Arc<Access>,
+    wills: Arc<Wills>,
+    /// Clients are sent to other nodes, and none is taken.
+    draining: AtomicBool,
+    stopping: AtomicBool,
+}
+
+impl Gatekeeper {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        bans: &Arc<Bans>,
+        topics: &Arc<TopicRules>,
+        access: &Arc<Access>,
+        wills: &Arc<Wills>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            bans: Arc::clone(bans),
+            topics: Arc::clone(topics),
+            access: Arc::clone(access),
+            wills: Arc::clone(wills),
+            draining: AtomicBool::default(),
+            stopping: AtomicBool::default(),
+        }
+    }
+
+    /// Begins to decide on a CONNECT. `settings` are the limits of the listener that it came through; `random` names
+    /// a client that came without a Client Identifier; `address` is where the client is, as far as that is known.
+    ///
+    /// # Errors
+    /// The reason code of the CONNACK that refuses it.
+    pub fn admit(
+        &self,
+        connect: &Connect<'_>,
+        settings: &Arc<Settings>,
+        random: u128,
+        address: Option<IpAddr>,
+    ) -> Result<Admission, ReasonCode> {
+        let properties = &connect.properties;
+        let presented = Presented {
+            user_name: connect.user_name,
+            password: connect.password,
+            method: properties.authentication_method,
+        };
+        let proof = self.access.authenticator().begin(&presented).map_err(|denied| match denied {
+            Denied::BadCredentials => ReasonCode::BadUserNameOrPassword,
+            Denied::Anonymous => ReasonCode::NotAuthorized,
+            Denied::UnknownMethod => ReasonCode::BadAuthenticationMethod, // [MQTT5-4.12.0-1]
+        })?;
+        // Before the proof, which costs more.
+        let mut negotiated = self.negotiate(connect, settings, random)?;
+        negotiated.address = address;
+        self.bans.check(negotiated.client_id.as_str(), connect.user_name, address)?;
+        match proof {
+            Proof::Anonymous => Ok(Admission::Granted(Box::new(self.settle_will(negotiated)?))),
+            Proof::Password(check) => Ok(Admission::Password(Box::new(negotiated), check)),
+            Proof::Exchange(mechanism) => {
+                let exchange = mechanism.start(rand::random());
+                let candidate = Candidate { negotiated, method: mechanism.name(), exchange };
+                candidate.step(self, properties.authentication_data)
+            }
+        }
+    }
+
+    /// Goes on after [`Admission::Password`]: `user` is what the check gave.
+    ///
+    /// # Errors
+    /// The reason code of the CONNACK that refuses the client.
+    pub fn on_password_checked(
+        &self,
+        negotiated: Negotiated,
+        user: Option<UserName>,
+    ) -> Result<Negotiated, ReasonCode> {
+        self.check_not_stopping()?;
+        let user = user.ok_or(ReasonCode::BadUserNameOrPassword)?;
+        self.settle_will(negotiated.by_password(user.into_text()))
+    }
+
+    /// Goes on after [`Admission::Challenged`] with the client's AUTH.
+    ///
+    /// # Errors
+    /// The reason code of the CONNACK that refuses the client.
+    pub fn on_auth(&self, candidate: Candidate, auth: &Auth<'_>) -> Result<Admission, ReasonCode> {
+        self.check_not_stopping()?;
+        // [MQTT5-4.12.0-3] and [MQTT5-4.12.0-5].
+        let is_answer = auth.reason == ReasonCode::ContinueAuthentication;
+        if !is_answer || auth.method != Some(candidate.method) {
+            return Err(ReasonCode::ProtocolError);
+        }
+        candidate.step(self, auth.data)
+    }
+
+    /// A client has proven who it is: whether that one is banned, and where its Will will go, and that it may.
+    fn settle_will(&self, negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
+        self.bans.check(negotiated.client_id.as_str(), negotiated.user.as_deref(), negotiated.address)?;
+        self.access.check_owner(&negotiated)?;
+        let negotiated = self.topics.rewrite_will(negotiated)?;
+        self.access.authorize_will(&negotiated)?;
+        Ok(negotiated)
+    }
+
+    /// What the client and this node agree on, whoever the client is.
+    pub(in crate::broker) fn negotiate(
+        &self,
+        connect: &Connect<'_>,
+        settings: &Arc<Settings>,
+        random: u128,
+    ) -> Result<Negotiated, ReasonCode> {
+        self.check_not_stopping()?;
+        let negotiated = Negotiated::new(connect, settings, random)?;
+        self.check_room(&negotiated)?;
+        Ok(negotiated)
+    }
+
+    /// A connected client proves again who it is [MQTT5-4.12.1]. Its other packets go on meanwhile.
+    pub(in crate::broker) fn authenticate_again(
+        &self,
+        client: &Arc<Client>,
+        generation: Generation,
+        method: &'static str,
+        begins: bool,
+        data: &[u8],
+    ) -> Result<(), Gone> {
+        let exchange = if begins {
+            self.access.authenticator().mechanism(method).map(|mechanism| mechanism.start(rand::random()))
+        } else {
+            client.with_state(|state| state.exchange.take().map(|exchange| *exchange))
+        };
+        // Without one the connection has been taken over under our hands.
+        let mut exchange = exchange.ok_or(Gone)?;
+        let step = exchange.step(data);
+        let result = client.with_connection(generation, |session, out| match &step {
+            Step::Continue(data) => session.on_authentication(false, data, out),
+            // Whoever proves to be somebody else may not have this session.
+            Step::Done { user, .. } if session.user().map(|user| &**user) != Some(user.as_str()) => {
+                Err(ReasonCode::NotAuthorized)
+            }
+            Step::Done { data, .. } => session.on_authentication(true, data, out),
+            Step::Denied => Err(ReasonCode::NotAuthorized),
+        });
+        if let Err(reason) = result.ok_or(Gone)? {
+            self.clients.refuse(client, generation, reason); // [MQTT5-4.12.1-2]
+            return Err(Gone);
+        }
+        if matches!(step, Step::Continue(_)) {
+            client.with_state(|state| {
+                if state.generation == generation {
+                    state.exchange = Some(Box::new(exchange));
+                }
+            });
+        }
+        Ok(())
+    }
+
+    fn check_not_stopping(&self) -> Result<(), ReasonCode> {
+        if self.stopping.load(Ordering::Relaxed) {
+            return Err(ReasonCode::ServerUnavailable);
+        }
+        if self.draining.load(Ordering::Relaxed) {
+            return Err(ReasonCode::UseAnotherServer);
+        }
+        Ok(())
+    }
+
+    /// Refuses all further clients, because the node stops.
+    pub(in crate::broker) fn start_stopping(&self) {
+        self.stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// Refers all further clients to other nodes.
+    pub(in crate::broker) fn start_draining(&self) {
+        self.draining.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether there is room for the client's session, if it needs a new one, and for its Will if that may have to wait.
+    ///
+    /// # Errors
+    /// 0x97: there is none.
+    fn check_room(&self, negotiated: &Negotiated) -> Result<(), ReasonCode> {
+        let SessionsSettings { sessions_max, will_bytes_max, .. } = *self.clients.settings();
+        let known = self.clients.get(negotiated.client_id.as_str());
+        let sessions = usize::try_from(self.context.metrics.sessions.get()).unwrap_or_default();
+        if known.is_none() && sessions_max <= sessions {
+            return Err(ReasonCode::QuotaExceeded);
+        }
+        let Some(will) = negotiated.will().filter(|will| !will.delay().is_zero()) else { return Ok(()) };
+        // It takes the place of the one that waits.
+        let own = known.map_or(0, |it| {
+            it.with_state(|state| state.pending_will.as_ref().map_or(0, |it| it.will.bytes()))
+        });
+        let others = self.wills.pending_bytes().saturating_sub(own);
+        if others + will.bytes() <= will_bytes_max { Ok(()) } else { Err(ReasonCode::QuotaExceeded) }
+    }
+
+    /// Why a client may not connect that has said these names, in a word for people.
+    #[must_use]
+    pub fn why_not_authorized(&self, client: &str, user: Option<&str>) -> &'static str {
+        if user.is_none() && !self.access.authenticator().takes_anonymous() {
+            return "anonymous";
+        }
+        let is_anothers = |client: &Arc<Client>| {
+            client.with_state(|state| self.access.is_kept_from(state.session.user(), user))
+        };
+        if self.clients.get(client).as_ref().is_some_and(is_anothers) {
+            "other_user"
+        } else {
+            "will_not_allowed"
+        }
+    }
+
+    /// Where a client can go that this node refuses because it is drained.
+    #[must_use]
+    pub fn another_server(&self) -> Option<String> {
+        let references = self.context.cluster.as_ref()?.membership().server_references();
+        // Whoever is refused at the same moment need not go to the same one.
+        let turn = self.context.metrics.connections.get().unsigned_abs() as usize;
+        references.get(turn % references.len().max(1)).cloned()
+    }
+}
+
+impl Candidate {
+    fn step(mut self, gatekeeper: &Gatekeeper, data: Option<&[u8]>) -> Result<Admission, ReasonCode> {
+        match self.exchange.step(data.unwrap_or_default()) {
+            Step::Continue(data) => {
+                let packet = self.challenge(&data)?;
+                Ok(Admission::Challenged(Box::new(self), packet))
+            }
+            Step::Done { data, user } => {
+                let negotiated = self.negotiated.by_exchange(user.into_text(), self.method, data);
+                Ok(Admission::Granted(Box::new(gatekeeper.settle_will(negotiated)?)))
+            }
+            Step::Denied => Err(ReasonCode::NotAuthorized), // [MQTT5-4.12.0-4]
+        }
+    }
+
+    /// The AUTH with our data [MQTT5-4.12.0-2].
+    fn challenge(&self, data: &[u8]) -> Result<Vec<u8>, ReasonCode> {
+        let auth = Auth {
+            reason: ReasonCode::ContinueAuthentication,
+            method: Some(self.method),
+            data: (!data.is_empty()).then_some(data),
+            reason_string: None,
+            user: UserProperties::default(),
+        };
+        let mut packet = Vec::new();
+        // A mechanism's data is short; only one that made too much of it would end here.
+        auth.encode(self.negotiated.version, &mut packet)
+            .map_err(|_| ReasonCode::ImplementationSpecificError)?;
+        if packet.len() > self.negotiated.client_packet_size_max() as usize {
+            return Err(ReasonCode::PacketTooLarge);
+        }
+        Ok(packet)
+    }
+}

@@ -1,0 +1,326 @@
+//! Sessions and their connections: CONNECT and takeover on this node.
+
+mod admission;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use tracing::debug;
+
+use super::access::Access;
+use super::bans::Bans;
+use super::clients::{Attached, Burst, Client, ClientState, Clients, LastPackets, Wire};
+use super::context::Context;
+use super::sessions::Lifecycle;
+use super::shared::Dispatcher;
+use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
+use super::takeover::DedupWindow;
+use super::wills::Wills;
+use crate::cluster::{Claim, Stamp};
+use crate::codec::ReasonCode;
+use crate::metrics::FromLabel;
+use crate::session::{Closing, Farewell, Negotiated, Session};
+pub use admission::{Admission, Candidate, Gatekeeper};
+
+/// Why a client does not get its session at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotYet {
+    /// The session has set out for another node in this moment: claim it.
+    OnItsWay,
+    /// The session belongs to another user.
+    NotTheirs,
+    /// The client has another connection whose last packets are not handled: see [`Clients::last_packets`].
+    Unheard,
+}
+
+/// How a client comes to its session.
+#[derive(Clone, Copy, Default)]
+struct Terms<'a> {
+    /// The session was claimed from other nodes.
+    has_claimed: bool,
+    /// The epoch of the connection, unless that is new.
+    epoch: Option<Stamp>,
+    /// Any other connection of the client is heard first, but for the one that this was about.
+    hears: Option<Option<&'a LastPackets>>,
+}
+
+/// Attaches an accepted connection to a new or an existing session.
+pub struct Connector {
+    context: Context,
+    clients: Arc<Clients>,
+    bans: Arc<Bans>,
+    access: Arc<Access>,
+    dispatcher: Arc<Dispatcher>,
+    replayer: Arc<Replayer>,
+    subscribe: Arc<SubscribeHandler>,
+    auto_subscriber: Arc<AutoSubscriber>,
+    wills: Arc<Wills>,
+    lifecycle: Arc<Lifecycle>,
+    dedup_window: Arc<DedupWindow>,
+}
+
+impl Connector {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
+    pub(super) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        bans: &Arc<Bans>,
+        access: &Arc<Access>,
+        dispatcher: &Arc<Dispatcher>,
+        replayer: &Arc<Replayer>,
+        subscribe: &Arc<SubscribeHandler>,
+        auto_subscriber: &Arc<AutoSubscriber>,
+        wills: &Arc<Wills>,
+        lifecycle: &Arc<Lifecycle>,
+        dedup_window: &Arc<DedupWindow>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            bans: Arc::clone(bans),
+            access: Arc::clone(access),
+            dispatcher: Arc::clone(dispatcher),
+            replayer: Arc::clone(replayer),
+            subscribe: Arc::clone(subscribe),
+            auto_subscriber: Arc::clone(auto_subscriber),
+            wills: Arc::clone(wills),
+            lifecycle: Arc::clone(lifecycle),
+            dedup_window: Arc::clone(dedup_window),
+        }
+    }
+
+    /// Gives an accepted client its session and appends CONNACK and what it had not acknowledged. An older
+    /// connection of the same client is closed with 0x8E [MQTT5-3.1.4-3]. In a cluster for clients whose session was
+    /// claimed.
+    ///
+    /// # Errors
+    /// 0x87: the session belongs to another user.
+    pub fn connect(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        burst: &mut Burst,
+    ) -> Result<Attached, ReasonCode> {
+        self.connect_claimed(now, negotiated, wire, None, burst)
+    }
+
+    /// The same for a client that has left, or may have connected elsewhere since: another connection that is newer than the epoch of
+    /// its claim keeps the session.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn connect_under(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        claim: &Claim,
+        burst: &mut Burst,
+    ) -> Result<Attached, ReasonCode> {
+        self.connect_claimed(now, negotiated, wire, claim.epoch(), burst)
+    }
+
+    fn connect_claimed(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        epoch: Option<Stamp>,
+        burst: &mut Burst,
+    ) -> Result<Attached, ReasonCode> {
+        let terms = Terms { has_claimed: true, epoch, hears: None };
+        loop {
+            match self.connect_by(now, negotiated, wire, terms, burst) {
+                Ok(attached) => return Ok(attached),
+                Err(NotYet::NotTheirs) => return Err(ReasonCode::NotAuthorized),
+                Err(NotYet::OnItsWay | NotYet::Unheard) => {}
+            }
+        }
+    }
+
+    /// The same for one whose session is here. `None` when it has set out for another node in this moment: claim it.
+    pub fn connect_here(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        burst: &mut Burst,
+    ) -> Option<Attached> {
+        self.connect_by(now, negotiated, wire, Terms::default(), burst).ok()
+    }
+
+    /// Gives a client its session unless another connection of it has last packets that are not handled. `heard` are those that
+    /// were waited for last.
+    ///
+    /// # Errors
+    /// The step that comes before.
+    pub fn connect_behind(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        heard: Option<&LastPackets>,
+        burst: &mut Burst,
+    ) -> Result<Attached, NotYet> {
+        self.connect_by(now, negotiated, wire, Terms { hears: Some(heard), ..Terms::default() }, burst)
+    }
+
+    fn connect_by(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        terms: Terms<'_>,
+        burst: &mut Burst,
+    ) -> Result<Attached, NotYet> {
+        let _transaction = self.context.transaction();
+        loop {
+            let known = self.clients.find(&negotiated.client_id);
+            let attached = match known {
+                Some(client) => self.take_over(now, &client, negotiated, wire, terms, burst)?,
+                None => self.start_session(now, negotiated, wire, terms),
+            };
+            if let Some(attached) = attached {
+                burst.touch(&attached.client);
+                self.dispatcher.on_member_back(now, &attached.client, burst);
+                self.auto_subscriber.subscribe(now, &attached, burst);
+                // Behind those that are new or start again.
+                self.replayer.advance(now, &attached.client, attached.generation);
+                self.context.metrics.connections.inc();
+                self.context.metrics.connects.inc();
+                self.wills.void_last_will(&negotiated.client_id);
+                if let Some(cluster) = &self.context.cluster {
+                    let epoch = attached.client.with_state(|state| state.epoch);
+                    cluster.takeover().note_connected(&negotiated.client_id, epoch);
+                    self.wills.replicate(now, &negotiated.client_id);
+                }
+                self.clients.hold_answer(&attached.client, attached.generation);
+                if !negotiated.is_assigned() {
+                    self.bans.count_connect(now, negotiated);
+                }
+                return Ok(attached);
+            }
+        }
+    }
+
+    /// `None` when another connection of the same name was faster.
+    fn start_session(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        terms: Terms<'_>,
+    ) -> Option<Attached> {
+        let epoch = terms.epoch.or_else(|| self.context.stamp());
+        let rights = self.access.rights(negotiated);
+        let mut session = Session::new(negotiated);
+        if self.may_be_elsewhere(now, negotiated) {
+            session.doubt();
+        }
+        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
+        // Attached before it can be found, so nobody sees a session without its connection.
+        let generation = client.with_state(|state| {
+            let generation = state.attach(Arc::clone(wire), epoch);
+            state.clean_since = epoch.filter(|_| negotiated.clean_start).map(Box::new);
+            state.rights = rights;
+            let (session, out) = state.session_and_outbox();
+            session.on_connected(now, negotiated, false, out);
+            generation
+        });
+        if !self.clients.insert(&client) {
+            return None;
+        }
+        if let (Some(cluster), Some(epoch)) = (&self.context.cluster, epoch) {
+            cluster.session_registry().note_session(client.id(), epoch);
+        }
+        client.with_state(ClientState::on_listed);
+        self.context.metrics.sessions.inc();
+        Some(Attached { client, generation })
+    }
+
+    /// Whether a node that was not heard may have a session which the client wants to continue.
+    fn may_be_elsewhere(&self, now: Instant, negotiated: &Negotiated) -> bool {
+        let cluster = self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions());
+        !negotiated.clean_start
+            && !negotiated.is_assigned()
+            && cluster.is_some()
+            && self.dedup_window.must_widen(now)
+    }
+
+    /// Continues the client's session, or ends it and returns `None`. One that is on its way to another node is left
+    /// alone, unless it was claimed from there.
+    fn take_over(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        Terms { has_claimed, epoch, hears }: Terms<'_>,
+        burst: &mut Burst,
+    ) -> Result<Option<Attached>, NotYet> {
+        if client.with_state(|state| self.access.is_anothers(state, negotiated)) {
+            return Err(NotYet::NotTheirs);
+        }
+        let _last_publishes = self.clients.last_publishes(client);
+        let epoch = epoch.or_else(|| self.context.stamp());
+        let rights = self.access.rights(negotiated);
+        if let Some(rights) = rights.as_ref().filter(|_| !negotiated.clean_start) {
+            self.subscribe.revoke(now, client, rights, has_claimed, burst);
+        }
+        let taken = client.with_state(|state| {
+            if !state.is_here() {
+                return Ok((Err(state.generation), None, None));
+            }
+            if !has_claimed && !state.is_at_rest() {
+                return Err(NotYet::OnItsWay);
+            }
+            if hears.is_some_and(|heard| state.has_last_packets(client, heard)) {
+                return Err(NotYet::Unheard);
+            }
+            // Its time may be over, and nobody has seen to that yet.
+            let is_over = state.ends_at.is_some_and(|at| at <= now);
+            let continues = !negotiated.clean_start && state.session.is_persistent() && !is_over;
+            let was_connected = state.is_connected();
+            let from = state.address();
+            let closing = Closing::TakenOver { continues };
+            let mut farewell = state.detach(now, closing, Some(ReasonCode::SessionTakenOver));
+            if !continues {
+                return Ok((Err(state.generation), was_connected.then_some(from), farewell));
+            }
+            // The connection that continues the session takes it away, unless its time has come.
+            let will_at = state.will_at().filter(|at| *at <= now);
+            let due = self.wills.take_pending(state).zip(will_at);
+            farewell = farewell.or(due.map(|due| Farewell { will: Some(due), ends_at: None }));
+            if state.is_leaving() {
+                state.session.stay();
+                self.dedup_window.on_widened();
+            }
+            let generation = state.attach(Arc::clone(wire), epoch.map(|epoch| epoch.max(state.epoch)));
+            state.withhold(rights);
+            let (session, out) = state.session_and_outbox();
+            session.on_connected(now, negotiated, true, out);
+            state.replays.iter_mut().for_each(|replays| replays.on_connected());
+            Ok((Ok(generation), was_connected.then_some(from), farewell))
+        });
+        let (continued, taken_from, farewell) = taken?;
+        if let Some(from) = taken_from {
+            debug!(client = %client.id(), "connection taken over");
+            let to = wire.arrival().map(|arrival| arrival.address);
+            self.context.metrics.incidents.on_takeover(client.id().as_str(), from, to);
+            self.context.metrics.connections.dec();
+        }
+        if let Some((will, _)) = farewell.and_then(|farewell| farewell.will) {
+            self.wills.publish(now, client.id(), &will, burst);
+        }
+        let generation = match continued {
+            Ok(continued) => continued,
+            Err(generation) => {
+                self.lifecycle.end_session(now, client, generation, burst);
+                return Ok(None);
+            }
+        };
+        self.context.metrics.takeovers.get_or_create(&FromLabel { from: "local" }).inc();
+        Ok(Some(Attached { client: Arc::clone(client), generation }))
+    }
+}

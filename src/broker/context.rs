@@ -1,0 +1,54 @@
+//! The handles that every feature of the broker needs: metrics, cluster and store. Knows no feature.
+
+use std::sync::Arc;
+
+use crate::cluster::{self, Cluster, NodeId, Stamp};
+use crate::metrics::Metrics;
+use crate::storage::{self, Store, Ticket, Turn};
+
+/// The node's metrics, cluster and store. Each feature has a clone.
+#[derive(Clone)]
+pub(super) struct Context {
+    pub(super) metrics: Arc<Metrics>,
+    /// `None` on a node that stands alone.
+    pub(super) cluster: Option<Arc<Cluster>>,
+    /// Where everything goes that is to outlive the node; `None` keeps it in memory.
+    pub(super) store: Option<Arc<Store>>,
+}
+
+impl Context {
+    /// What is written until this ends is written together. Not to be called with a lock held.
+    pub(super) fn transaction(&self) -> Option<Turn<'_>> {
+        self.store.as_ref().map(|store| store.turn())
+    }
+
+    /// What an acknowledgement that is given in this turn has to wait for.
+    pub(super) fn ticket(&self) -> Ticket {
+        self.store.as_ref().map_or(Ticket::default(), |store| store.ticket())
+    }
+
+    /// Drops something once everything is on the disk that was written in this turn.
+    pub(super) fn drop_when_written(&self, held: impl Send + 'static) {
+        if let Some(store) = &self.store {
+            store.on_written(self.ticket(), Box::new(move || drop(held)));
+        }
+    }
+
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        self.cluster.as_ref().map(|cluster| cluster.context().stamp())
+    }
+
+    /// Clients, or somebody over HTTP, have published so much.
+    pub(super) fn count_received(&self, messages: u64, payload_bytes: u64) {
+        self.metrics.messages_received.inc_by(messages);
+        self.metrics.payload_bytes_received.inc_by(payload_bytes);
+    }
+}
+
+pub(super) fn stored_stamp(stamp: cluster::Stamp) -> storage::Stamp {
+    storage::Stamp { time: stamp.time, node: stamp.node.as_u128() }
+}
+
+pub(super) fn cluster_stamp(stamp: storage::Stamp) -> Stamp {
+    Stamp { time: stamp.time, node: NodeId::new(stamp.node) }
+}

@@ -1,0 +1,213 @@
+//! The cluster's way into the broker: passes each call to the feature that owns the subject.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::Broker;
+use super::clients::Burst;
+use super::publish::Bottleneck;
+use super::shared::Ask;
+use super::takeover::LateQueues;
+use crate::cluster::{
+    self, Inbound, InboundBurst, Members, NodeId, OutOfDate, RetainedStore, Sessions, SpoolStore, Stamp,
+};
+use crate::codec::PublishProperties;
+use crate::log_position::LogPosition;
+use crate::message::{MessageId, Publication, Receipt, Room};
+use crate::metrics::DropReason;
+use crate::storage::{Ticket, Write};
+use crate::topic::{SubscriptionFilter, TopicRef};
+
+/// Messages of a peer, and whom they have touched.
+struct PeerBurst<'a> {
+    broker: &'a Broker,
+    burst: Burst,
+    /// Up to where the peer's messages are taken that this node has to keep, with the message that comes next.
+    entrusted: Option<(NodeId, LogPosition)>,
+    /// Whether the message that comes next is for persistent sessions only.
+    is_late: bool,
+    /// Messages for sessions that have left.
+    late_queues: LateQueues,
+    /// Of what was written.
+    ticket: u64,
+}
+
+impl Inbound for Broker {
+    fn burst(&self) -> Box<dyn InboundBurst + '_> {
+        Box::new(PeerBurst {
+            broker: self,
+            burst: Burst::default(),
+            entrusted: None,
+            is_late: false,
+            late_queues: LateQueues::new(),
+            ticket: 0,
+        })
+    }
+
+    fn sessions(&self) -> Option<&dyn Sessions> {
+        Some(&self.takeover)
+    }
+
+    fn retained(&self) -> Option<&dyn RetainedStore> {
+        Some(&*self.retained)
+    }
+
+    fn members(&self) -> Option<&dyn Members> {
+        Some(&*self.dispatcher)
+    }
+
+    fn spool_store(&self) -> Option<&dyn SpoolStore> {
+        self.context.store.is_some().then_some(&*self.spool)
+    }
+
+    fn bans(&self) -> Option<&dyn cluster::Bans> {
+        Some(&*self.bans)
+    }
+
+    fn on_out_of_date(&self, now: Instant, until: Option<Instant>, out_of_date: OutOfDate) {
+        self.recovery.on_out_of_date(now, until, out_of_date);
+    }
+
+    fn when_written(&self, ticket: u64, then: Box<dyn FnOnce() + Send>) {
+        match &self.context.store {
+            Some(store) => store.on_written(Ticket::of_number(ticket), then),
+            None => then(),
+        }
+    }
+
+    fn on_fetched(&self, now: Instant, peer: NodeId, ask: Option<u64>) {
+        self.fetcher.on_fetched_all(now, peer, ask);
+    }
+
+    fn on_arriving(&self, now: Instant, peer: NodeId) {
+        self.fetcher.prolong_fetches(now, peer);
+    }
+
+    fn is_behind(&self) -> bool {
+        self.backpressure.is_bottleneck(Bottleneck::Store)
+    }
+
+    fn on_relief(&self, now: Instant, peer: NodeId, publishers_max: usize) {
+        self.backpressure.resume(now, Bottleneck::Peer(peer), publishers_max);
+    }
+
+    fn on_retain_moved(&self, topic: TopicRef<'_>, stamp: Stamp) {
+        self.retained.on_moved(topic, stamp);
+        self.retained.update_gauges();
+    }
+}
+
+impl PeerBurst<'_> {
+    /// A peer is trusted to be one of us, not to be free of faults: what it relays is checked before it becomes part of
+    /// packets to clients.
+    fn is_sound(&self, publication: &Publication<'_>) -> bool {
+        let properties = publication.properties;
+        let is_sound = properties.is_empty() || PublishProperties::from_forwarded(properties).is_ok();
+        if !is_sound {
+            self.broker.context.metrics.dropped(DropReason::PeerMalformed).inc();
+        }
+        is_sound
+    }
+
+    fn publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
+        self.broker.late_messages.collect_for_departed(from, id, publication, &mut self.late_queues);
+        if std::mem::take(&mut self.is_late) {
+            self.broker.fan_out.publish_late(now, id, publication, &mut self.burst);
+        } else {
+            self.broker.fan_out.publish_from_peer(now, from, id, publication, &mut self.burst);
+        }
+    }
+
+    /// To be called in the turn of the message that was entrusted.
+    fn keep_progress(&mut self) {
+        if let (Some((from, mark)), Some(store)) = (self.entrusted.take(), &self.broker.context.store) {
+            store.push(Write::Taken { from: from.as_u128(), place: mark });
+        }
+    }
+}
+
+impl InboundBurst for PeerBurst<'_> {
+    fn on_publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
+        let _transaction = self.broker.context.transaction();
+        self.keep_progress();
+        if self.is_sound(publication) && !self.broker.delayed.take_from_peer(now, publication) {
+            self.publish(now, from, id, publication);
+        }
+        self.ticket = self.ticket.max(self.broker.context.ticket().number());
+    }
+
+    fn on_spooled(&mut self, from: NodeId, mark: LogPosition, is_late: bool) {
+        (self.entrusted, self.is_late) = (Some((from, mark)), is_late);
+    }
+
+    fn ticket(&self) -> u64 {
+        self.ticket
+    }
+
+    fn on_spooled_for_group(
+        &mut self,
+        now: Instant,
+        id: MessageId,
+        share: &Arc<SubscriptionFilter>,
+        publication: &Publication<'_>,
+    ) {
+        let _transaction = self.broker.context.transaction();
+        self.keep_progress();
+        if self.is_sound(publication) {
+            self.broker.dispatcher.take_spooled_delivery(now, id, share, publication, &mut self.burst);
+        }
+        self.ticket = self.ticket.max(self.broker.context.ticket().number());
+    }
+
+    fn on_shared_delivery(
+        &mut self,
+        now: Instant,
+        id: MessageId,
+        share: &Arc<SubscriptionFilter>,
+        least: Room,
+        receipt: Arc<Receipt>,
+        publication: &Publication<'_>,
+    ) {
+        let _transaction = self.broker.context.transaction();
+        if self.is_sound(publication) {
+            let ask = Ask { least, receipt: Some(&receipt) };
+            self.broker.dispatcher.take_delivery(now, id, share, ask, publication, &mut self.burst);
+            // Whoever gave it forgets it then.
+            self.broker.context.drop_when_written(receipt);
+        }
+    }
+
+    fn on_retain(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        id: MessageId,
+        arrival: cluster::Arrival,
+        stamp: Stamp,
+        publication: &Publication<'_>,
+    ) {
+        let _transaction = self.broker.context.transaction();
+        self.keep_progress();
+        // What begins with `$` is each node's own.
+        if self.is_sound(publication) && !publication.topic.is_dollar() {
+            // Kept before it is delivered, as where it was published.
+            match arrival {
+                cluster::Arrival::Fetched(fetch) if !publication.payload.is_empty() => {
+                    self.broker.fetcher.on_fetched_message(fetch, publication, stamp);
+                }
+                _ => self.broker.retained.retain_from_peer(now, from, publication, stamp, arrival),
+            }
+            if arrival == cluster::Arrival::Live {
+                self.publish(now, from, id, publication);
+            }
+        }
+        self.ticket = self.ticket.max(self.broker.context.ticket().number());
+    }
+}
+
+impl Drop for PeerBurst<'_> {
+    fn drop(&mut self) {
+        self.broker.late_messages.send_on(std::mem::take(&mut self.late_queues));
+        self.broker.flush(&mut self.burst);
+    }
+}

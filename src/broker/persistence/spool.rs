@@ -1,0 +1,121 @@
+//! The disk behind what nodes have to keep for each other: messages that wait for peers, and how far this node has got with
+//! what peers have entrusted to it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::broker::context::{Context, cluster_stamp, stored_stamp};
+use crate::cluster::{NodeId, Purpose, SpoolStore, SpooledMessage, Stamp};
+use crate::log_position::LogPosition;
+use crate::session::ClientId;
+use crate::storage::{self, SpentWill, Spooled, WillWrite, Write};
+use crate::topic::SubscriptionFilter;
+
+/// Writes the cluster's spooled messages and their positions to the store.
+pub(in crate::broker) struct DiskSpool {
+    context: Context,
+}
+
+impl SpoolStore for DiskSpool {
+    fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64 {
+        let Some(store) = &self.context.store else { return 0 };
+        let SpooledMessage { mark, seq, purpose, until, message } = message;
+        let spooled = Spooled {
+            peer: peer.as_u128(),
+            place: *mark,
+            seq: *seq,
+            stamp: purpose.stamp().map(stored_stamp),
+            share: purpose.share().map(Arc::clone),
+            until: *until,
+            message: message.clone(),
+        };
+        store.push(Write::Spooled(spooled)).number()
+    }
+
+    fn let_go(&self, peer: NodeId, marks: &[LogPosition]) {
+        let Some(store) = &self.context.store else { return };
+        for mark in marks {
+            store.push(Write::Unspooled { peer: peer.as_u128(), place: *mark });
+        }
+    }
+
+    fn note_wanted(&self, peer: NodeId, at: LogPosition, changes: Vec<(SubscriptionFilter, bool)>) {
+        if let Some(store) = &self.context.store {
+            store.push(Write::Wanted { peer: peer.as_u128(), place: at, changes });
+        }
+    }
+
+    fn forget_wanted(&self, peer: NodeId, before: LogPosition) {
+        if let Some(store) = &self.context.store {
+            store.push(Write::Unwanted { peer: peer.as_u128(), before });
+        }
+    }
+
+    fn note_spent_will(&self, owner: NodeId, client: &ClientId, epoch: Stamp) {
+        if let Some(store) = &self.context.store {
+            let (owner, client, epoch) = (owner.as_u128(), client.clone(), stored_stamp(epoch));
+            store.push(Write::Will(WillWrite::Spent(SpentWill { owner, client, epoch })));
+        }
+    }
+
+    fn forget_spent_will(&self, owner: NodeId, client: &ClientId) {
+        if let Some(store) = &self.context.store {
+            let (owner, client) = (owner.as_u128(), client.clone());
+            store.push(Write::Will(WillWrite::Told { owner, client }));
+        }
+    }
+
+    fn is_waited_for(&self) -> bool {
+        self.context.store.as_ref().is_some_and(|store| store.is_waited_for())
+    }
+
+    fn is_failing(&self) -> bool {
+        self.context.store.as_ref().is_some_and(|store| store.is_failing())
+    }
+
+    fn is_full(&self) -> bool {
+        self.context.store.as_ref().is_some_and(|store| store.is_full())
+    }
+}
+
+impl DiskSpool {
+    pub(in crate::broker) fn new(context: &Context) -> Self {
+        Self { context: context.clone() }
+    }
+
+    /// Hands the cluster what an earlier life knew of other nodes' Wills.
+    pub(in crate::broker) fn recover_spent_wills(&self, spent: Vec<SpentWill>) {
+        if let Some(cluster) = &self.context.cluster {
+            cluster.wills().recover_spent_wills(spent.into_iter().map(
+                |SpentWill { owner, client, epoch }| (NodeId::new(owner), client, cluster_stamp(epoch)),
+            ));
+        }
+    }
+
+    /// Hands the cluster what an earlier life had.
+    pub(in crate::broker) fn recover(
+        &self,
+        spooled: Vec<Spooled>,
+        taken: Vec<(u128, LogPosition)>,
+        wanted: Vec<(u128, SubscriptionFilter)>,
+    ) {
+        let Some(cluster) = &self.context.cluster else { return };
+        let mut by_peer: BTreeMap<NodeId, Vec<SubscriptionFilter>> = BTreeMap::new();
+        for (peer, filter) in wanted {
+            by_peer.entry(NodeId::new(peer)).or_default().push(filter);
+        }
+        cluster.routing().recover_wanted(by_peer);
+        let entrusted = |it: Spooled| {
+            let Spooled { peer, place, seq, stamp, share, until, message } = it;
+            let retain = stamp.map(|storage::Stamp { time, node }| {
+                Purpose::Retain(Stamp { time, node: NodeId::new(node) })
+            });
+            let purpose = retain.or(share.map(Purpose::Share)).unwrap_or(Purpose::Deliver);
+            (NodeId::new(peer), SpooledMessage { mark: place, seq, purpose, until, message })
+        };
+        cluster.forwarding().recover_spool(spooled.into_iter().map(entrusted).collect());
+        for (from, place) in taken {
+            cluster.forwarding().recover_taken(NodeId::new(from), place);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Publishers that wait, because what is behind this node's clients takes messages more slowly than they send.
+//!
+//! The contract, for whoever owns a queue that publishers can fill:
+//!
+//! 1. A queue that is too full is a [`Bottleneck`]. [`Backpressure::bottleneck`] says which one a message would make fuller, before
+//!    the message is taken. It is asked about every PUBLISH, so it begins with one look at an atomic.
+//! 2. The PUBLISH stays in the connection's buffer, and nothing more is read of that client. Its other work goes on: what it is
+//!    sent, and its session. Its keep alive does not count meanwhile. All other clients go on.
+//! 3. When the queue has room again its owner calls [`Backpressure::resume`], with no lock held. Each client that goes on has its
+//!    message looked at anew, and may have to wait again.
+//! 4. The owner bounds the time. A queue that nothing leaves any more stops being a bottleneck, and calls `resume`, too. What
+//!    finds no room from then on is refused or dropped, and counted, by the owner.
+//! 5. What was let through was promised room: it is queued even when other threads have filled the queue since. So are the last
+//!    packets of a connection, which are not asked about: see [`Duty::TakeLastPackets`](super::Duty::TakeLastPackets).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use super::PublishHandler;
+use crate::broker::clients::{Client, Generation};
+use crate::broker::context::Context;
+use crate::broker::topics::{Destination, TopicRules};
+use crate::cluster::NodeId;
+use crate::codec::{Publish, Qos};
+use crate::message::Publication;
+use crate::metrics::{Metrics, ReasonLabel};
+use crate::topic::TopicName;
+
+/// A queue that publishers have filled, as far as they may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::broker) enum Bottleneck {
+    /// The writes that wait for the disk.
+    Store,
+    /// What is on its way to this peer.
+    Peer(NodeId),
+}
+
+impl Bottleneck {
+    /// Its word in metrics.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Store => "store",
+            Self::Peer(_) => "link",
+        }
+    }
+}
+
+/// A client whose next message waits.
+struct PausedPublisher {
+    client: Arc<Client>,
+    generation: Generation,
+    since: Instant,
+}
+
+/// The publishers of this node that wait, by what they wait for, in the order in which they came.
+#[derive(Default)]
+struct PausedPublishers {
+    publishers: Mutex<BTreeMap<Bottleneck, VecDeque<PausedPublisher>>>,
+    /// How many there are, for those who look without the lock.
+    count: AtomicUsize,
+}
+
+impl PausedPublishers {
+    fn add(&self, bottleneck: Bottleneck, publisher: PausedPublisher) {
+        let mut publishers = self.publishers.lock();
+        publishers.entry(bottleneck).or_default().push_back(publisher);
+        self.count.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// The first of those that wait for this, at most so many.
+    fn take(&self, bottleneck: Bottleneck, max: usize) -> Vec<PausedPublisher> {
+        if self.count.load(Ordering::SeqCst) == 0 {
+            return Vec::new();
+        }
+        let mut publishers = self.publishers.lock();
+        let Some(waiting) = publishers.get_mut(&bottleneck) else { return Vec::new() };
+        let first: Vec<PausedPublisher> = waiting.drain(..max.min(waiting.len())).collect();
+        if waiting.is_empty() {
+            publishers.remove(&bottleneck);
+        }
+        self.count.fetch_sub(first.len(), Ordering::SeqCst);
+        first
+    }
+
+    fn resume(&self, metrics: &Metrics, now: Instant, bottleneck: Bottleneck, max: usize) {
+        for PausedPublisher { client, generation, since } in self.take(bottleneck, max) {
+            let waited = now.saturating_duration_since(since);
+            metrics.throttled_seconds.inc_by(waited.as_secs_f64());
+            client.with_connected(generation, |state| {
+                state.is_waiting = false;
+                state.wake();
+            });
+        }
+    }
+}
+
+/// Pauses publishers while the store or a link is too full.
+pub struct Backpressure {
+    context: Context,
+    topics: Arc<TopicRules>,
+    publish: Arc<PublishHandler>,
+    /// Clients whose next message waits for room elsewhere.
+    paused: Arc<PausedPublishers>,
+}
+
+impl Backpressure {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        topics: &Arc<TopicRules>,
+        publish: &Arc<PublishHandler>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            topics: Arc::clone(topics),
+            publish: Arc::clone(publish),
+            paused: Arc::default(),
+        }
+    }
+
+    /// Whether this message of a client has to wait. Then it is to be handed over again when the connection is woken and
+    /// [`Client::duty`] lets it be read, and nothing that follows it before.
+    pub fn must_wait(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        publish: &Publish<'_>,
+    ) -> bool {
+        let Some(bottleneck) = self.bottleneck(client, generation, publish) else { return false };
+        let is_waiting = self.pause(now, client, generation, bottleneck);
+        // It may have ended before anybody was known to wait for that.
+        if is_waiting && !self.is_bottleneck(bottleneck) {
+            self.resume(now, bottleneck, usize::MAX);
+        }
+        is_waiting
+    }
+
+    /// Reads nothing more of the client until [`Backpressure::resume`]. False when its connection is about to be closed: whoever takes
+    /// its next packet says so.
+    pub(in crate::broker) fn pause(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        bottleneck: Bottleneck,
+    ) -> bool {
+        let is_waiting = client.with_connected(generation, |state| state.is_waiting = true).is_some();
+        if is_waiting {
+            self.context.metrics.throttled.get_or_create(&ReasonLabel { reason: bottleneck.name() }).inc();
+            let publisher = PausedPublisher { client: Arc::clone(client), generation, since: now };
+            self.paused.add(bottleneck, publisher);
+            if let (Bottleneck::Store, Some(store)) = (bottleneck, &self.context.store) {
+                let (backpressure, metrics) = (Arc::clone(&self.paused), Arc::clone(&self.context.metrics));
+                let clock = store.clock();
+                store.on_next_commit(Box::new(move || {
+                    backpressure.resume(&metrics, clock().now, bottleneck, usize::MAX);
+                }));
+            }
+        }
+        is_waiting
+    }
+
+    /// The queue that has to have room before this message is taken; `None` when all have.
+    fn bottleneck(
+        &self,
+        client: &Client,
+        generation: Generation,
+        publish: &Publish<'_>,
+    ) -> Option<Bottleneck> {
+        let is_store_behind = self.is_bottleneck(Bottleneck::Store);
+        let cluster = self.context.cluster.as_ref().filter(|cluster| cluster.forwarding().is_congested());
+        if !is_store_behind && cluster.is_none() {
+            return None;
+        }
+        let topic = client.with_connection(generation, |session, _| session.topic_of(publish))??;
+        // What has no topic is refused by whoever takes it.
+        let rewritten = self.topics.look_up_rewrite(Some(client.id().as_str()), topic.as_ref()).ok()?;
+        let topic = rewritten.as_ref().map_or(topic.as_ref(), TopicName::as_ref);
+        let is_delayed = matches!(self.topics.look_up_destination(topic).ok()?, Destination::Later(_));
+        let (qos, retain) = (publish.qos, publish.retain);
+        let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed;
+        if is_store_behind && may_be_kept {
+            let publication = Publication {
+                topic,
+                payload: publish.payload,
+                qos,
+                retain,
+                properties: &[],
+                expires_at: None,
+                publisher: Some(client.id().as_str()),
+            };
+            if self.publish.needs_disk(Some(client), &publication, is_delayed) {
+                return Some(Bottleneck::Store);
+            }
+        }
+        cluster.filter(|_| !is_delayed)?.congested(topic, qos, retain).map(Bottleneck::Peer)
+    }
+
+    pub(in crate::broker) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {
+        match bottleneck {
+            Bottleneck::Store => self.context.store.as_ref().is_some_and(|store| store.is_behind()),
+            Bottleneck::Peer(peer) => {
+                self.context.cluster.as_ref().is_some_and(|it| it.forwarding().is_congested_to(peer))
+            }
+        }
+    }
+
+    /// There is room again: the publishers that have waited longest for it go on, at most so many.
+    pub(in crate::broker) fn resume(&self, now: Instant, bottleneck: Bottleneck, max: usize) {
+        self.paused.resume(&self.context.metrics, now, bottleneck, max);
+    }
+}

@@ -1,0 +1,548 @@
+//! Messages for later: what clients publish to `$delayed/{seconds}/{topic}` is kept until its time. The store is
+//! sans-io: time comes in, what is due comes out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::fan_out::FanOut;
+use crate::broker::access::Access;
+use crate::broker::clients::Burst;
+use crate::broker::clock_jump::Jump;
+use crate::broker::context::Context;
+use crate::broker::persistence::WallClock;
+use crate::broker::settings::DelayedSettings;
+use crate::broker::topics::{DELAY_PREFIX, Delay};
+use crate::codec::ReasonCode;
+use crate::message::{DurabilityWait, Publication};
+use crate::metrics::{self, Account, Arrival, Departure, DropReason};
+use crate::storage::{Later, Store, Write};
+use crate::topic::TopicRef;
+
+/// Messages published at one call: the clients' packets have their turn between two of them.
+const BATCH: usize = 1_000;
+
+/// Memory of one place in the store beside its message. Nodes of the tree are at least half full.
+const PLACE_BYTES: usize = 2 * size_of::<(DueKey, Later)>();
+
+/// Why a message is not kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NotKept {
+    /// The limits leave no room.
+    Full,
+    /// It will have expired when its time comes.
+    Expired,
+}
+
+/// When a message is due, and its number.
+type DueKey = (Instant, u64);
+
+/// All messages that wait for their time.
+#[derive(Default)]
+struct DelayQueue {
+    /// By the time at which each is due; those of the same time in the order in which they came.
+    waiting: BTreeMap<DueKey, Later>,
+    next_serial: u64,
+    /// Up to this number they were read from the disk.
+    read_through: u64,
+    /// Memory of all of them.
+    bytes: usize,
+    /// The node stops: nothing more is kept.
+    is_closed: bool,
+}
+
+impl DelayQueue {
+    /// Memory of all of them.
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Keeps a message until `after` has passed.
+    fn keep(
+        &mut self,
+        now: Instant,
+        after: Duration,
+        later: Later,
+        settings: &DelayedSettings,
+    ) -> Result<DueKey, NotKept> {
+        // No clock comes that far, so the message would never be published.
+        let due = now.checked_add(after).ok_or(NotKept::Expired)?;
+        if later.message.expires_at().is_some_and(|at| at <= due) {
+            return Err(NotKept::Expired);
+        }
+        let bytes = self.bytes.saturating_add(cost(&later));
+        let fits = self.waiting.len() < settings.messages_max && bytes <= settings.bytes_max;
+        if self.is_closed || !fits {
+            return Err(NotKept::Full);
+        }
+        self.bytes = bytes;
+        self.next_serial += 1;
+        self.waiting.insert((due, self.next_serial), later);
+        Ok((due, self.next_serial))
+    }
+
+    /// Takes out the next message that is due at `now`, but none that was due before `from`.
+    fn pop(&mut self, now: Instant, from: Option<Instant>) -> Option<(DueKey, Later)> {
+        let Some(from) = from else { return self.is_due(now).then(|| self.take_first()).flatten() };
+        let place = self.waiting.range((from, 0)..).next().map(|(place, _)| *place);
+        let place = place.filter(|(at, _)| *at <= now)?;
+        let later = self.waiting.remove(&place)?;
+        self.bytes -= cost(&later);
+        Some((place, later))
+    }
+
+    /// The wall clock has jumped: what was read from the disk is due at other times.
+    fn on_jump(&mut self, jump: Jump) {
+        let is_read = |(_, serial): &DueKey| *serial <= self.read_through;
+        if !self.waiting.keys().any(is_read) {
+            return;
+        }
+        let waiting = std::mem::take(&mut self.waiting).into_iter();
+        self.waiting = waiting
+            .map(|(place, later)| match is_read(&place) {
+                true => {
+                    let message = jump.redate(&later.message);
+                    ((jump.plan(place.0), place.1), Later { message, ..later })
+                }
+                false => (place, later),
+            })
+            .collect();
+    }
+
+    /// Takes out the message that is due first, with its place.
+    fn take_first(&mut self) -> Option<(DueKey, Later)> {
+        let (place, later) = self.waiting.pop_first()?;
+        self.bytes -= cost(&later);
+        Some((place, later))
+    }
+
+    /// Puts back what was taken out, whatever the limits.
+    fn put_back(&mut self, place: DueKey, later: Later) {
+        self.bytes += cost(&later);
+        self.next_serial = self.next_serial.max(place.1);
+        self.waiting.insert(place, later);
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        self.first_due(now).is_some()
+    }
+
+    fn first_due(&self, now: Instant) -> Option<&Later> {
+        self.waiting.first_key_value().filter(|((at, _), _)| *at <= now).map(|(_, later)| later)
+    }
+
+    /// Forgets everything and keeps nothing more. Returns how many there were.
+    fn close(&mut self) -> usize {
+        let lost = self.waiting.len();
+        *self = Self { is_closed: true, ..Self::default() };
+        lost
+    }
+}
+
+fn cost(later: &Later) -> usize {
+    later.message.bytes() + later.author.as_ref().map_or(0, |author| author.len()) + PLACE_BYTES
+}
+
+/// Keeps delayed messages and publishes them when they are due.
+pub(in crate::broker) struct DelayedMessages {
+    context: Context,
+    wall_clock: Arc<WallClock>,
+    access: Arc<Access>,
+    fan_out: Arc<FanOut>,
+    settings: DelayedSettings,
+    queue: Mutex<DelayQueue>,
+    /// Of what is in `queue`. Locked only with that.
+    account: Mutex<Account>,
+}
+
+impl DelayedMessages {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        wall_clock: &Arc<WallClock>,
+        access: &Arc<Access>,
+        fan_out: &Arc<FanOut>,
+        settings: DelayedSettings,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            wall_clock: Arc::clone(wall_clock),
+            access: Arc::clone(access),
+            fan_out: Arc::clone(fan_out),
+            settings,
+            queue: Mutex::default(),
+            account: Mutex::new(Account::new(&context.metrics, metrics::Place::Delayed)),
+        }
+    }
+
+    /// Takes a message for later; `author` as in [`Later`]. Returns the code to acknowledge it with.
+    pub(in crate::broker) fn delay(
+        &self,
+        now: Instant,
+        delay: &Delay<'_>,
+        publication: &Publication<'_>,
+        author: Option<Arc<str>>,
+    ) -> ReasonCode {
+        let message = Publication { topic: delay.topic, ..*publication }.to_message();
+        let later = Later { message, author };
+        let kept = self.with_delayed(|delayed, account| {
+            let kept = delayed.keep(now, delay.after, later.clone(), &self.settings);
+            account.add(Arrival::Published, usize::from(kept.is_ok()));
+            if let (Ok((due, serial)), Some(store)) = (kept, &self.context.store) {
+                // With the lock held: it may be due at once.
+                store.push(Write::Delayed { serial, due, later });
+            }
+            kept
+        });
+        match kept {
+            Ok(_) => ReasonCode::Success,
+            Err(NotKept::Expired) => {
+                self.context.metrics.dropped(DropReason::Expired).inc();
+                ReasonCode::Success // As for a message that expires in a queue.
+            }
+            Err(NotKept::Full) => {
+                self.context.metrics.dropped(DropReason::DelayedFull).inc();
+                ReasonCode::QuotaExceeded
+            }
+        }
+    }
+
+    /// Takes a message that a peer gives away because it is drained: its topic has the delay that is left in front.
+    /// False when it is another message.
+    pub(in crate::broker) fn take_from_peer(&self, now: Instant, publication: &Publication<'_>) -> bool {
+        let Some(asked) = publication.topic.as_str().strip_prefix(DELAY_PREFIX) else { return false };
+        // This node's limits of the delay were for clients; those of the room hold here, too.
+        match Delay::parse_asked(asked, u32::MAX) {
+            Some(delay) => _ = self.delay(now, &delay, publication, None),
+            None => _ = self.context.metrics.dropped(DropReason::PeerMalformed).inc(),
+        }
+        true
+    }
+
+    /// Gives messages away, the first to be due first, at most a batch of them: `give` is told the topic with the delay
+    /// that is left, and returns whether the message is gone. Ends with the first that is not.
+    pub(in crate::broker) fn hand_over(&self, now: Instant, mut give: impl FnMut(&Publication<'_>) -> bool) {
+        for _ in 0..BATCH {
+            let first = self.with_delayed(|delayed, account| {
+                let first = delayed.take_first();
+                account.remove(Departure::Moved, usize::from(first.is_some()));
+                first
+            });
+            let Some((place, later)) = first else { break };
+            let publication = later.message.publication();
+            // Never before its time, so up to a second after it.
+            let left = place.0.saturating_duration_since(now);
+            let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
+            let topic = format!("{DELAY_PREFIX}{seconds}/{}", publication.topic.as_str());
+            let is_given =
+                TopicRef::parse(&topic).is_ok_and(|topic| give(&Publication { topic, ..publication }));
+            if !is_given {
+                self.with_delayed(|delayed, account| {
+                    delayed.put_back(place, later.clone());
+                    account.add(Arrival::Moved, 1);
+                });
+                break;
+            }
+            self.forget_delayed(place);
+        }
+    }
+
+    /// Publishes what is due, in its order. True when there is more than is published at once.
+    pub(in crate::broker) fn publish_due(&self, now: Instant, burst: &mut Burst) -> bool {
+        burst.links().promise_room();
+        let from = self.wall_clock.doubted_before(now);
+        for _ in 0..BATCH {
+            if self.must_due_wait(now) {
+                return false;
+            }
+            let due = self.with_delayed(|delayed, account| {
+                let (place, later) = delayed.pop(now, from)?;
+                let obstacle = self.obstacle_to_delayed(now, &later);
+                let departure = if obstacle.is_some() { Departure::Dropped } else { Departure::Delivered };
+                account.remove(departure, 1);
+                Some((place, later, obstacle))
+            });
+            let Some((place, later, obstacle)) = due else { return false };
+            if let Some(obstacle) = obstacle {
+                self.context.metrics.dropped(obstacle).inc();
+                self.forget_delayed(place);
+                continue;
+            }
+            self.fan_out.publish_now(now, &later.message.publication(), burst);
+            if let Some(store) = &self.context.store {
+                forget_when_kept(Arc::clone(store), burst.links().take_durability_wait(), place);
+            }
+        }
+        from.is_none() && self.queue.lock().is_due(now)
+    }
+
+    /// Why a message is not published whose time has come.
+    fn obstacle_to_delayed(&self, now: Instant, later: &Later) -> Option<DropReason> {
+        // Between its time and this tick a message may have expired; it must not be retained then.
+        if matches!(later.message.remaining_expiry(now), Some(Err(_))) {
+            return Some(DropReason::Expired);
+        }
+        let is_allowed = self.access.may_still_publish(later.author.as_ref(), &later.message.publication());
+        (!is_allowed).then_some(DropReason::NotAuthorized)
+    }
+
+    /// Whether the next message would go to a peer whose link is too full: then it waits as its publisher would.
+    fn must_due_wait(&self, now: Instant) -> bool {
+        let Some(cluster) =
+            self.context.cluster.as_ref().filter(|cluster| cluster.forwarding().is_congested())
+        else {
+            return false;
+        };
+        let first = self.queue.lock().first_due(now).map(|later| Arc::clone(&later.message));
+        first.is_some_and(|it| {
+            cluster.forwarding().congested(it.topic().as_ref(), it.qos(), it.retain()).is_some()
+        })
+    }
+
+    /// Changes the messages that wait, and counts them.
+    fn with_delayed<T>(&self, act: impl FnOnce(&mut DelayQueue, &mut Account) -> T) -> T {
+        let mut delayed = self.queue.lock();
+        let mut account = self.account.lock();
+        let result = act(&mut delayed, &mut account);
+        account.settle(delayed.waiting.len());
+        self.context.metrics.delayed.set(delayed.waiting.len() as i64);
+        result
+    }
+
+    fn forget_delayed(&self, place: DueKey) {
+        if let Some(store) = &self.context.store {
+            forget_when_kept(Arc::clone(store), DurabilityWait::default(), place);
+        }
+    }
+
+    /// What the disk had.
+    pub(in crate::broker) fn recover(&self, messages: Vec<(u64, Instant, Later)>) {
+        self.with_delayed(|delayed, account| {
+            account.add(Arrival::Recovered, messages.len());
+            for (serial, due, later) in messages {
+                delayed.put_back((due, serial), later);
+            }
+            delayed.read_through = delayed.next_serial;
+        });
+    }
+
+    /// Drops what was due by then: an earlier life of this node has published it. Returns how many there were.
+    pub(in crate::broker) fn drop_until(&self, until: Instant) -> usize {
+        let mut dropped = 0;
+        loop {
+            let due = self.with_delayed(|delayed, account| {
+                let due = delayed.pop(until, None);
+                account.remove(Departure::Dropped, usize::from(due.is_some()));
+                due
+            });
+            let Some((place, _)) = due else { return dropped };
+            self.forget_delayed(place);
+            dropped += 1;
+        }
+    }
+
+    /// The node stops, and what waits is lost if only its memory has it.
+    pub(in crate::broker) fn shutdown(&self) {
+        let is_kept = self.context.store.is_some();
+        let lost = self.with_delayed(|delayed, account| {
+            let left = delayed.close();
+            // The next life of this node has what is on its disk.
+            account.remove(if is_kept { Departure::Moved } else { Departure::Dropped }, left);
+            if is_kept { 0 } else { left }
+        });
+        if lost > 0 {
+            warn!(messages = lost, "delayed messages are lost with the node that stops");
+            self.context.metrics.dropped(DropReason::NodeStopped).inc_by(lost as u64);
+        }
+    }
+
+    /// Memory of the waiting messages.
+    pub(in crate::broker) fn bytes(&self) -> usize {
+        self.queue.lock().bytes()
+    }
+
+    /// Moves the times that were read from the disk by a jump of the wall clock.
+    pub(in crate::broker) fn on_jump(&self, jump: Jump) {
+        self.queue.lock().on_jump(jump);
+    }
+}
+
+/// Takes a message off the disk once other nodes have their copies of it.
+fn forget_when_kept(store: Arc<Store>, durability_wait: DurabilityWait, (at, serial): DueKey) {
+    if durability_wait.is_kept() {
+        store.push(Write::Undelayed { serial });
+        return;
+    }
+    let then = durability_wait.clone();
+    durability_wait.on_news(Box::new(move || forget_when_kept(store, then, (at, serial))));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::Qos;
+    use crate::net::clock;
+
+    const SETTINGS: DelayedSettings =
+        DelayedSettings { messages_max: 3, bytes_max: 10_000, seconds_max: 100 };
+
+    fn check_parse(text: &str, expected: Option<Option<(&str, u64)>>) {
+        let parsed = Delay::parse(TopicRef::parse(text).unwrap(), &SETTINGS);
+        let parts = parsed.map(|it| it.ok().map(|it| (it.topic.as_str(), it.after.as_secs())));
+        assert_eq!(parts, expected, "{text:?}");
+    }
+
+    #[test]
+    fn a_delay_stands_before_its_topic() {
+        check_parse("$delayed/5/a", Some(Some(("a", 5))));
+        check_parse("$delayed/0/a/b", Some(Some(("a/b", 0))));
+        check_parse("$delayed/007/a", Some(Some(("a", 7))));
+        check_parse("$delayed/100//", Some(Some(("/", 100))));
+        check_parse("$delayed/1/a/$b", Some(Some(("a/$b", 1))));
+        check_parse("$delayed/1/delayed/1/a", Some(Some(("delayed/1/a", 1))));
+    }
+
+    #[test]
+    fn what_only_looks_like_a_delay_is_none() {
+        for text in ["a", "delayed/1/a", "/$delayed/1/a", "$delayed", "$DELAYED/1/a", "$delayed1/a", "$SYS/x"]
+        {
+            check_parse(text, None);
+        }
+    }
+
+    #[test]
+    fn a_delay_is_a_number_within_the_limit_before_a_topic_of_clients() {
+        for seconds in ["", "x", "1x", "-1", "1.5", " 1", "1e1", "101", "4294967296", "99999999999999999999"]
+        {
+            check_parse(&format!("$delayed/{seconds}/a"), Some(None));
+        }
+        for text in ["$delayed/", "$delayed/5", "$delayed/5/", "$delayed//a", "$delayed//", "$delayed/٣/a"] {
+            check_parse(text, Some(None));
+        }
+        for topic in ["$SYS/x", "$delayed/1/a", "$share/g/a", "$exclusive/a", "$"] {
+            check_parse(&format!("$delayed/1/{topic}"), Some(None));
+        }
+    }
+
+    #[test]
+    fn without_room_for_any_message_there_are_no_delays() {
+        let off = DelayedSettings { messages_max: 0, ..SETTINGS };
+        assert_eq!(Delay::parse(TopicRef::parse("$delayed/5/a").unwrap(), &off), None);
+        assert_eq!(Delay::parse(TopicRef::parse("$delayed/x").unwrap(), &off), None);
+    }
+
+    /// A store whose time stands still, and what was put into it.
+    struct Bench {
+        settings: DelayedSettings,
+        delayed: DelayQueue,
+        start: Instant,
+    }
+
+    impl Bench {
+        fn new(settings: DelayedSettings) -> Self {
+            Self { settings, delayed: DelayQueue::default(), start: clock::now() }
+        }
+
+        fn at_ms(&self, ms: u64) -> Instant {
+            self.start + Duration::from_millis(ms)
+        }
+
+        /// At `ms`, for `seconds` later, expiring `expiry` seconds later.
+        fn keep(&mut self, ms: u64, seconds: u64, payload: &str, expiry: Option<u64>) -> Result<(), NotKept> {
+            let now = self.at_ms(ms);
+            let publication = Publication {
+                topic: TopicRef::parse("a").unwrap(),
+                payload: payload.as_bytes(),
+                qos: Qos::AtLeastOnce,
+                retain: false,
+                properties: &[],
+                expires_at: expiry.map(|seconds| now + Duration::from_secs(seconds)),
+                publisher: Some("fin"),
+            };
+            let after = Duration::from_secs(seconds);
+            let later = Later { message: publication.to_message(), author: None };
+            self.delayed.keep(now, after, later, &self.settings).map(|_| ())
+        }
+
+        fn due(&mut self, ms: u64) -> Vec<String> {
+            let now = self.at_ms(ms);
+            let messages = std::iter::from_fn(|| self.delayed.pop(now, None));
+            let payloads =
+                messages.map(|it| String::from_utf8(it.1.message.payload().to_vec()).unwrap()).collect();
+            assert!(!self.delayed.is_due(now));
+            payloads
+        }
+    }
+
+    #[test]
+    fn messages_come_out_at_their_time_and_never_before() {
+        let mut bench = Bench::new(SETTINGS);
+        bench.keep(0, 2, "late", None).unwrap();
+        bench.keep(500, 1, "soon", None).unwrap();
+        bench.keep(900, 0, "now", None).unwrap();
+        assert_eq!(bench.due(899), [""; 0]);
+        assert_eq!(bench.due(900), ["now"]);
+        assert_eq!(bench.due(1_499), [""; 0]);
+        assert_eq!(bench.due(1_500), ["soon"]);
+        assert_eq!(bench.due(1_999), [""; 0]);
+        assert_eq!(bench.due(2_000), ["late"]);
+        assert_eq!(bench.due(1_000_000), [""; 0]);
+    }
+
+    #[test]
+    fn equal_times_keep_the_order_and_others_are_sorted() {
+        let mut bench = Bench::new(DelayedSettings { messages_max: 100, ..SETTINGS });
+        for number in 0..10 {
+            bench.keep(0, 5, &format!("same {number}"), None).unwrap();
+            bench.keep(0, 50 - number, &format!("other {}", 50 - number), None).unwrap();
+        }
+        let expected: Vec<String> = (0..10).map(|number| format!("same {number}")).collect();
+        assert_eq!(bench.due(5_000), expected);
+        let expected: Vec<String> = (41..=50).map(|seconds| format!("other {seconds}")).collect();
+        assert_eq!(bench.due(50_000), expected);
+    }
+
+    #[test]
+    fn a_message_that_expires_first_is_not_kept() {
+        let mut bench = Bench::new(SETTINGS);
+        assert_eq!(bench.keep(0, 10, "before", Some(9)), Err(NotKept::Expired));
+        assert_eq!(bench.keep(0, 10, "then", Some(10)), Err(NotKept::Expired));
+        assert_eq!(bench.keep(0, 0, "at once", Some(0)), Err(NotKept::Expired));
+        bench.keep(0, 10, "after", Some(11)).unwrap();
+        assert_eq!(bench.due(10_000), ["after"]);
+    }
+
+    #[test]
+    fn the_limits_hold_and_what_leaves_makes_room() {
+        let mut bench = Bench::new(SETTINGS);
+        for seconds in 1..=3 {
+            bench.keep(0, seconds, "x", None).unwrap();
+        }
+        assert_eq!(bench.keep(0, 1, "x", None), Err(NotKept::Full));
+        assert_eq!(bench.due(1_000).len(), 1);
+        bench.keep(1_000, 1, "x", None).unwrap();
+        assert_eq!(bench.due(3_000).len(), 3);
+        assert_eq!(bench.delayed.bytes, 0);
+
+        let large = "x".repeat(6_000);
+        bench.keep(0, 1, &large, None).unwrap();
+        assert_eq!(bench.keep(0, 1, &large, None), Err(NotKept::Full));
+        bench.keep(0, 1, "small", None).unwrap();
+        assert_eq!(bench.keep(0, 1, &"x".repeat(20_000), None), Err(NotKept::Full));
+        assert_eq!(bench.due(1_000).len(), 2);
+        bench.keep(0, 1, &large, None).unwrap();
+    }
+
+    #[test]
+    fn a_closed_store_is_empty_and_stays_so() {
+        let mut bench = Bench::new(SETTINGS);
+        bench.keep(0, 1, "x", None).unwrap();
+        bench.keep(0, 2, "x", None).unwrap();
+        assert_eq!(bench.delayed.close(), 2);
+        assert_eq!(bench.keep(0, 1, "x", None), Err(NotKept::Full));
+        assert_eq!(bench.due(5_000), [""; 0]);
+        assert_eq!((bench.delayed.close(), bench.delayed.bytes), (0, 0));
+    }
+}

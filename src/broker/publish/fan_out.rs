@@ -1,0 +1,202 @@
+//! One message in, copies out: to this node's clients, and to the peers that have a route.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::broker::clients::Burst;
+use crate::broker::context::Context;
+use crate::broker::retained::Retained;
+use crate::broker::shared::{DispatchState, Dispatcher};
+use crate::broker::subscriptions::{Sharing, Subscriptions, Targets};
+use crate::cluster::{NodeId, Stamp};
+use crate::message::{MessageId, Publication};
+use crate::session::{Copies, Delivery};
+use crate::topic::SubscriptionFilter;
+
+/// Copies an accepted message to local subscribers and to peers.
+pub(in crate::broker) struct FanOut {
+    context: Context,
+    retained: Arc<Retained>,
+    subscriptions: Arc<Subscriptions>,
+    dispatcher: Arc<Dispatcher>,
+}
+
+/// How many copies of a message were made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::broker) struct Reached {
+    /// For clients of this node.
+    pub(in crate::broker) here: usize,
+    /// For peers, one each.
+    pub(in crate::broker) peers: usize,
+}
+
+/// What was made of a message for the clients of this node.
+pub(in crate::broker) struct LocalCopies<'a> {
+    /// The number of copies.
+    reached: usize,
+    /// Groups that were only to be named.
+    named: Vec<Arc<SubscriptionFilter>>,
+    pub(in crate::broker) copies: Copies<'a>,
+}
+
+impl FanOut {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        retained: &Arc<Retained>,
+        subscriptions: &Arc<Subscriptions>,
+        dispatcher: &Arc<Dispatcher>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            retained: Arc::clone(retained),
+            subscriptions: Arc::clone(subscriptions),
+            dispatcher: Arc::clone(dispatcher),
+        }
+    }
+
+    /// Publishes a message whose topic is no `$` topic: to the clients here and once to each peer with a matching
+    /// route, or to each that is to retain it. Returns the numbers of copies that somebody wants.
+    pub(in crate::broker) fn publish_now(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        burst: &mut Burst,
+    ) -> Reached {
+        // Kept before it is delivered: a replay must not send an older message after this one.
+        let stamp = if publication.retain { self.retained.retain(now, publication) } else { None };
+        self.spread(now, publication, stamp, burst)
+    }
+
+    /// Sends a message to everybody who wants it. `stamp` is the one with which it was retained, if it was.
+    pub(in crate::broker) fn spread(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        stamp: Option<Stamp>,
+        burst: &mut Burst,
+    ) -> Reached {
+        let Some(cluster) = &self.context.cluster else {
+            return Reached { here: self.publish_here(now, publication, burst), peers: 0 };
+        };
+        let id = cluster.context().name_message();
+        // Here before the routes are looked up: a session that is on its way to another node collects here until every
+        // peer has its route there. The other way round, a message could miss it in both places.
+        let mut fan_out = self.copy_locally(now, Some(id), publication, Sharing::Named, burst);
+        let peers = match stamp {
+            Some(stamp) => cluster.forwarding().forward_retained(id, publication, stamp, burst.links()),
+            None => cluster.forwarding().forward(id, publication, burst.links()),
+        };
+        let groups = burst.links().take_groups();
+        for share in std::mem::take(&mut fan_out.named) {
+            if groups.iter().all(|group| group.share != share)
+                && let Some(chosen) = self.subscriptions.choose(&share, publication)
+            {
+                self.dispatcher.deliver_shared(now, &mut fan_out.copies, &chosen, burst);
+                fan_out.reached += 1;
+            }
+        }
+        for group in &groups {
+            self.dispatcher.deliver_in_cluster(
+                now,
+                cluster,
+                &mut fan_out.copies,
+                group,
+                DispatchState::default(),
+                burst,
+            );
+        }
+        burst.spend(peers + groups.len());
+        Reached { here: fan_out.reached, peers: peers + groups.len() }
+    }
+
+    /// Publishes a message to the clients of this node only. Returns the number of copies.
+    pub(in crate::broker) fn publish_here(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        burst: &mut Burst,
+    ) -> usize {
+        self.copy_locally(now, None, publication, Sharing::Here, burst).reached
+    }
+
+    /// Makes the copies for the clients of this node. `id` names the message in the cluster.
+    pub(in crate::broker) fn copy_locally<'a>(
+        &self,
+        now: Instant,
+        id: Option<MessageId>,
+        publication: &Publication<'a>,
+        sharing: Sharing,
+        burst: &mut Burst,
+    ) -> LocalCopies<'a> {
+        let targets = self.subscriptions.targets(publication, sharing);
+        self.copy_to(now, id, publication, targets, burst)
+    }
+
+    /// Delivers what a peer's client published while this node was away, to persistent sessions only: whoever else
+    /// subscribes now did not when it was new.
+    pub(in crate::broker) fn publish_late(
+        &self,
+        now: Instant,
+        id: MessageId,
+        publication: &Publication<'_>,
+        burst: &mut Burst,
+    ) {
+        let mut targets = self.subscriptions.targets(publication, Sharing::Nobody);
+        targets.plain.retain(|target| target.client.with_state(|state| state.session.is_persistent()));
+        self.copy_to(now, Some(id), publication, targets, burst);
+    }
+
+    fn copy_to<'a>(
+        &self,
+        now: Instant,
+        id: Option<MessageId>,
+        publication: &Publication<'a>,
+        targets: Targets,
+        burst: &mut Burst,
+    ) -> LocalCopies<'a> {
+        burst.spend(targets.looked_at);
+        let mut copies = Copies::new(*publication, now, targets.len()).named(id);
+        for target in &targets.plain {
+            let delivery = Delivery {
+                qos_max: target.options.qos,
+                retain: publication.retain && target.options.retain_as_published,
+                subscription_ids: &target.ids,
+                share: None,
+                receipt: None,
+            };
+            if target.client.deliver(now, &mut copies, &delivery) {
+                burst.touch(&target.client);
+            }
+        }
+        for chosen in &targets.shared {
+            self.dispatcher.deliver_shared(now, &mut copies, chosen, burst);
+        }
+        LocalCopies { reached: targets.len(), named: targets.named, copies }
+    }
+
+    /// Delivers a message of a peer to this node's clients. What groups get of it is that peer's to say, unless it is of
+    /// an earlier release: then every node with members has a copy, and one of them speaks for each group.
+    pub(in crate::broker) fn publish_from_peer(
+        &self,
+        now: Instant,
+        from: NodeId,
+        id: MessageId,
+        publication: &Publication<'_>,
+        burst: &mut Burst,
+    ) {
+        let Some(cluster) = &self.context.cluster else { return };
+        let mut fan_out = self.copy_locally(now, Some(id), publication, Sharing::Named, burst);
+        let named = std::mem::take(&mut fan_out.named);
+        if named.is_empty() || cluster.gives_orders(from) {
+            return;
+        }
+        for share in named {
+            let group = cluster.routing().remote_group(&share);
+            let speaks = group.nodes.iter().all(|node| cluster.identity().id < *node);
+            if speaks {
+                let care = DispatchState::default();
+                self.dispatcher.deliver_in_cluster(now, cluster, &mut fan_out.copies, &group, care, burst);
+            }
+        }
+    }
+}

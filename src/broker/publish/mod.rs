@@ -1,0 +1,212 @@
+//! The path of a client's PUBLISH: topic rules, authorization and limits, then fan-out or delay.
+
+mod backpressure;
+mod delayed;
+mod fan_out;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::access::Access;
+use super::clients::{Burst, Client, Clients, Generation};
+use super::context::Context;
+use super::retained::Retained;
+use super::subscriptions::{Sharing, Subscriptions};
+use super::topics::{Destination, TopicRules};
+use crate::auth::Rights;
+use crate::codec::{ProtocolVersion, ReasonCode};
+use crate::incidents::Kind;
+use crate::message::{Publication, Qos};
+use crate::metrics::DropReason;
+use crate::session::Incoming;
+pub use backpressure::Backpressure;
+pub(super) use backpressure::Bottleneck;
+pub(super) use delayed::DelayedMessages;
+pub(super) use fan_out::{FanOut, Reached};
+
+/// A payload of which people are told: clients that were made for other brokers may fail on it.
+const LARGE_BYTES: usize = 2 << 20;
+
+/// Checks a client's PUBLISH, passes it on and acknowledges it.
+pub(super) struct PublishHandler {
+    context: Context,
+    retained: Arc<Retained>,
+    subscriptions: Arc<Subscriptions>,
+    clients: Arc<Clients>,
+    topics: Arc<TopicRules>,
+    access: Arc<Access>,
+    fan_out: Arc<FanOut>,
+    delayed: Arc<DelayedMessages>,
+}
+
+impl PublishHandler {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
+    pub(super) fn new(
+        context: &Context,
+        retained: &Arc<Retained>,
+        subscriptions: &Arc<Subscriptions>,
+        clients: &Arc<Clients>,
+        topics: &Arc<TopicRules>,
+        access: &Arc<Access>,
+        fan_out: &Arc<FanOut>,
+        delayed: &Arc<DelayedMessages>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            retained: Arc::clone(retained),
+            subscriptions: Arc::clone(subscriptions),
+            clients: Arc::clone(clients),
+            topics: Arc::clone(topics),
+            access: Arc::clone(access),
+            fan_out: Arc::clone(fan_out),
+            delayed: Arc::clone(delayed),
+        }
+    }
+
+    pub(super) fn on_publish(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        rights: Option<&Rights>,
+        incoming: &Incoming<'_>,
+        burst: &mut Burst,
+    ) {
+        let mut publication = incoming.publication(client.id().as_str());
+        burst.on_received(publication.payload.len());
+        if LARGE_BYTES < publication.payload.len() {
+            let detail = format_args!("{} bytes to {}", publication.payload.len(), publication.topic);
+            client.tell(Kind::LargeMessage, "large_message", &detail);
+        }
+        let rewritten = self.topics.rewrite_topic(client, publication.topic);
+        if let Ok(Some(topic)) = &rewritten {
+            publication.topic = topic.as_ref();
+        }
+        let destination = match &rewritten {
+            Ok(_) => self.topics.destination(publication.topic),
+            Err(reason) => Err(*reason),
+        };
+        let destination =
+            destination.and_then(|it| self.access.authorize_publish(client, rights, it, &publication));
+        let is_delayed = matches!(destination, Ok(Destination::Later(_)));
+        let lacks_disk = destination.is_ok() && self.lacks_disk(Some(client), &publication, is_delayed);
+        if lacks_disk {
+            self.context.metrics.dropped(DropReason::StorageFailing).inc();
+            let version = client.with_connection(generation, |session, _| session.version());
+            // Older clients would take any acknowledgement for a promise.
+            if version.flatten() != Some(ProtocolVersion::V5) {
+                let detail =
+                    "the data directory takes nothing, and this version of MQTT has no way to say so";
+                client.close_because(generation, ReasonCode::QuotaExceeded, &detail);
+                return;
+            }
+        }
+        let reason = match destination {
+            Ok(_) if lacks_disk => ReasonCode::QuotaExceeded,
+            Ok(Destination::Now) if self.refuses_to_retain(now, client, generation, &publication) => {
+                ReasonCode::QuotaExceeded
+            }
+            Ok(destination) => {
+                burst.links().promise_room(); // See `Backpressure::must_wait`.
+                let author =
+                    || Some(client.with_state(|state| state.session.user().cloned()).unwrap_or_default());
+                let reason = self.publish(now, &destination, &publication, author, burst);
+                self.clients.note_publish(client, burst);
+                reason
+            }
+            Err(reason) => reason,
+        };
+        if reason.is_error() {
+            let is_nodes_own =
+                reason == ReasonCode::NotAuthorized && publication.topic.as_str().starts_with('$');
+            let word = if is_nodes_own { "topic_refused" } else { reason.name() };
+            client.tell(Kind::MessageRefused, word, &publication.topic);
+        } else if publication.retain && publication.topic.as_str().chars().any(char::is_control) {
+            client.tell(Kind::OddTopic, "control_characters", &publication.topic);
+        }
+        if let Some(id) = incoming.packet_id {
+            let (ticket, durability_wait) = (self.context.ticket(), burst.links().take_durability_wait());
+            // In one go, so that nobody writes the acknowledgement in between.
+            client.with_connected(generation, |state| {
+                let (session, out) = state.session_and_outbox();
+                session.on_published(id, incoming.qos, reason, out);
+                if !reason.is_error() {
+                    client.hold(state, ticket, durability_wait);
+                }
+            });
+        }
+    }
+
+    /// Publishes a message of one of this node's clients, or keeps it for later with its `author`. Returns the code to
+    /// acknowledge it with.
+    pub(super) fn publish(
+        &self,
+        now: Instant,
+        destination: &Destination<'_>,
+        publication: &Publication<'_>,
+        author: impl FnOnce() -> Option<Arc<str>>,
+        burst: &mut Burst,
+    ) -> ReasonCode {
+        match destination {
+            Destination::Now => match self.fan_out.publish_now(now, publication, burst) {
+                Reached { here: 0, peers: 0 } => ReasonCode::NoMatchingSubscribers,
+                Reached { .. } => ReasonCode::Success,
+            },
+            Destination::Later(delay) => self.delayed.delay(now, delay, publication, author()),
+        }
+    }
+
+    /// Whether the publisher is told that its message does not fit: MQTT 5 has a code for it, and then the
+    /// message goes nowhere. Older clients and QoS 0 have none; theirs is delivered but not kept.
+    fn refuses_to_retain(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        publication: &Publication<'_>,
+    ) -> bool {
+        let wants_room =
+            publication.retain && !publication.payload.is_empty() && publication.qos != Qos::AtMostOnce;
+        if !wants_room || !self.retained.is_full_for(publication) {
+            return false;
+        }
+        let version = client.with_connection(generation, |session, _| session.version());
+        let is_refused = version.flatten() == Some(ProtocolVersion::V5);
+        if is_refused {
+            self.retained.tell_full(now, publication);
+        }
+        is_refused
+    }
+
+    /// Whether the disk has to take the message of this client before it may be acknowledged, and cannot.
+    pub(super) fn lacks_disk(
+        &self,
+        client: Option<&Client>,
+        publication: &Publication<'_>,
+        is_delayed: bool,
+    ) -> bool {
+        publication.qos != Qos::AtMostOnce
+            && self.context.store.as_ref().is_some_and(|store| !store.takes_messages())
+            && self.needs_disk(client, publication, is_delayed)
+    }
+
+    /// Whether the disk has to take this message of the client. One of QoS 0 is taken for one of QoS 1.
+    fn needs_disk(&self, client: Option<&Client>, publication: &Publication<'_>, is_delayed: bool) -> bool {
+        let is_noted =
+            publication.qos == Qos::ExactlyOnce && client.is_some_and(|client| self.clients.is_kept(client));
+        if publication.retain || is_delayed || is_noted {
+            return true;
+        }
+        if self
+            .context
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.forwarding().needs_disk(publication.topic, publication.qos))
+        {
+            return true;
+        }
+        let targets = self.subscriptions.targets(publication, Sharing::Here);
+        let shared = targets.shared.iter().map(|chosen| &chosen.target);
+        targets.plain.iter().chain(shared).any(|target| self.clients.is_kept(&target.client))
+    }
+}

@@ -1,0 +1,52 @@
+//! Retained Wills that are published after a restart.
+
+use std::time::Instant;
+
+use super::{Retained, Taken};
+use crate::cluster::{Arrival, NodeId, Stamp};
+use crate::message::Publication;
+
+/// The outcome for a retained Will of an earlier life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::broker) enum LateWill {
+    /// Its client has retained something elsewhere since, or somebody has published it there.
+    Void,
+    /// The Will is retained with this stamp.
+    Set(Stamp),
+    /// Nothing is known of the topic: it is to be retained like any other message.
+    New,
+    /// The limits leave no room for it.
+    Refused,
+}
+
+impl Retained {
+    /// Keeps the Will of a client that had connected to this node at `epoch`. It is newer than what the topic has, and older than
+    /// what others have written since the node was killed, as far as this node does not know of that yet.
+    pub(in crate::broker) fn set_late(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        me: NodeId,
+        epoch: Stamp,
+    ) -> LateWill {
+        let known = {
+            let store = self.read();
+            let entry = store.messages.get(publication.topic.as_str());
+            let is_own = entry.is_some_and(|it| it.message.publisher() == publication.publisher);
+            store.stamp(&publication.topic.into()).map(|written| (written, is_own))
+        };
+        let newest = match known {
+            Some((written, true)) if written.node != me && epoch < written => return LateWill::Void,
+            Some((written, _)) => epoch.max(written),
+            None => epoch,
+        };
+        let stamp = Stamp { time: newest.time + 1, node: me };
+        match self.take(now, publication, stamp, Arrival::Live, false) {
+            Taken::Changed => LateWill::Set(stamp),
+            Taken::Unchanged if known.is_none() => LateWill::New,
+            // Somebody has written to the topic in this moment.
+            Taken::Unchanged => LateWill::Void,
+            Taken::Refused => LateWill::Refused,
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Clients that an operator sends away.
+
+use std::time::Instant;
+
+use super::Lifecycle;
+use crate::broker::clients::Burst;
+use crate::codec::ReasonCode;
+use crate::session::Closing;
+
+/// What is to go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kick {
+    /// The connection; the session stays as long as it outlives any connection.
+    Connection,
+    /// The session as well, with its subscriptions and messages.
+    Session,
+}
+
+/// What went.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Kicked {
+    /// The client had a connection.
+    pub was_connected: bool,
+    /// Its session ends.
+    pub session_ended: bool,
+}
+
+impl Lifecycle {
+    /// Sends a client away with 0x98, as an end without its own DISCONNECT: its Will is published. `None` when it
+    /// has no session here.
+    pub fn kick(&self, now: Instant, client_id: &str, kick: Kick) -> Option<Kicked> {
+        let client = self.clients.get(client_id)?;
+        let (was_connected, is_persistent) =
+            client.with_state(|state| (state.is_connected(), state.session.is_persistent()));
+        match kick {
+            Kick::Connection => {
+                client.close(client.generation(), ReasonCode::AdministrativeAction);
+                Some(Kicked { was_connected, session_ended: was_connected && !is_persistent })
+            }
+            Kick::Session => {
+                let _last_publishes = self.clients.last_publishes(&client);
+                let _transaction = self.context.transaction();
+                let reason = Some(ReasonCode::AdministrativeAction);
+                let (farewell, generation) =
+                    client.with_state(|state| (state.detach(now, Closing::Ended, reason), state.generation));
+                let was_connected = farewell.is_some();
+                let mut burst = Burst::default();
+                if let Some(farewell) = farewell {
+                    self.context.metrics.connections.dec();
+                    // With the session ends what its delay may last [MQTT5-3.1.2-8].
+                    if let Some((will, _)) = farewell.will {
+                        self.wills.publish(now, client.id(), &will, &mut burst);
+                    }
+                }
+                self.end_session(now, &client, generation, &mut burst);
+                burst.flush(&self.context);
+                Some(Kicked { was_connected, session_ended: true })
+            }
+        }
+    }
+}

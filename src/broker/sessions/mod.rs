@@ -1,0 +1,262 @@
+//! The end of a connection, and the end of a session.
+
+mod expired;
+mod kick;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::clients::{Burst, Client, ClientState, Clients, Due, Generation};
+use super::context::Context;
+use super::shared::Dispatcher;
+use super::subscribe::SubscribeHandler;
+use super::wills::Wills;
+use crate::codec::ReasonCode;
+use crate::metrics::{Departure, DropReason};
+use crate::session::{ClientId, Closing, Farewell};
+use expired::{ExpiredSession, ExpiredSessions};
+pub use kick::{Kick, Kicked};
+
+/// How long what is due for a session waits that is on its way elsewhere.
+const MOVE_PAUSE: Duration = Duration::from_secs(1);
+
+/// A connection that lived no longer may have been one of several of its client, at several nodes at once.
+const BRIEF: Duration = Duration::from_secs(10);
+
+/// How long after such a one the other nodes are told whose session is here, so that those of them that have one, too,
+/// hand it over.
+const ANNOUNCE_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the end of a session is counted as in a burst, and that of each of its subscriptions.
+const SESSION_WORK: usize = 10;
+
+const SUBSCRIPTION_WORK: usize = 10;
+
+/// Ends connections and sessions.
+pub struct Lifecycle {
+    context: Context,
+    clients: Arc<Clients>,
+    dispatcher: Arc<Dispatcher>,
+    subscribe: Arc<SubscribeHandler>,
+    wills: Arc<Wills>,
+    /// Sessions whose clients did not come back.
+    expired: Mutex<ExpiredSessions>,
+}
+
+impl Lifecycle {
+    pub(super) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        dispatcher: &Arc<Dispatcher>,
+        subscribe: &Arc<SubscribeHandler>,
+        wills: &Arc<Wills>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            dispatcher: Arc::clone(dispatcher),
+            subscribe: Arc::clone(subscribe),
+            wills: Arc::clone(wills),
+            expired: Mutex::default(),
+        }
+    }
+
+    /// The connection is gone; does nothing when another one has taken its place.
+    pub fn on_closed(&self, now: Instant, client: &Arc<Client>, generation: Generation) {
+        if client.generation() != generation {
+            return; // Whoever has taken the connection away has seen to everything.
+        }
+        let _last_publishes = self.clients.last_publishes(client);
+        let _transaction = self.context.transaction();
+        let mut burst = Burst::default();
+        let closed = client.with_state(|state| {
+            if state.generation != generation {
+                return None;
+            }
+            let mut farewell = state.detach(now, Closing::Ended, None)?;
+            let delayed = farewell.will.take_if(|(_, at)| *at > now);
+            // Under the same lock: the connection that continues the session takes it away again.
+            let will_at = delayed.map(|(will, at)| {
+                self.wills.keep_pending(state, will, Some(at));
+                at
+            });
+            state.ends_at = farewell.ends_at;
+            if farewell.will.is_some() {
+                state.begin_will();
+            }
+            Some((farewell, will_at, state.generation))
+        });
+        if let Some((farewell, will_at, generation)) = closed {
+            self.context.metrics.connections.dec();
+            if let Some(at) = will_at {
+                self.clients.schedule(at, client, generation, Due::Will);
+            }
+            self.on_farewell(now, client, generation, farewell, &mut burst);
+            self.wills.replicate(now, client.id());
+            drop(client.with_state(ClientState::end_will));
+        }
+        burst.flush(&self.context);
+    }
+
+    fn on_farewell(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        farewell: Farewell,
+        burst: &mut Burst,
+    ) {
+        if let Some((will, _)) = farewell.will {
+            self.wills.publish(now, client.id(), &will, burst);
+        }
+        match farewell.ends_at {
+            Some(at) if at <= now => return self.end_session(now, client, generation, burst),
+            Some(at) => self.clients.schedule(at, client, generation, Due::SessionEnd),
+            None => {}
+        }
+        if self.was_brief(client) {
+            self.clients.schedule(now + ANNOUNCE_PAUSE, client, generation, Due::Announce);
+        }
+        self.dispatcher.on_member_away(now, client, burst);
+    }
+
+    fn was_brief(&self, client: &Client) -> bool {
+        let Some(cluster) =
+            self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
+        else {
+            return false;
+        };
+        let began = client.with_state(|state| state.epoch).unix_ms();
+        Duration::from_millis(cluster.context().stamp().unix_ms().saturating_sub(began)) < BRIEF
+    }
+
+    pub(super) fn on_due(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        due: Due,
+        burst: &mut Burst,
+    ) {
+        if !client.with_state(|state| state.is_here()) {
+            return;
+        }
+        let is_leaving = client.with_state(|state| state.generation == generation && state.is_leaving());
+        if is_leaving || self.wills.is_early_for_will(now, client) {
+            // Whether it is still this node's to do shows when the move ends, or when the other nodes are there.
+            self.clients.schedule(now + MOVE_PAUSE, client, generation, due);
+            return;
+        }
+        let _last_publishes = self.clients.last_publishes(client);
+        match due {
+            Due::Will => {
+                if self.wills.publish_pending(now, client, generation, burst) {
+                    self.wills.replicate(now, client.id());
+                }
+            }
+            Due::SessionEnd => {
+                self.note_expired(now, client, generation);
+                self.end_session(now, client, generation, burst);
+            }
+            Due::Announce => {
+                let is_due = client.with_state(|state| state.generation == generation && !state.ended);
+                if let Some(cluster) = self.context.cluster.as_ref().filter(|_| is_due) {
+                    cluster.takeover().announce_session(client.id());
+                }
+            }
+        }
+    }
+
+    /// Ends a session that has no connection, and has had none since `generation`: its Will is published at the latest
+    /// now, its subscriptions and messages go, those of shared subscriptions to other members.
+    pub(super) fn end_session(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        burst: &mut Burst,
+    ) {
+        let (is_gone, left) = client.with_state(|state| {
+            if !state.is_here() || state.generation != generation {
+                // Ended by somebody else or elsewhere by now, or another connection has continued it meanwhile.
+                return (!state.is_here(), None);
+            }
+            state.ended = true;
+            let shared = state.session.take_shared();
+            let pending = state.session.pending();
+            let returning = state.session.keep_shared_spilled();
+            if 0 < returning {
+                // Should the node stop before they are given away, the session ends anew.
+                (state.is_returning, state.ends_at) = (true, Some(now));
+                state.on_other_head();
+            }
+            state.waiting.account().remove(Departure::Returned, shared.len());
+            state.waiting.on_dropped(DropReason::SessionEnded, pending - returning);
+            (true, Some((state.session.subscriptions().collect::<Vec<_>>(), shared, pending, state.epoch)))
+        });
+        let epoch = left.as_ref().map(|(.., epoch)| *epoch);
+        if let Some((subscriptions, shared, pending, _)) = left {
+            self.wills.publish_pending(now, client, generation, burst);
+            burst.spend(SESSION_WORK + subscriptions.len() * SUBSCRIPTION_WORK + pending);
+            for subscription in &subscriptions {
+                self.subscribe.remove_subscription(client, &subscription.filter);
+            }
+            self.context.metrics.sessions.dec();
+            self.dispatcher.redispatch(now, shared, burst);
+            if client.with_state(|state| state.is_returning) {
+                self.dispatcher.redispatch_later(client, None, 0);
+            }
+        }
+        if is_gone {
+            self.clients.remove(client);
+        }
+        if let Some(epoch) = epoch {
+            self.wills.on_session_gone(now, client.id(), epoch);
+        }
+        drop(client.with_state(ClientState::end_will));
+    }
+
+    /// The node stops: closes the client's connection with 0x8B. A session that ends with the node's memory has its Will
+    /// published now, delayed or not.
+    pub(super) fn on_shutdown(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
+        let _last_publishes = self.clients.last_publishes(client);
+        let farewell = client
+            .with_state(|state| state.detach(now, Closing::Ended, Some(ReasonCode::ServerShuttingDown)));
+        if let Some(farewell) = farewell {
+            self.context.metrics.connections.dec();
+            match farewell.will {
+                Some((will, at)) if now < at && self.clients.is_kept(client) => client.with_state(|state| {
+                    self.wills.keep_pending(state, will, Some(at));
+                }),
+                Some((will, _)) => self.wills.publish(now, client.id(), &will, burst),
+                None => {}
+            }
+            client.with_state(|state| {
+                state.ends_at = farewell.ends_at;
+                state.on_other_head();
+            });
+        }
+        if !self.clients.is_kept(client) {
+            self.wills.publish_pending(now, client, client.generation(), burst);
+        }
+        self.wills.replicate(now, client.id());
+    }
+
+    /// The session is about to end because its client has not come back, unless it has.
+    fn note_expired(&self, now: Instant, client: &Client, generation: Generation) {
+        let subscriptions = client.with_state(|state| {
+            let ends = state.is_here() && !state.ended && state.generation == generation;
+            ends.then(|| state.session.subscriptions().count())
+        });
+        let Some(subscriptions) = subscriptions else { return };
+        self.context.metrics.sessions_expired.inc();
+        self.expired.lock().add(ExpiredSession { client: client.id().clone(), at: now, subscriptions });
+    }
+
+    /// The client's last expired session, if it is still remembered.
+    pub(super) fn find_expired(&self, client: &ClientId) -> Option<ExpiredSession> {
+        self.expired.lock().find(client).cloned()
+    }
+}

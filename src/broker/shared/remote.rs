@@ -1,0 +1,263 @@
+//! Shared subscriptions with members on several nodes: one of them, wherever it is, gets each message.
+//!
+//! The node where a message is published chooses the node, and cares for the message until that one has seen to it. A
+//! message whose member or node goes is chosen for again by whoever had chosen, among all members that are left.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::{Ask, Dispatcher};
+use crate::broker::clients::Burst;
+use crate::broker::strategy::{MessageKey, Pick, lane, pick};
+use crate::cluster::{
+    Cluster, GroupSnapshot, GroupState, Members, NodeId, Purpose, Rejections, RemoteGroup, SharedDelivery,
+    SpooledMessage, Takers,
+};
+use crate::log_position::LogPosition;
+use crate::message::{MessageId, Publication, Qos, Receipt, Room};
+use crate::metrics::DropReason;
+use crate::session::{Copies, Returned};
+use crate::topic::SubscriptionFilter;
+
+/// What a message that was given to somebody before brings along.
+#[derive(Default)]
+pub(in crate::broker) struct DispatchState {
+    /// Those that did not take it.
+    tried: Rejections,
+    /// To be held until somebody has seen to it.
+    pub(super) receipt: Option<Arc<Receipt>>,
+}
+
+impl Dispatcher {
+    /// Gives a message to one member of a group, here or elsewhere.
+    pub(in crate::broker) fn deliver_in_cluster(
+        &self,
+        now: Instant,
+        cluster: &Arc<Cluster>,
+        copies: &mut Copies<'_>,
+        group: &RemoteGroup,
+        care: DispatchState,
+        burst: &mut Burst,
+    ) {
+        let DispatchState { mut tried, mut receipt } = care;
+        let (share, me) = (&group.share, cluster.identity().id);
+        let has_own = self.subscriptions.has_members(share);
+        let chooser = self.subscriptions.chooser();
+        let hand = hand(copies.publication());
+        let mut roll = cluster.shared().next_snapshot(group, has_own, lane(chooser, hand));
+        let mut was_tried = !tried.is_empty();
+        while let Some(Pick { node, least }) =
+            pick(chooser, hand, copies.publication().qos, me, &roll, &tried)
+        {
+            if node != me {
+                let order =
+                    SharedDelivery { share: Arc::clone(share), message: copies.message(), tried, receipt };
+                match cluster.shared().deliver(now, node, least, order, burst.links()) {
+                    Ok(()) => return,
+                    Err(order) => SharedDelivery { tried, receipt, .. } = order,
+                }
+                // It cannot be reached, whatever its members could take.
+                was_tried = true;
+                roll.views.retain(|view| view.node != node);
+                continue;
+            }
+            let ask = Ask { least, receipt: receipt.as_ref() };
+            match self.place(now, copies, share, ask, burst) {
+                Some(placed) => {
+                    let is_wanted = || !was_tried && cluster.shared().has_connected(group);
+                    return self.on_placed(now, placed, share, is_wanted, burst);
+                }
+                None => tried.note(me, least),
+            }
+        }
+        let reason = match group.away.filter(|_| copies.publication().qos != Qos::AtMostOnce) {
+            Some(away) => {
+                if cluster.shared().spool_for_group(away, share, &copies.message(), burst.links()) {
+                    self.context.drop_when_written(receipt);
+                    return;
+                }
+                DropReason::SpoolFull
+            }
+            None if group.nodes.is_empty() => DropReason::SessionEnded,
+            // The nodes have as many messages as are kept for them until they have seen to them. They decide about one more that
+            // nobody has to keep.
+            None if copies.publication().qos == Qos::AtMostOnce => {
+                if cluster.shared().deliver_untracked(now, group, copies.publication(), burst.links()) {
+                    return;
+                }
+                DropReason::LinkFull
+            }
+            // Any other one waits for them, as for nodes that are away.
+            None if group.nodes.iter().any(|node| {
+                cluster.shared().spool_for_group(*node, share, &copies.message(), burst.links())
+            }) =>
+            {
+                self.context.drop_when_written(receipt);
+                return;
+            }
+            // Nobody could be reached, and there are members all the same.
+            None => DropReason::LinkFull,
+        };
+        self.context.metrics.dropped(reason).inc();
+    }
+
+    /// Takes a message that a peer gives to one of this node's members, or refuses it.
+    pub(in crate::broker) fn take_delivery(
+        &self,
+        now: Instant,
+        id: MessageId,
+        share: &Arc<SubscriptionFilter>,
+        ask: Ask<'_>,
+        publication: &Publication<'_>,
+        burst: &mut Burst,
+    ) {
+        let mut copies = Copies::new(*publication, now, 1).named(Some(id));
+        match self.place(now, &mut copies, share, ask, burst) {
+            Some(placed) => {
+                self.on_placed(now, placed, share, || self.has_connected_elsewhere(share), burst);
+            }
+            None => {
+                let best = self.subscriptions.best_room(share, publication.qos);
+                ask.receipt.into_iter().for_each(|receipt| receipt.refuse(best));
+                self.context.cluster.iter().for_each(|cluster| cluster.shared().retell(share));
+            }
+        }
+    }
+
+    /// Takes a message that has waited for this node's members of a group. Without any, it waits for another node that has
+    /// some; so it is on a disk all the time. Who has members does not pass it on, or it might never end.
+    pub(in crate::broker) fn take_spooled_delivery(
+        &self,
+        now: Instant,
+        id: MessageId,
+        share: &Arc<SubscriptionFilter>,
+        publication: &Publication<'_>,
+        burst: &mut Burst,
+    ) {
+        let Some(cluster) = &self.context.cluster else { return };
+        let mut copies = Copies::new(*publication, now, 1).named(Some(id));
+        if let Some(placed) = self.place(now, &mut copies, share, Ask::FORCED, burst) {
+            return self.on_placed(now, placed, share, || cluster.shared().has_ready(share), burst);
+        }
+        let group = cluster.routing().remote_group(share);
+        let reason = match group.nodes.first().copied().or(group.away) {
+            Some(node) if cluster.shared().spool_for_group(node, share, &copies.message(), burst.links()) => {
+                return;
+            }
+            Some(_) => DropReason::SpoolFull,
+            None => DropReason::SessionEnded,
+        };
+        self.context.metrics.dropped(reason).inc();
+    }
+
+    /// Chooses again for a message that a member did not get: it has left, or its session has ended.
+    pub(super) fn redispatch_in_cluster(
+        &self,
+        now: Instant,
+        cluster: &Arc<Cluster>,
+        returned: Returned,
+        tried: Rejections,
+        burst: &mut Burst,
+    ) {
+        let Returned { share, message, receipt } = returned;
+        let group = cluster.routing().remote_group(&share);
+        let mut copies = Copies::of(&message, now);
+        self.deliver_in_cluster(now, cluster, &mut copies, &group, DispatchState { tried, receipt }, burst);
+    }
+
+    /// Whether a member at another node is believed to be connected.
+    pub(super) fn has_connected_elsewhere(&self, share: &SubscriptionFilter) -> bool {
+        let Some(cluster) = &self.context.cluster else { return false };
+        let group = cluster.routing().remote_group(&Arc::new(share.clone()));
+        cluster.shared().has_connected(&group)
+    }
+
+    /// What each group that matches would choose now, and from what, as far as it has members at other nodes.
+    pub(in crate::broker) fn foresee(&self, publication: &Publication<'_>) -> Vec<Foreseen> {
+        let Some(cluster) = &self.context.cluster else { return Vec::new() };
+        let (me, chooser, hand) = (cluster.identity().id, self.subscriptions.chooser(), hand(publication));
+        let foreseen = |group: RemoteGroup| {
+            let has_own = self.subscriptions.has_members(&group.share);
+            let roll = cluster.shared().peek_snapshot(&group, has_own, lane(chooser, hand));
+            let chosen = pick(chooser, hand, publication.qos, me, &roll, &Rejections::default())?;
+            Some(Foreseen { share: group.share, roll, node: chosen.node })
+        };
+        cluster
+            .routing()
+            .remote_groups(publication.topic, publication.qos)
+            .into_iter()
+            .filter_map(foreseen)
+            .collect()
+    }
+}
+
+/// The node that a group would choose.
+pub(in crate::broker) struct Foreseen {
+    pub(in crate::broker) share: Arc<SubscriptionFilter>,
+    pub(in crate::broker) roll: GroupSnapshot,
+    pub(in crate::broker) node: NodeId,
+}
+
+fn hand<'a>(publication: &Publication<'a>) -> MessageKey<'a> {
+    MessageKey { publisher: publication.publisher.unwrap_or_default(), topic: publication.topic.as_str() }
+}
+
+impl Members for Dispatcher {
+    fn states(&self) -> Vec<(SubscriptionFilter, GroupState)> {
+        self.subscriptions.group_states()
+    }
+
+    fn dispatch_again(&self, now: Instant, orders: Vec<SharedDelivery>) {
+        let Some(cluster) = &self.context.cluster else { return };
+        let mut burst = Burst::default();
+        burst.links().promise_room(); // The node's memory has had them all the time.
+        for SharedDelivery { share, message, tried, receipt } in orders {
+            let returned = Returned { share, message, receipt };
+            self.redispatch_in_cluster(now, cluster, returned, tried, &mut burst);
+        }
+        burst.flush(&self.context);
+    }
+
+    fn take_kept(
+        &self,
+        now: Instant,
+        messages: &[SpooledMessage],
+        takers: Takers,
+        let_go: &mut dyn FnMut(Option<LogPosition>),
+    ) {
+        let Some(cluster) = &self.context.cluster else { return };
+        let mut burst = Burst::default();
+        {
+            let _transaction = self.context.transaction();
+            let node = cluster.identity().id.as_u128();
+            let mut take = |SpooledMessage { mark, seq, message, purpose, .. }: &SpooledMessage| {
+                let Purpose::Share(share) = purpose else { return false };
+                let id = MessageId { node, incarnation: mark.incarnation, seq: *seq };
+                let mut copies = Copies::new(message.publication(), now, 1).named(Some(id));
+                let mut place = |least| {
+                    self.place(now, &mut copies, share, Ask { least, receipt: None }, &mut burst).is_some()
+                };
+                if place(takers.least) {
+                    return true;
+                }
+                match takers.elsewhere {
+                    Some(node) => cluster.shared().spool_for_group(node, share, message, burst.links()),
+                    // When a member has nothing to do it is this one that cannot be sent: dropped, and counted.
+                    None => {
+                        self.subscriptions.best_room(share, message.qos()) == Room::Now && place(Room::Full)
+                    }
+                }
+            };
+            let_go(messages.iter().take_while(|message| take(message)).last().map(|last| last.mark));
+        }
+        burst.flush(&self.context);
+    }
+
+    fn on_open(&self, now: Instant, shares: &[SubscriptionFilter]) {
+        let mut burst = Burst::default();
+        for share in shares {
+            self.on_joined(now, share, &mut burst);
+        }
+        burst.flush(&self.context);
+    }
+}

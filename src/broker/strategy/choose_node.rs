@@ -1,0 +1,344 @@
+//! Which node's members of a shared subscription get a message. Pure: it sees how members stand, no clients and no links.
+//!
+//! The node is chosen here, in proportion to its members, and its member there, by the same strategy. As on one node, a
+//! member that could take the message at once goes before one that is busy, and that before one that is away; only then
+//! the strategy decides. What is known of other nodes may be wrong, so who refuses is not asked for the same again, and
+//! nobody is left out before it was asked for a place in a queue at least.
+
+use std::hash::BuildHasher as _;
+
+use foldhash::quality::FixedState;
+
+use super::{Chooser, MessageKey, PUBLISHER_TURNS, below, mix};
+use crate::broker::settings::SharedStrategy;
+use crate::cluster::{GroupSnapshot, GroupState, NodeId, NodeLoad, Rejections};
+use crate::message::{Qos, Room};
+
+/// All nodes have to agree on whose a key is.
+const SEED_OF_ALL: u64 = 0x464c_4f43_4b4d_5121;
+
+/// Who is asked, and for what.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::broker) struct Pick {
+    pub(in crate::broker) node: NodeId,
+    /// The least place that a member must have.
+    pub(in crate::broker) least: Room,
+}
+
+/// In which lane a publisher's messages are counted.
+pub(in crate::broker) fn lane(chooser: Chooser, hand: MessageKey<'_>) -> usize {
+    match chooser.strategy {
+        SharedStrategy::RoundRobin => {
+            let hash = FixedState::with_seed(chooser.seed).hash_one(hand.publisher);
+            (hash % PUBLISHER_TURNS as u64) as usize
+        }
+        _ => 0,
+    }
+}
+
+/// The node to ask next; `None` when all have been asked for everything.
+pub(in crate::broker) fn pick(
+    chooser: Chooser,
+    hand: MessageKey<'_>,
+    qos: Qos,
+    me: NodeId,
+    roll: &GroupSnapshot,
+    tried: &Rejections,
+) -> Option<Pick> {
+    let hope = |view: &NodeLoad| hope(&view.state, qos, tried.of(view.node));
+    let least = roll.views.iter().filter_map(hope).max()?;
+    let able = roll.views.iter().filter(|view| hope(view) == Some(least));
+    let candidate =
+        |view: &NodeLoad| NodeCandidate { view: *view, weight: view.state.count(least, qos).max(1) };
+    let candidates: Vec<NodeCandidate> = able.map(candidate).collect();
+    // Without another wish, publishers of different nodes and lanes begin at different members.
+    let offset = (chooser.seed >> 32) as u32;
+    let ticket = roll.ticket.wrapping_add(offset).wrapping_add(lane(chooser, hand) as u32);
+    let node = match chooser.strategy {
+        SharedStrategy::RoundRobin | SharedStrategy::RoundRobinPerGroup => turn(&candidates, ticket.into()),
+        SharedStrategy::Random => {
+            let total = candidates.iter().map(|it| it.weight).sum::<u64>();
+            turn(&candidates, below(mix(chooser.seed, roll.ticket.into()), total as usize) as u64)
+        }
+        SharedStrategy::Local => match candidates.iter().find(|it| it.view.node == me) {
+            Some(own) => own.view.node,
+            None => turn(&candidates, ticket.into()),
+        },
+        SharedStrategy::Sticky => {
+            let oldest = candidates.iter().min_by_key(|it| (since(&it.view.state), it.view.node));
+            oldest?.view.node
+        }
+        SharedStrategy::HashClientId => home(&candidates, hand.publisher)?,
+        SharedStrategy::HashTopic => home(&candidates, hand.topic)?,
+        SharedStrategy::LeastInflight => idlest(&candidates, ticket.into())?,
+    };
+    Some(Pick { node, least })
+}
+
+#[derive(Clone, Copy, Debug)]
+struct NodeCandidate {
+    view: NodeLoad,
+    /// Members that have such a place; 1 at least.
+    weight: u64,
+}
+
+/// The best place that a node may still have for a message, as far as is known; `None` when it was asked for anything.
+fn hope(state: &GroupState, qos: Qos, tried: Option<Room>) -> Option<Room> {
+    // What is known may be old: whoever is believed to have no place is asked for the queue of somebody who is away.
+    let believed = state.best(qos).max(Room::Away);
+    match tried {
+        None => Some(believed),
+        Some(tried) => Some(believed.min(tried.below()?)),
+    }
+}
+
+/// Nobody is connected, as far as is known: last of all.
+fn since(state: &GroupState) -> u64 {
+    if state.since == 0 { u64::MAX } else { state.since }
+}
+
+/// Every member has its turn.
+fn turn(candidates: &[NodeCandidate], ticket: u64) -> NodeId {
+    let total = candidates.iter().map(|it| it.weight).sum::<u64>();
+    let mut turn = ticket % total;
+    for candidate in candidates {
+        if turn < candidate.weight {
+            return candidate.view.node;
+        }
+        turn -= candidate.weight;
+    }
+    candidates[candidates.len() - 1].view.node
+}
+
+/// The node of a key: the same for all nodes that know the same, and another one for as few keys as possible when members
+/// come and go. Weighted rendezvous hashing.
+fn home(candidates: &[NodeCandidate], key: &str) -> Option<NodeId> {
+    let hasher = FixedState::with_seed(SEED_OF_ALL);
+    let score = |candidate: &NodeCandidate| {
+        let hash = hasher.hash_one((key, candidate.view.node.as_u128()));
+        // Above 0 and below 1.
+        let uniform = ((hash >> 11) as f64 + 0.5) / (1_u64 << 53) as f64;
+        // Those that are busy count as well, so that keys stay where they are while a member is.
+        let weight = candidate.view.state.connected().max(candidate.weight);
+        -uniform.ln() / weight as f64
+    };
+    let best = candidates.iter().min_by(|a, b| score(a).total_cmp(&score(b)));
+    best.map(|candidate| candidate.view.node)
+}
+
+/// The node whose members have least to get through, each of them; equals take turns.
+fn idlest(candidates: &[NodeCandidate], ticket: u64) -> Option<NodeId> {
+    // Compared crosswise, so that nothing is rounded.
+    let is_less = |a: &NodeCandidate, b: &NodeCandidate| {
+        let cross = |load: u64, weight: u64| u128::from(load) * u128::from(weight);
+        cross(a.view.state.load, b.weight).cmp(&cross(b.view.state.load, a.weight))
+    };
+    let least = candidates.iter().min_by(|a, b| is_less(a, b))?;
+    let equals: Vec<NodeCandidate> =
+        candidates.iter().filter(|it| is_less(it, least).is_eq()).copied().collect();
+    Some(turn(&equals, ticket))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use proptest::prelude::*;
+
+    use super::super::choose_member::{MemberCandidate as Member, Turns};
+    use super::*;
+
+    fn node(number: usize) -> NodeId {
+        NodeId::new(number as u128 + 1)
+    }
+
+    /// Nodes with members that are all there, each with its own seed, tickets and turns.
+    struct Flock {
+        strategy: SharedStrategy,
+        members: Vec<u32>,
+        tickets: BTreeMap<(usize, usize), u32>,
+        turns: Vec<Turns>,
+        /// What the members of each node have to get through.
+        loads: Vec<Vec<u32>>,
+    }
+
+    impl Flock {
+        fn new(strategy: SharedStrategy, members: &[u32]) -> Self {
+            Self {
+                strategy,
+                members: members.to_vec(),
+                tickets: BTreeMap::new(),
+                turns: members.iter().map(|_| Turns::new()).collect(),
+                loads: members.iter().map(|count| vec![0; *count as usize]).collect(),
+            }
+        }
+
+        fn chooser(&self, at: usize) -> Chooser {
+            Chooser { strategy: self.strategy, seed: mix(99, at as u64) }
+        }
+
+        /// The place of the member that gets a message that is published at a node.
+        fn publish(&mut self, at: usize, publisher: &str, topic: &str) -> (usize, usize) {
+            let hand = MessageKey { publisher, topic };
+            let chooser = self.chooser(at);
+            let ticket = self.tickets.entry((at, lane(chooser, hand))).or_default();
+            *ticket += 1;
+            let view = |(place, count): (usize, &u32)| {
+                let load = self.loads[place].iter().map(|load| u64::from(*load)).sum();
+                let since = 100 - place as u64;
+                let state = GroupState { ready: *count, load, since, ..GroupState::default() };
+                NodeLoad { node: node(place), state }
+            };
+            let views = self.members.iter().enumerate().filter(|(_, count)| **count > 0).map(view).collect();
+            let roll = GroupSnapshot { views, ticket: *ticket };
+            let picked =
+                pick(chooser, hand, Qos::AtLeastOnce, node(at), &roll, &Rejections::default()).unwrap();
+            assert_eq!(picked.least, Room::Now);
+            let to = (0..self.members.len()).find(|place| node(*place) == picked.node).unwrap();
+            let look = |place: usize| Member { room: Room::Now, load: self.loads[to][place] };
+            let choice = self.turns[to].choose(self.chooser(to), hand, &(self.members[to] as usize, look));
+            self.loads[to][choice.place] += 1;
+            (to, choice.place)
+        }
+
+        /// How many messages each member of the flock got, when so many are published at each node in turn.
+        fn run(&mut self, messages: usize, publishers: usize, topics: usize) -> Vec<usize> {
+            let mut counts: Vec<Vec<usize>> =
+                self.members.iter().map(|count| vec![0; *count as usize]).collect();
+            for message in 0..messages {
+                let at = message % self.members.len();
+                let publisher = format!("publisher {}", message % publishers);
+                let (to, place) = self.publish(at, &publisher, &format!("topic/{}", message % topics));
+                counts[to][place] += 1;
+            }
+            counts.concat()
+        }
+    }
+
+    fn ratio(counts: &[usize]) -> f64 {
+        *counts.iter().max().unwrap() as f64 / *counts.iter().min().unwrap() as f64
+    }
+
+    /// Of the counts against equal shares.
+    fn chi_square(counts: &[usize]) -> f64 {
+        let share = counts.iter().sum::<usize>() as f64 / counts.len() as f64;
+        counts.iter().map(|count| (*count as f64 - share).powi(2) / share).sum()
+    }
+
+    /// Every member of the flock gets its share, however the members are spread over the nodes and wherever messages
+    /// are published.
+    #[test]
+    fn members_of_all_nodes_get_equal_shares() {
+        const SPREADS: &[&[u32]] = &[&[1, 1, 1], &[5, 1, 2], &[0, 3, 4], &[10, 0, 1, 7, 2]];
+        for spread in SPREADS {
+            let members = spread.iter().sum::<u32>() as usize;
+            let check = |strategy, ratio_max: f64| {
+                let counts = Flock::new(strategy, spread).run(members * 1_000, 7, 1);
+                assert!(ratio(&counts) <= ratio_max, "{strategy:?} {spread:?}: {counts:?}");
+            };
+            check(SharedStrategy::RoundRobin, 1.05);
+            check(SharedStrategy::RoundRobinPerGroup, 1.01);
+            check(SharedStrategy::LeastInflight, 1.01);
+            let counts = Flock::new(SharedStrategy::Random, spread).run(members * 1_000, 7, 1);
+            // One in a thousand would be above it with up to 19 degrees of freedom.
+            assert!(chi_square(&counts) < 43.8, "{spread:?}: {counts:?}");
+            for strategy in [SharedStrategy::HashClientId, SharedStrategy::HashTopic] {
+                // Keys have a member each, so it is they that are spread.
+                let counts = Flock::new(strategy, spread).run(members * 1_000, members * 200, members * 200);
+                assert!(ratio(&counts) < 1.7, "{strategy:?} {spread:?}: {counts:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_has_one_member_wherever_it_is_published() {
+        for (strategy, keys) in [
+            (SharedStrategy::Sticky, 1),
+            (SharedStrategy::HashTopic, 200),
+            (SharedStrategy::HashClientId, 200),
+        ] {
+            let mut flock = Flock::new(strategy, &[3, 1, 4]);
+            let mut homes: BTreeMap<usize, BTreeSet<(usize, usize)>> = BTreeMap::new();
+            for message in 0..1_200 {
+                let text = (message / 3 % 200).to_string();
+                let home = flock.publish(message % 3, &text, &text);
+                homes.entry(message / 3 % keys).or_default().insert(home);
+            }
+            assert!(homes.values().all(|homes| homes.len() == 1), "{strategy:?}: {homes:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_keeps_messages_to_itself_where_members_are_local() {
+        let mut flock = Flock::new(SharedStrategy::Local, &[2, 1, 0]);
+        for message in 0..30 {
+            let (to, _) = flock.publish(message % 3, "p", "t");
+            assert!(to == message % 3 || message % 3 == 2);
+        }
+    }
+
+    /// One more member somewhere takes its share of the keys, and no key moves between the others.
+    #[test]
+    fn a_new_member_moves_keys_to_its_own_node_only() {
+        let home = |counts: &[u32], key: &str| {
+            let view = |(place, count): (usize, &u32)| {
+                let state = GroupState { ready: *count, since: 1, ..GroupState::default() };
+                NodeLoad { node: node(place), state }
+            };
+            let roll = GroupSnapshot { views: counts.iter().enumerate().map(view).collect(), ticket: 0 };
+            let chooser = Chooser { strategy: SharedStrategy::HashTopic, seed: 1 };
+            let hand = MessageKey { publisher: "", topic: key };
+            pick(chooser, hand, Qos::AtLeastOnce, node(0), &roll, &Rejections::default()).unwrap().node
+        };
+        let mut moved = 0;
+        for key in 0..3_000 {
+            let key = key.to_string();
+            let (before, after) = (home(&[2, 2, 2], &key), home(&[2, 3, 2], &key));
+            assert!(before == after || after == node(1), "{key}");
+            moved += usize::from(before != after);
+        }
+        assert!((150..450).contains(&moved), "2/21 of the keys, and not {moved} of 3,000");
+    }
+
+    fn states() -> impl Strategy<Value = Vec<GroupState>> {
+        let state = (0..3_u32, 0..3_u32, 0..3_u32, 0..3_u32, 0..20_u64, 0..5_u64).prop_map(
+            |(ready, busy, away, full, load, since)| GroupState { ready, busy, away, full, load, since },
+        );
+        proptest::collection::vec(state, 1..6)
+    }
+
+    proptest! {
+        /// Nobody is asked twice for the same, better places are asked for first, and everybody is asked for everything
+        /// before a message is given up.
+        #[test]
+        fn all_nodes_are_asked_from_the_best_place_down(
+            states in states(),
+            (_, strategy) in proptest::sample::select(SharedStrategy::WORDS),
+            qos in 0..3_u8,
+            ticket in any::<u32>(),
+        ) {
+            let qos = Qos::from_u8(qos).unwrap();
+            let view = |(place, state): (usize, &GroupState)| NodeLoad { node: node(place), state: *state };
+            let roll = GroupSnapshot { views: states.iter().enumerate().map(view).collect(), ticket };
+            let chooser = Chooser { strategy, seed: 5 };
+            let hand = MessageKey { publisher: "p", topic: "t" };
+            let mut tried = Rejections::default();
+            let mut asked = BTreeSet::new();
+            let mut least_before = Room::Now;
+            let best = states.iter().map(|state| state.best(qos)).max().unwrap();
+            while let Some(Pick { node, least }) = pick(chooser, hand, qos, node(0), &roll, &tried) {
+                if asked.is_empty() {
+                    prop_assert_eq!(least, best.max(Room::Away));
+                }
+                prop_assert!(least <= least_before, "from the best down");
+                prop_assert!(asked.insert((node, least)), "once");
+                tried.note(node, least);
+                least_before = least;
+            }
+            for place in 0..states.len() {
+                prop_assert!(asked.contains(&(node(place), Room::Away)));
+                prop_assert!(asked.contains(&(node(place), Room::Full)));
+            }
+        }
+    }
+}

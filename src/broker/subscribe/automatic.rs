@@ -1,0 +1,139 @@
+//! Subscriptions that every client is given when it connects: `[[auto_subscribe]]`.
+//!
+//! They are made behind the CONNACK, as if the client had asked for them, and are the client's like others: they
+//! count, are advertised to peers, and end with UNSUBSCRIBE. Nothing waits for the peers.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing::{debug, warn};
+
+use super::SubscribeHandler;
+use super::replay::Replayer;
+use crate::broker::access::may_have;
+use crate::broker::clients::{Attached, Burst, Client};
+use crate::broker::context::Context;
+use crate::broker::settings::AutoSubscription;
+use crate::broker::shared::Dispatcher;
+use crate::codec::ReasonCode;
+use crate::metrics::ReasonLabel;
+use crate::session::Subscription;
+use crate::topic::{FilterTemplateError, SubscriptionFilter, Unfilled, Whose};
+
+/// Between two warnings: a thousand clients with one bad name are one fault.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+/// The subscriptions, and when somebody was last told that a client could not have one.
+pub(in crate::broker) struct AutoSubscriber {
+    context: Context,
+    dispatcher: Arc<Dispatcher>,
+    replayer: Arc<Replayer>,
+    subscribe: Arc<SubscribeHandler>,
+    templates: Vec<AutoSubscription>,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl AutoSubscriber {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        dispatcher: &Arc<Dispatcher>,
+        replayer: &Arc<Replayer>,
+        subscribe: &Arc<SubscribeHandler>,
+        templates: Vec<AutoSubscription>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            dispatcher: Arc::clone(dispatcher),
+            replayer: Arc::clone(replayer),
+            subscribe: Arc::clone(subscribe),
+            templates,
+            warned_at: Mutex::default(),
+        }
+    }
+
+    /// Makes the subscriptions of a client that has just connected, as far as its name and the limits allow it.
+    pub(in crate::broker) fn subscribe(&self, now: Instant, attached: &Attached, burst: &mut Burst) {
+        let Attached { client, generation } = attached;
+        let mut refused = None;
+        let mut made = Vec::new();
+        for automatic in &self.templates {
+            let subscription = match self.automatic_subscription(attached, automatic) {
+                Ok(Some(subscription)) => subscription,
+                Ok(None) => continue,
+                Err(problem) => {
+                    refused = Some(problem);
+                    continue;
+                }
+            };
+            match self.subscribe.add_subscription(client, *generation, &subscription) {
+                Ok(_) if subscription.filter.share().is_some() => {
+                    self.dispatcher.on_joined(now, &subscription.filter, burst);
+                }
+                Ok(_) => made.push(subscription.filter),
+                Err(ReasonCode::QuotaExceeded) => {
+                    refused = Some(self.refuse_automatic(
+                        &"the client has too many subscriptions, or another client holds this one",
+                    ));
+                }
+                Err(_) => return, // The connection is gone already.
+            }
+        }
+        self.replayer.start(now, client, *generation, &made);
+        if let Some(problem) = refused {
+            if self.may_warn(now) {
+                warn!(client = %client.id(), problem, "a client could not be subscribed automatically");
+            } else {
+                debug!(client = %client.id(), problem, "a client could not be subscribed automatically");
+            }
+        }
+    }
+
+    /// Whether the client has no subscriptions but those that are made for it.
+    pub(in crate::broker) fn has_only_automatic(&self, client: &Client) -> bool {
+        client.with_state(|state| {
+            let user: Option<Arc<str>> = state.session.user().cloned();
+            let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
+            let filled = self.templates.iter().map(|it| it.filter.fill(&whose));
+            let automatic: Vec<SubscriptionFilter> = filled.filter_map(Result::ok).collect();
+            state.session.subscriptions().all(|it| automatic.contains(&it.filter))
+        })
+    }
+
+    /// What the client is to have; `None` when that is for clients with a User Name and it has none. A filter that
+    /// the session has already keeps the options that it has.
+    fn automatic_subscription(
+        &self,
+        attached: &Attached,
+        automatic: &AutoSubscription,
+    ) -> Result<Option<Subscription>, String> {
+        let client = &attached.client;
+        let made = client.with_state(|state| {
+            let user: Option<Arc<str>> = state.session.user().cloned();
+            let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
+            let filter = match automatic.filter.fill(&whose) {
+                Ok(filter) => filter,
+                Err(FilterTemplateError::Unfilled(Unfilled::Nameless)) => return Ok(None),
+                Err(error) => return Err(error.to_string()),
+            };
+            let granted = state.session.may_have(filter, automatic.options);
+            let granted = granted.and_then(|it| may_have(state.rights.as_deref(), &it).map(|()| it));
+            granted.map(Some).map_err(|reason| reason.name().to_owned())
+        });
+        made.map_err(|problem| self.refuse_automatic(&problem))
+    }
+
+    fn refuse_automatic(&self, problem: &dyn std::fmt::Display) -> String {
+        self.context.metrics.filters_refused.get_or_create(&ReasonLabel { reason: "automatic" }).inc();
+        problem.to_string()
+    }
+
+    fn may_warn(&self, now: Instant) -> bool {
+        let mut warned_at = self.warned_at.lock();
+        let may = warned_at.is_none_or(|at| WARNING_PAUSE <= now.saturating_duration_since(at));
+        if may {
+            *warned_at = Some(now);
+        }
+        may
+    }
+}

@@ -1,0 +1,207 @@
+//! Retained messages for new subscriptions where each node keeps those alone that were published there: every node is
+//! asked, and when all have answered, or the window is over, the replay goes on with the newest of each topic.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::broker::clients::Client;
+use crate::broker::context::Context;
+use crate::broker::retained::{CatchUp, Retained, SharedFetch};
+use crate::cluster::retained::{Fetch, NoRoom, Room};
+use crate::cluster::{NodeId, Stamp};
+use crate::message::Publication;
+use crate::topic::{SubscriptionFilter, TopicFilter, TopicName};
+
+/// Questions that are asked at once; further ones wait for their turn, and their window begins with it.
+const RUNNING_MAX: usize = 256;
+
+/// Who has a question, and what it is.
+struct QueuedFetch {
+    filter: TopicFilter,
+    fetch: Weak<Mutex<Fetch>>,
+    client: Weak<Client>,
+}
+
+/// A question that was asked.
+struct RunningFetch {
+    fetch: Weak<Mutex<Fetch>>,
+    client: Weak<Client>,
+    /// The end of its window.
+    until: Instant,
+}
+
+/// All questions of this node.
+#[derive(Default)]
+struct Fetches {
+    waiting: VecDeque<QueuedFetch>,
+    /// How many may wait before those are looked for that nobody has any longer.
+    waiting_max: usize,
+    running: BTreeMap<u64, RunningFetch>,
+}
+
+impl Fetches {
+    /// Never holds more than twice as many as there are replays, and some.
+    fn wait(&mut self, question: QueuedFetch) {
+        if self.waiting_max <= self.waiting.len() {
+            self.waiting.retain(|question| 0 < question.fetch.strong_count());
+            self.waiting_max = 2 * self.waiting.len() + RUNNING_MAX;
+        }
+        self.waiting.push_back(question);
+    }
+}
+
+/// Asks other nodes for the retained messages of new subscriptions.
+pub(in crate::broker) struct Fetcher {
+    context: Context,
+    catch_up: Arc<CatchUp>,
+    retained: Arc<Retained>,
+    /// Questions of new subscriptions to the other nodes.
+    fetches: Mutex<Fetches>,
+}
+
+impl Fetcher {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        catch_up: &Arc<CatchUp>,
+        retained: &Arc<Retained>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            catch_up: Arc::clone(catch_up),
+            retained: Arc::clone(retained),
+            fetches: Mutex::default(),
+        }
+    }
+
+    /// The question that a new subscription has for the other nodes, if it has one. What arrives live counts from now on.
+    pub(super) fn new_fetch(&self, filter: &SubscriptionFilter) -> Option<SharedFetch> {
+        // What begins with `$` each node says of itself.
+        if !self.retained.is_fetched() || filter.filter.as_str().starts_with('$') {
+            return None;
+        }
+        let settings = self.retained.settings();
+        let room = Room { topics: settings.messages_max, bytes: settings.bytes_max.min(settings.memory_max) };
+        let fetch = Arc::new(Mutex::new(Fetch::new(room)));
+        self.retained.follow(&filter.filter, &fetch);
+        Some(fetch)
+    }
+
+    /// Asks it, now or as soon as there is a turn for it.
+    pub(super) fn ask_for_retained(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        filter: &TopicFilter,
+        fetch: &SharedFetch,
+    ) {
+        let question = QueuedFetch {
+            filter: filter.clone(),
+            fetch: Arc::downgrade(fetch),
+            client: Arc::downgrade(client),
+        };
+        self.fetches.lock().wait(question);
+        self.start_fetches(now);
+    }
+
+    /// Asks what waits, as far as there are turns and this node has met the others.
+    pub(super) fn start_fetches(&self, now: Instant) {
+        let Some(cluster) = &self.context.cluster else { return };
+        if !self.catch_up.is_done() {
+            return;
+        }
+        loop {
+            let question = {
+                let mut fetches = self.fetches.lock();
+                if RUNNING_MAX <= fetches.running.len() {
+                    return;
+                }
+                fetches.waiting.pop_front()
+            };
+            let Some(QueuedFetch { filter, fetch, client }) = question else { return };
+            // Its client may have gone or left the filter.
+            let Some(asking) = fetch.upgrade() else { continue };
+            let until = now + self.retained.settings().window;
+            let mut id = 0;
+            let asked = cluster.retained().fetch_retained(&filter, |begun| {
+                id = begun;
+                self.fetches.lock().running.insert(begun, RunningFetch { fetch, client, until });
+            });
+            let is_done = asking.lock().on_asked(asked);
+            drop(asking);
+            if is_done {
+                self.end_fetch(id); // And not those behind it: they are this loop's.
+            }
+        }
+    }
+
+    /// A part of an answer.
+    pub(in crate::broker) fn on_fetched_message(&self, id: u64, publication: &Publication<'_>, stamp: Stamp) {
+        let fetch = self.fetches.lock().running.get(&id).and_then(|running| running.fetch.upgrade());
+        let Some(fetch) = fetch else { return };
+        let topic = TopicName::from(publication.topic);
+        let taken = fetch.lock().on_found(&topic, stamp, publication.to_message());
+        if taken == Err(NoRoom) {
+            self.context.metrics.retained_refused.inc();
+        }
+    }
+
+    /// The peer has answered this question, or there is no link to it and it answers none.
+    pub(in crate::broker) fn on_fetched_all(&self, now: Instant, peer: NodeId, id: Option<u64>) {
+        let answered: Vec<(u64, SharedFetch)> = {
+            let fetches = self.fetches.lock();
+            let concerned = fetches.running.iter().filter(|(running, _)| id.is_none_or(|id| id == **running));
+            concerned.filter_map(|(id, running)| Some((*id, running.fetch.upgrade()?))).collect()
+        };
+        let over: Vec<u64> =
+            answered.into_iter().filter(|(_, fetch)| fetch.lock().on_done(peer)).map(|(id, _)| id).collect();
+        self.end_fetches(now, &over);
+    }
+
+    /// The peer is sending something long: questions to it have their whole window again.
+    pub(in crate::broker) fn prolong_fetches(&self, now: Instant, peer: NodeId) {
+        let running: Vec<(u64, SharedFetch)> = {
+            let fetches = self.fetches.lock();
+            fetches.running.iter().filter_map(|(id, running)| Some((*id, running.fetch.upgrade()?))).collect()
+        };
+        let until = now + self.retained.settings().window;
+        for (id, _) in running.into_iter().filter(|(_, fetch)| fetch.lock().awaits(peer)) {
+            if let Some(running) = self.fetches.lock().running.get_mut(&id) {
+                running.until = until;
+            }
+        }
+    }
+
+    /// Ends the questions whose window is over, and those that nobody has any longer.
+    pub(in crate::broker) fn on_tick(&self, now: Instant) {
+        let over: Vec<u64> = {
+            let fetches = self.fetches.lock();
+            let is_over = |running: &RunningFetch| running.until <= now || running.fetch.strong_count() == 0;
+            fetches.running.iter().filter(|(_, running)| is_over(running)).map(|(id, _)| *id).collect()
+        };
+        self.end_fetches(now, &over);
+    }
+
+    fn end_fetches(&self, now: Instant, over: &[u64]) {
+        over.iter().for_each(|id| self.end_fetch(*id));
+        if !over.is_empty() {
+            self.start_fetches(now);
+        }
+    }
+
+    fn end_fetch(&self, id: u64) {
+        let ended = self.fetches.lock().running.remove(&id);
+        let Some(RunningFetch { fetch, client, .. }) = ended else { return };
+        if let Some(fetch) = fetch.upgrade() {
+            fetch.lock().close();
+        }
+        if let Some(client) = client.upgrade() {
+            client.with_state(|state| {
+                state.replays.iter_mut().for_each(|replays| replays.on_fetched());
+                state.wake();
+            });
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! SUBSCRIBE and UNSUBSCRIBE: the client's session, this node's index and the cluster's route table in step.
+
+mod automatic;
+mod fetches;
+mod replay;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use super::access::may_have;
+use super::clients::{Burst, Client, Clients, Generation};
+use super::context::Context;
+use super::shared::Dispatcher;
+use super::subscriptions::{Held, Subscriptions};
+use crate::auth::Rights;
+use crate::cluster::{Reach, RouteKey};
+use crate::codec::{PacketId, Qos, ReasonCode, RetainHandling};
+use crate::incidents::Kind;
+use crate::log_position::LogPosition;
+use crate::metrics::ReasonLabel;
+use crate::session::Subscription;
+use crate::topic::SubscriptionFilter;
+pub(super) use automatic::AutoSubscriber;
+pub(super) use fetches::Fetcher;
+pub(super) use replay::Replayer;
+
+/// The user property on a SUBACK that came before every live peer knew the route.
+const REACH_PROPERTY: &str = "flockmq-reached";
+
+/// Adds and removes subscriptions, and advertises their routes.
+pub(super) struct SubscribeHandler {
+    context: Context,
+    subscriptions: Arc<Subscriptions>,
+    clients: Arc<Clients>,
+    dispatcher: Arc<Dispatcher>,
+    replayer: Arc<Replayer>,
+    /// Held while a count of subscriptions is compared with the advertised route and the route is changed, so
+    /// that the last change of the count decides.
+    route_lock: Mutex<()>,
+}
+
+impl SubscribeHandler {
+    pub(super) fn new(
+        context: &Context,
+        subscriptions: &Arc<Subscriptions>,
+        clients: &Arc<Clients>,
+        dispatcher: &Arc<Dispatcher>,
+        replayer: &Arc<Replayer>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            subscriptions: Arc::clone(subscriptions),
+            clients: Arc::clone(clients),
+            dispatcher: Arc::clone(dispatcher),
+            replayer: Arc::clone(replayer),
+            route_lock: Mutex::default(),
+        }
+    }
+
+    pub(super) fn on_subscribe(
+        self: &Arc<Self>,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        packet_id: PacketId,
+        filters: Vec<Result<Subscription, ReasonCode>>,
+        asked: &[&str],
+    ) {
+        let mut codes = Vec::with_capacity(filters.len());
+        let mut known_at: Option<LogPosition> = None;
+        let (mut made, mut joined) = (Vec::new(), Vec::new());
+        let is_frozen = self.clients.is_frozen(client);
+        for filter in filters {
+            let granted = filter.and_then(|subscription| {
+                if is_frozen {
+                    return Err(ReasonCode::QuotaExceeded);
+                }
+                // As after a sequence of SUBSCRIBE packets [MQTT5-3.8.4-5], but what is asked for twice is sent once.
+                let position = self.add_subscription(client, generation, &subscription)?;
+                let is_shared = subscription.filter.share().is_some();
+                if is_shared { &mut joined } else { &mut made }.push(subscription.filter);
+                Ok((granted_code(subscription.options.qos), position))
+            });
+            codes.push(match granted {
+                Ok((code, position)) => {
+                    known_at = known_at.max(position);
+                    code
+                }
+                Err(code) => code,
+            });
+        }
+        for (code, filter) in codes.iter().zip(asked).filter(|(code, _)| code.is_error()) {
+            client.tell(Kind::SubscriptionRefused, code.name(), filter);
+        }
+        let this = Arc::clone(self);
+        let subscriber = Arc::clone(client);
+        let written = self.context.ticket();
+        let acknowledge = move |reach: Reach| {
+            let _transaction = this.context.transaction();
+            this.on_reached(&subscriber, generation, packet_id, &codes, reach);
+            this.clients.hold(&subscriber, generation, written);
+            this.replayer.start(now, &subscriber, generation, &made);
+            let mut burst = Burst::default();
+            joined.iter().for_each(|share| this.dispatcher.on_joined(now, share, &mut burst));
+            burst.flush(&this.context);
+            subscriber.flush();
+        };
+        match (&self.context.cluster, known_at) {
+            (Some(cluster), Some(position)) => cluster.routing().reach(position, Box::new(acknowledge)),
+            _ => acknowledge(Reach::default()),
+        }
+    }
+
+    /// Sends the SUBACK: the peers know the routes, or have had their time.
+    fn on_reached(
+        &self,
+        client: &Arc<Client>,
+        generation: Generation,
+        packet_id: PacketId,
+        codes: &[ReasonCode],
+        reach: Reach,
+    ) {
+        let everybody = reach.acknowledged >= reach.peers;
+        let note = (!everybody).then(|| format!("{} of {} peers", reach.acknowledged, reach.peers));
+        let answered = client.with_connection(generation, |session, out| {
+            let note = note.as_deref().map(|note| (REACH_PROPERTY, note));
+            session.on_subscribed(packet_id, codes, note, out)
+        });
+        if let Some(Err(reason)) = answered {
+            self.clients.refuse(client, generation, reason);
+        }
+    }
+
+    /// Makes one subscription. Returns where the cluster's routes must have come to before the SUBACK; the retained messages
+    /// follow with [`Replayer::start`].
+    fn add_subscription(
+        &self,
+        client: &Arc<Client>,
+        generation: Generation,
+        subscription: &Subscription,
+    ) -> Result<Option<LogPosition>, ReasonCode> {
+        let durable = client.with_connection(generation, |session, _| {
+            session.may_subscribe(&subscription.filter).then(|| session.is_persistent())
+        });
+        let Some(durable) = durable else { return Err(ReasonCode::UnspecifiedError) };
+        let durable = durable.ok_or(ReasonCode::QuotaExceeded)?;
+        let added = self.subscriptions.add(client, subscription, durable);
+        added.map_err(|Held| ReasonCode::QuotaExceeded)?;
+        let filter = &subscription.filter;
+        let retain_handling = subscription.options.retain_handling;
+        // No retained messages for a shared subscription [MQTT5-4.8.2].
+        let may_replay = filter.share().is_none() && retain_handling != RetainHandling::DoNotSend;
+        let replay = may_replay.then(|| self.replayer.new_replay(subscription));
+        // The session may have ended meanwhile, having listed its subscriptions without this one.
+        let is_new = client.with_state(|state| {
+            if state.ended {
+                return None;
+            }
+            state.replays.iter_mut().for_each(|replays| replays.revise(subscription));
+            let is_new = state.session.on_granted(subscription);
+            if let Some(replay) = replay.filter(|_| is_new || retain_handling == RetainHandling::SendAlways) {
+                state.replays.get_or_insert_default().put(replay);
+            }
+            Some(is_new)
+        });
+        let Some(is_new) = is_new else {
+            self.subscriptions.remove(client, filter);
+            self.align_routes(filter);
+            return Err(ReasonCode::UnspecifiedError);
+        };
+        if is_new {
+            self.count_subscription(filter, 1);
+        }
+        Ok(self.align_routes(filter)[usize::from(durable)])
+    }
+
+    pub(super) fn on_unsubscribe(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        packet_id: PacketId,
+        filters: Vec<Result<SubscriptionFilter, ReasonCode>>,
+        burst: &mut Burst,
+    ) {
+        let mut codes = Vec::with_capacity(filters.len());
+        for filter in filters {
+            let removed = filter.map(|filter| {
+                let had = client.with_connection(generation, |session, _| session.on_removed(&filter));
+                had.flatten().map(|_| {
+                    self.remove_subscription(client, &filter);
+                    if filter.share().is_some() {
+                        self.dispatcher.on_left(now, client, &filter, burst);
+                    }
+                })
+            });
+            codes.push(match removed {
+                Ok(Some(())) => ReasonCode::Success,
+                Ok(None) => ReasonCode::NoSubscriptionExisted,
+                Err(code) => code,
+            });
+        }
+        let answered = client
+            .with_connection(generation, |session, out| session.on_unsubscribed(packet_id, &codes, out));
+        self.clients.hold(client, generation, self.context.ticket());
+        if let Some(Err(reason)) = answered {
+            self.clients.refuse(client, generation, reason);
+        }
+    }
+
+    pub(super) fn remove_subscription(&self, client: &Arc<Client>, filter: &SubscriptionFilter) {
+        if self.subscriptions.remove(client, filter) {
+            self.replayer.stop(client, filter);
+            self.count_subscription(filter, -1);
+            self.align_routes(filter);
+        }
+    }
+
+    /// So many more clients have this subscription, or fewer.
+    fn count_subscription(&self, filter: &SubscriptionFilter, more: i64) {
+        self.context.metrics.subscriptions.inc_by(more);
+        if filter.share().is_some() {
+            self.context.metrics.shared_subscriptions.inc_by(more);
+        }
+    }
+
+    /// Makes the advertised routes of a filter agree with its subscribers. Returns, for each class that has
+    /// any, the position at which a peer knows its route. A shared subscription has routes of its own.
+    pub(super) fn align_routes(&self, subscription: &SubscriptionFilter) -> [Option<LogPosition>; 2] {
+        let Some(cluster) = &self.context.cluster else { return [None; 2] };
+        let SubscriptionFilter { filter, .. } = subscription;
+        let _guard = self.route_lock.lock();
+        let counts = self.subscriptions.counts(subscription);
+        [false, true].map(|durable| {
+            let (filter, share) = (filter.clone(), subscription.share().cloned());
+            let key = RouteKey { filter, share, durable };
+            if counts[usize::from(durable)] == 0 {
+                cluster.routing().withdraw(&key);
+                return None;
+            }
+            Some(cluster.routing().advertise(&key))
+        })
+    }
+
+    /// Removes the subscriptions of a session that its client may not have any more, since other rules hold now, or
+    /// since it comes as another user, from another place or from another node.
+    pub(super) fn revoke(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        rights: &Rights,
+        has_claimed: bool,
+        burst: &mut Burst,
+    ) {
+        let revoked: Vec<SubscriptionFilter> = client.with_state(|state| {
+            let is_ours = state.is_here() && (has_claimed || state.is_at_rest());
+            if !is_ours || state.rights.as_deref() == Some(rights) {
+                return Vec::new();
+            }
+            let refused = state.session.subscriptions().filter(|it| may_have(Some(rights), it).is_err());
+            let refused: Vec<SubscriptionFilter> = refused.map(|it| it.filter).collect();
+            refused.iter().for_each(|filter| _ = state.session.on_removed(filter));
+            refused
+        });
+        for filter in &revoked {
+            client.tell(Kind::SubscriptionRefused, ReasonCode::NotAuthorized.name(), filter);
+            self.context
+                .metrics
+                .filters_refused
+                .get_or_create(&ReasonLabel { reason: "not_authorized" })
+                .inc();
+            self.remove_subscription(client, filter);
+            if filter.share().is_some() {
+                self.dispatcher.on_left(now, client, filter, burst);
+            }
+        }
+    }
+
+    /// Makes the subscriptions that a client has made at another node. Returns the position at which peers know their
+    /// routes.
+    pub(super) fn subscribe_again(
+        &self,
+        client: &Arc<Client>,
+        subscriptions: &[Subscription],
+    ) -> Option<LogPosition> {
+        let durable = client.with_state(|state| state.session.is_persistent());
+        let mut position = None;
+        for subscription in subscriptions {
+            let is_made = self.subscriptions.add(client, subscription, durable).is_ok();
+            let is_kept = client.with_state(|state| {
+                if is_made && !state.ended {
+                    state.session.on_granted(subscription);
+                } else {
+                    state.session.on_removed(&subscription.filter);
+                }
+                !state.ended
+            });
+            if is_made && !is_kept {
+                self.subscriptions.remove(client, &subscription.filter);
+            }
+            if is_made && is_kept {
+                self.count_subscription(&subscription.filter, 1);
+                let known_at = self.align_routes(&subscription.filter);
+                position = position.max(known_at[usize::from(durable)]);
+            }
+        }
+        position
+    }
+}
+
+fn granted_code(qos: Qos) -> ReasonCode {
+    match qos {
+        Qos::AtMostOnce => ReasonCode::Success,
+        Qos::AtLeastOnce => ReasonCode::GrantedQos1,
+        Qos::ExactlyOnce => ReasonCode::GrantedQos2,
+    }
+}

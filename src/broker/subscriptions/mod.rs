@@ -1,0 +1,562 @@
+//! Which clients of this node want which topics, and how many: the counts behind the advertised routes.
+
+mod found;
+mod groups;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use foldhash::{HashMap, HashMapExt as _};
+use parking_lot::{Mutex, RwLock};
+use smallvec::SmallVec;
+
+use super::clients::Client;
+use super::settings::{Overlapping, SharedStrategy};
+use super::strategy::Chooser;
+use crate::cluster::GroupState;
+use crate::codec::{Qos, SubscribeOptions};
+use crate::message::Publication;
+use crate::session::{Room, Subscription};
+use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind};
+use found::Asked;
+pub(super) use found::{Found, FoundGroup};
+use groups::Groups;
+pub(super) use groups::SharedTarget;
+
+/// Above this many subscribers of one filter they are found by hashing instead of comparing.
+const FEW_MAX: usize = 16;
+
+/// All subscriptions of the node's clients.
+pub(super) struct Subscriptions {
+    index: RwLock<FilterIndex<Leaf>>,
+    chooser: Chooser,
+    overlapping: Overlapping,
+    /// Every shared subscription that has members. Locked with the index held for writing, or alone.
+    shares: Mutex<BTreeSet<SubscriptionFilter>>,
+}
+
+/// Which groups choose a member for a message.
+#[derive(Clone, Copy)]
+pub(super) enum Sharing {
+    /// All of them.
+    Here,
+    /// None: another node sees to them.
+    Nobody,
+    /// None, but all that match are named.
+    Named,
+}
+
+/// The subscribers of one filter, and how many of them have a durable (persistent) session.
+#[derive(Default)]
+struct Leaf {
+    subscribers: Subscribers,
+    durable: u32,
+    /// How many of them have a session that is elsewhere, and only collects here what was sent too late to go there.
+    leaving: u32,
+    /// Who holds it exclusively, beside the others. Few filters have anybody.
+    exclusive: Option<Box<Subscriber>>,
+    /// Its shared subscriptions. Few filters have any.
+    groups: Option<Box<Groups>>,
+}
+
+enum Subscribers {
+    Few(Vec<Subscriber>),
+    Many(HashMap<usize, Subscriber>),
+}
+
+pub(super) struct Subscriber {
+    pub(super) client: Arc<Client>,
+    pub(super) options: SubscribeOptions,
+    pub(super) id: Option<u32>,
+    durable: bool,
+    is_leaving: bool,
+}
+
+/// Another client has the exclusive subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Held;
+
+/// Who gets copies of a message.
+#[derive(Default)]
+pub(super) struct Targets {
+    /// Every client with a matching subscription that is not shared, once [MQTT5-3.3.4-2] unless the settings say
+    /// otherwise.
+    pub(super) plain: SmallVec<[Target; 4]>,
+    /// One member of every matching shared subscription. Each is a copy of its own [MQTT5-4.8.2].
+    pub(super) shared: SmallVec<[SharedTarget; 1]>,
+    /// The matching shared subscriptions that were only to be named.
+    pub(super) named: Vec<Arc<SubscriptionFilter>>,
+    /// How many matching subscriptions were looked at to find them.
+    pub(super) looked_at: usize,
+}
+
+/// A client that gets a copy, with what all its matching subscriptions say together.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) client: Arc<Client>,
+    pub(super) options: SubscribeOptions,
+    pub(super) ids: SmallVec<[u32; 1]>,
+}
+
+impl Subscriptions {
+    pub(super) fn new(chooser: Chooser, overlapping: Overlapping) -> Self {
+        Self { index: RwLock::new(FilterIndex::new()), chooser, overlapping, shares: Mutex::default() }
+    }
+
+    /// Adds or replaces the client's subscription for a filter, unless another client holds it exclusively.
+    pub(super) fn add(
+        &self,
+        client: &Arc<Client>,
+        subscription: &Subscription,
+        durable: bool,
+    ) -> Result<(), Held> {
+        let SubscriptionFilter { kind, filter } = &subscription.filter;
+        if let SubscriptionKind::Shared(_) = kind {
+            client.be_watched();
+        }
+        let mut index = self.index.write();
+        let leaf = index.get_or_insert_with(filter, Leaf::default);
+        let subscriber = Subscriber {
+            client: Arc::clone(client),
+            options: subscription.options,
+            id: subscription.id,
+            durable,
+            is_leaving: false,
+        };
+        match kind {
+            SubscriptionKind::Plain => leaf.subscribe(subscriber),
+            SubscriptionKind::Exclusive => leaf.claim(subscriber)?,
+            SubscriptionKind::Shared(name) => {
+                leaf.groups.get_or_insert_default().add(&subscription.filter, name, subscriber);
+                let mut shares = self.shares.lock();
+                if !shares.contains(&subscription.filter) {
+                    shares.insert(subscription.filter.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the client's subscription for a filter. False when it has none.
+    pub(super) fn remove(&self, client: &Arc<Client>, subscription: &SubscriptionFilter) -> bool {
+        let SubscriptionFilter { kind, filter } = subscription;
+        let mut index = self.index.write();
+        let Some(leaf) = index.get_mut(filter) else { return false };
+        let removed = match kind {
+            SubscriptionKind::Plain => leaf.unsubscribe(client),
+            SubscriptionKind::Exclusive => leaf.release(client),
+            SubscriptionKind::Shared(name) => {
+                let was_member = leaf.leave(name, client);
+                if leaf.groups.as_ref().is_none_or(|groups| groups.members(name).is_empty()) {
+                    self.shares.lock().remove(subscription);
+                }
+                was_member
+            }
+        };
+        if leaf.is_empty() {
+            index.remove(filter);
+        }
+        removed
+    }
+
+    /// The client's session is elsewhere now: its subscription still matches, and no longer counts.
+    pub(super) fn stop_counting(&self, client: &Arc<Client>, filter: &SubscriptionFilter) {
+        let mut index = self.index.write();
+        let Some(leaf) = index.get_mut(&filter.filter) else { return };
+        match &filter.kind {
+            SubscriptionKind::Plain => leaf.stop_counting(client),
+            SubscriptionKind::Exclusive => {
+                let holder = leaf.exclusive.as_mut().filter(|holder| Arc::ptr_eq(&holder.client, client));
+                holder.into_iter().for_each(|holder| holder.is_leaving = true);
+            }
+            SubscriptionKind::Shared(name) => {
+                leaf.groups.iter_mut().for_each(|groups| groups.stop_counting(name, client));
+            }
+        }
+    }
+
+    /// How many subscribers a filter has, by class: without and with a durable session. Those of a share are counted for
+    /// themselves, and those that share with nobody together.
+    pub(super) fn counts(&self, subscription: &SubscriptionFilter) -> [usize; 2] {
+        let SubscriptionFilter { kind, filter } = subscription;
+        self.index.read().get(filter).map_or([0, 0], |leaf| match (kind, &leaf.groups) {
+            (SubscriptionKind::Shared(name), Some(groups)) => groups.counts(name),
+            (SubscriptionKind::Shared(_), None) => [0, 0],
+            (SubscriptionKind::Plain | SubscriptionKind::Exclusive, _) => leaf.counts(),
+        })
+    }
+
+    /// Everybody who gets the message. What the publisher has asked for with No Local
+    /// counts for nothing here [MQTT5-3.8.3-3].
+    pub(super) fn targets(&self, publication: &Publication<'_>, sharing: Sharing) -> Targets {
+        let mut plain = Overlap::new(self.overlapping);
+        let mut shared = SmallVec::new();
+        let mut named = Vec::new();
+        let mut looked_at = 0;
+        self.index.read().for_each_match(publication.topic, |leaf| {
+            plain.begin(leaf);
+            leaf.for_each(|subscriber| {
+                looked_at += 1;
+                let is_own = subscriber.options.no_local
+                    && publication.publisher == Some(subscriber.client.id().as_str());
+                if !is_own {
+                    plain.add(subscriber);
+                }
+            });
+            if let Some(groups) = &leaf.groups {
+                match sharing {
+                    Sharing::Here => groups.choose(self.chooser, publication, |target| shared.push(target)),
+                    Sharing::Nobody => {}
+                    Sharing::Named => named.extend(groups.shares().cloned()),
+                }
+            }
+        });
+        Targets { plain: plain.finish(), looked_at: looked_at + shared.len(), shared, named }
+    }
+
+    /// The member of one shared subscription that gets the message; `None` when there are no members.
+    pub(super) fn choose(
+        &self,
+        share: &SubscriptionFilter,
+        publication: &Publication<'_>,
+    ) -> Option<SharedTarget> {
+        let index = self.index.read();
+        let groups = index.get(&share.filter)?.groups.as_ref()?;
+        groups.choose_of(share.share()?, self.chooser, publication)
+    }
+
+    /// Everybody with a matching subscription, and what their groups would choose, without choosing it.
+    pub(super) fn explain(
+        &self,
+        publication: &Publication<'_>,
+        only: Option<&Arc<Client>>,
+        found_max: usize,
+    ) -> Found {
+        let asked = Asked { chooser: self.chooser, publication, only, found_max };
+        let mut found = Found { overlapping: self.overlapping, ..Found::default() };
+        self.index.read().for_each_matching_filter(publication.topic, |filter, leaf| {
+            leaf.for_each_of(only, |kind, subscriber| found.add_plain(found_max, kind, filter, subscriber));
+            if let Some(groups) = &leaf.groups {
+                groups.explain(&asked).for_each(|group| found.add_group(&asked, group));
+            }
+        });
+        found
+    }
+
+    /// How the members of groups are chosen.
+    pub(super) fn strategy(&self) -> SharedStrategy {
+        self.chooser.strategy
+    }
+
+    /// The same as the word in the configuration.
+    pub(super) fn strategy_name(&self) -> &'static str {
+        let word = SharedStrategy::WORDS.iter().find(|(_, it)| *it == self.chooser.strategy);
+        word.map_or("", |(word, _)| *word)
+    }
+
+    /// The same with what makes the choices of this node its own.
+    pub(super) fn chooser(&self) -> Chooser {
+        self.chooser
+    }
+
+    /// How the members of every shared subscription stand. Their loads only where they decide something.
+    pub(super) fn group_states(&self) -> Vec<(SubscriptionFilter, GroupState)> {
+        let counts_loads = self.chooser.strategy == SharedStrategy::LeastInflight;
+        let shares: Vec<SubscriptionFilter> = self.shares.lock().iter().cloned().collect();
+        let state = |share: SubscriptionFilter| {
+            let mut state = GroupState::default();
+            self.with_members(&share, |members| {
+                for member in members.iter().filter(|member| !member.is_leaving) {
+                    let standing = member.client.standing();
+                    state.add(standing.acknowledged, if counts_loads { standing.load } else { 0 });
+                }
+            });
+            (share, state)
+        };
+        shares.into_iter().map(state).collect()
+    }
+
+    /// The best place that any member has for a message.
+    pub(super) fn best_room(&self, share: &SubscriptionFilter, qos: Qos) -> Room {
+        self.with_groups(share, |groups, name| groups.best_room(name, qos)).unwrap_or_default()
+    }
+
+    /// All members of a shared subscription.
+    pub(super) fn members(&self, share: &SubscriptionFilter) -> Vec<Target> {
+        self.with_members(share, |members| members.iter().map(Target::new).collect())
+    }
+
+    pub(super) fn has_members(&self, share: &SubscriptionFilter) -> bool {
+        self.with_members(share, |members| !members.is_empty())
+    }
+
+    pub(super) fn for_each_connected(&self, share: &SubscriptionFilter, act: impl FnMut(&Client)) {
+        self.with_groups(share, |groups, name| groups.for_each_connected(name, act));
+    }
+
+    /// The members of a shared subscription that are away while messages wait for them.
+    pub(super) fn away_with_messages(&self, share: &SubscriptionFilter) -> Vec<Arc<Client>> {
+        let is_wanted = |client: &Client| {
+            let standing = client.standing();
+            !standing.is_connected && standing.load > 0
+        };
+        self.with_members(share, |members| {
+            let clients = members.iter().map(|member| &member.client);
+            clients.filter(|client| is_wanted(client)).cloned().collect()
+        })
+    }
+
+    fn with_members<T: Default>(
+        &self,
+        share: &SubscriptionFilter,
+        act: impl FnOnce(&[Subscriber]) -> T,
+    ) -> T {
+        self.with_groups(share, |groups, name| act(groups.members(name))).unwrap_or_default()
+    }
+
+    /// `None` when the filter has no groups.
+    fn with_groups<T>(
+        &self,
+        share: &SubscriptionFilter,
+        act: impl FnOnce(&Groups, &ShareName) -> T,
+    ) -> Option<T> {
+        let index = self.index.read();
+        let groups = index.get(&share.filter)?.groups.as_ref()?;
+        Some(act(groups, share.share()?))
+    }
+}
+
+/// The targets of one message while they are collected from one filter after the other.
+///
+/// Clients that subscribe to the same filters mostly stand in the same order there. So the target after the last
+/// one that was found again is the first to be compared, and only when that fails is everything sorted at the end.
+struct Overlap {
+    targets: SmallVec<[Target; 4]>,
+    overlapping: Overlapping,
+    /// Whether the present filter may have a client that is among the targets already.
+    may_repeat: bool,
+    /// Whether a client may be there twice.
+    is_mixed: bool,
+    /// The target to compare with next.
+    next: usize,
+}
+
+impl Overlap {
+    fn new(overlapping: Overlapping) -> Self {
+        Self { targets: SmallVec::new(), overlapping, may_repeat: false, is_mixed: false, next: 0 }
+    }
+
+    fn begin(&mut self, leaf: &Leaf) {
+        let is_first = self.targets.is_empty() && leaf.exclusive.is_none();
+        self.may_repeat = !is_first && self.overlapping == Overlapping::Once;
+        self.next = 0;
+    }
+
+    fn add(&mut self, subscriber: &Subscriber) {
+        if self.may_repeat {
+            let known = self.targets.get_mut(self.next);
+            if let Some(known) = known.filter(|known| Arc::ptr_eq(&known.client, &subscriber.client)) {
+                known.merge(subscriber.options, subscriber.id);
+                self.next += 1;
+                return;
+            }
+            self.is_mixed = true;
+        }
+        self.targets.push(Target::new(subscriber));
+    }
+
+    fn finish(mut self) -> SmallVec<[Target; 4]> {
+        if self.is_mixed {
+            self.targets.sort_by_key(|target| key(&target.client));
+            self.targets.dedup_by(|later, kept| {
+                let same = Arc::ptr_eq(&later.client, &kept.client);
+                if same {
+                    kept.merge(later.options, later.ids.drain(..));
+                }
+                same
+            });
+        }
+        self.targets
+    }
+}
+
+impl Targets {
+    /// The number of copies.
+    pub(super) fn len(&self) -> usize {
+        self.plain.len() + self.shared.len()
+    }
+}
+
+impl Target {
+    pub(super) fn new(subscriber: &Subscriber) -> Self {
+        let client = Arc::clone(&subscriber.client);
+        Self { client, options: subscriber.options, ids: subscriber.id.into_iter().collect() }
+    }
+
+    /// Another matching subscription of the same client: the highest QoS and all identifiers.
+    fn merge(&mut self, options: SubscribeOptions, ids: impl IntoIterator<Item = u32>) {
+        self.options.qos = self.options.qos.max(options.qos);
+        // One subscription that wants the flag as published is enough.
+        self.options.retain_as_published |= options.retain_as_published;
+        self.ids.extend(ids);
+    }
+}
+
+impl Leaf {
+    fn counts(&self) -> [usize; 2] {
+        let durable = self.durable as usize;
+        let mut counts = [self.subscribers.len() - durable - self.leaving as usize, durable];
+        if let Some(holder) = self.exclusive.as_ref().filter(|holder| !holder.is_leaving) {
+            counts[usize::from(holder.durable)] += 1;
+        }
+        counts
+    }
+
+    fn is_empty(&self) -> bool {
+        self.subscribers.len() == 0 && self.exclusive.is_none() && self.groups.is_none()
+    }
+
+    /// Everybody but the members of groups; the holder may come twice.
+    fn for_each(&self, mut act: impl FnMut(&Subscriber)) {
+        self.subscribers.for_each(&mut act);
+        self.exclusive.iter().for_each(|holder| act(holder));
+    }
+
+    /// Everybody but the members of groups, or one of them, each with the kind of its subscription.
+    fn for_each_of(&self, only: Option<&Arc<Client>>, mut act: impl FnMut(SubscriptionKind, &Subscriber)) {
+        let is_asked = |holder: &Subscriber| only.is_none_or(|client| Arc::ptr_eq(client, &holder.client));
+        match only {
+            None => self.subscribers.for_each(|subscriber| act(SubscriptionKind::Plain, subscriber)),
+            Some(client) => {
+                self.subscribers.get(client).into_iter().for_each(|it| act(SubscriptionKind::Plain, it));
+            }
+        }
+        let holder = self.exclusive.iter().filter(|holder| is_asked(holder));
+        holder.for_each(|holder| act(SubscriptionKind::Exclusive, holder));
+    }
+
+    fn subscribe(&mut self, subscriber: Subscriber) {
+        self.durable += u32::from(subscriber.durable);
+        self.leaving += u32::from(subscriber.is_leaving);
+        if let Some(old) = self.subscribers.insert(subscriber) {
+            self.discount(&old);
+        }
+    }
+
+    fn discount(&mut self, old: &Subscriber) {
+        self.durable -= u32::from(old.durable);
+        self.leaving -= u32::from(old.is_leaving);
+    }
+
+    fn stop_counting(&mut self, client: &Arc<Client>) {
+        if let Some(old) = self.subscribers.remove(client) {
+            self.discount(&old);
+            self.subscribe(Subscriber { durable: false, is_leaving: true, ..old });
+        }
+    }
+
+    /// The session of a client may be followed by another one before all its subscriptions are removed. That is
+    /// no other client.
+    fn claim(&mut self, subscriber: Subscriber) -> Result<(), Held> {
+        match &mut self.exclusive {
+            Some(holder) if holder.client.id() != subscriber.client.id() => return Err(Held),
+            Some(holder) => **holder = subscriber,
+            None => self.exclusive = Some(Box::new(subscriber)),
+        }
+        Ok(())
+    }
+
+    fn release(&mut self, client: &Arc<Client>) -> bool {
+        // See `claim`: the client's next session may have it already.
+        let was_held = self.exclusive.as_ref().is_some_and(|holder| holder.client.id() == client.id());
+        self.exclusive.take_if(|holder| Arc::ptr_eq(&holder.client, client));
+        was_held
+    }
+
+    fn unsubscribe(&mut self, client: &Arc<Client>) -> bool {
+        let Some(old) = self.subscribers.remove(client) else { return false };
+        self.discount(&old);
+        true
+    }
+
+    fn leave(&mut self, name: &ShareName, client: &Arc<Client>) -> bool {
+        let Some(groups) = &mut self.groups else { return false };
+        let was_member = groups.remove(name, client);
+        if groups.is_empty() {
+            self.groups = None;
+        }
+        was_member
+    }
+}
+
+impl Default for Subscribers {
+    fn default() -> Self {
+        Self::Few(Vec::new())
+    }
+}
+
+impl Subscribers {
+    fn len(&self) -> usize {
+        match self {
+            Self::Few(few) => few.len(),
+            Self::Many(many) => many.len(),
+        }
+    }
+
+    fn insert(&mut self, subscriber: Subscriber) -> Option<Subscriber> {
+        let key = key(&subscriber.client);
+        match self {
+            Self::Many(many) => many.insert(key, subscriber),
+            Self::Few(few) => {
+                if let Some(old) = few.iter_mut().find(|old| Arc::ptr_eq(&old.client, &subscriber.client)) {
+                    return Some(std::mem::replace(old, subscriber));
+                }
+                if few.is_empty() {
+                    few.reserve_exact(1); // Most filters have no second subscriber.
+                }
+                few.push(subscriber);
+                if few.len() > FEW_MAX {
+                    let mut many = HashMap::with_capacity(few.len() * 2);
+                    many.extend(few.drain(..).map(|subscriber| (self::key(&subscriber.client), subscriber)));
+                    *self = Self::Many(many);
+                }
+                None
+            }
+        }
+    }
+
+    fn remove(&mut self, client: &Arc<Client>) -> Option<Subscriber> {
+        match self {
+            Self::Many(many) => {
+                let removed = many.remove(&key(client));
+                if many.len() <= FEW_MAX / 2 {
+                    *self = Self::Few(many.drain().map(|(_, subscriber)| subscriber).collect());
+                }
+                removed
+            }
+            Self::Few(few) => {
+                let at = few.iter().position(|subscriber| Arc::ptr_eq(&subscriber.client, client))?;
+                Some(few.swap_remove(at))
+            }
+        }
+    }
+
+    fn get(&self, client: &Arc<Client>) -> Option<&Subscriber> {
+        match self {
+            Self::Many(many) => many.get(&key(client)),
+            Self::Few(few) => few.iter().find(|subscriber| Arc::ptr_eq(&subscriber.client, client)),
+        }
+    }
+
+    fn for_each(&self, act: impl FnMut(&Subscriber)) {
+        match self {
+            Self::Few(few) => few.iter().for_each(act),
+            Self::Many(many) => many.values().for_each(act),
+        }
+    }
+}
+
+/// A client's identity while it is alive: its address.
+pub(super) fn key(client: &Arc<Client>) -> usize {
+    Arc::as_ptr(client) as usize
+}

@@ -1,0 +1,64 @@
+//! The start of a takeover: a CONNECT whose session may be at another node.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::broker::access::Access;
+use crate::broker::clients::Clients;
+use crate::broker::context::Context;
+use crate::cluster::{Claim, Claimant, Demand};
+use crate::session::Negotiated;
+
+/// Claims the session of a connecting client from other nodes.
+pub struct Claims {
+    context: Context,
+    clients: Arc<Clients>,
+    access: Arc<Access>,
+}
+
+impl Claims {
+    pub(in crate::broker) fn new(context: &Context, clients: &Arc<Clients>, access: &Arc<Access>) -> Self {
+        Self { context: context.clone(), clients: Arc::clone(clients), access: Arc::clone(access) }
+    }
+
+    /// Whether a client that may connect has a session elsewhere, or may have one: [`Claims::claim`] would take it from
+    /// there.
+    #[must_use]
+    pub fn may_claim(&self, negotiated: &Negotiated) -> bool {
+        self.context.cluster.is_some()
+            && !negotiated.is_assigned()
+            && !self.clients.has_session(&negotiated.client_id)
+    }
+
+    /// Whether a CONNECT that is read now may be an old one, because this node stood still or its connection, which `came` then, had
+    /// to wait.
+    #[must_use]
+    pub fn may_be_old(&self, now: Instant, came: Instant) -> bool {
+        self.context.cluster.as_ref().is_some_and(|cluster| cluster.takeover().may_be_old(now, came))
+    }
+
+    /// Whether there are nodes that [`Claims::claim`] would ask.
+    #[must_use]
+    pub fn has_peers_to_ask(&self) -> bool {
+        self.context.cluster.as_ref().is_some_and(|cluster| cluster.takeover().has_peers_to_ask())
+    }
+
+    /// Asks the other nodes for the session of a client that may connect. `None` when nobody has to be asked: the
+    /// session is here, or there can be none.
+    #[must_use]
+    pub fn claim(&self, negotiated: &Negotiated) -> Option<Claim> {
+        self.claim_for(negotiated, Claimant::default())
+    }
+
+    /// The same for a client that does not just wait.
+    #[must_use]
+    pub fn claim_for(&self, negotiated: &Negotiated, claimant: Claimant) -> Option<Claim> {
+        let cluster = self.context.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;
+        let by = self.access.applicant(negotiated.user.as_ref());
+        cluster.takeover().claim_for(
+            &negotiated.client_id,
+            Demand { clean: negotiated.clean_start, by },
+            claimant,
+        )
+    }
+}

@@ -1,0 +1,143 @@
+//! Messages that arrive for a session after it has moved. The broker has one rule for each time window:
+//!
+//! | window | node | rule |
+//! |---|---|---|
+//! | from the withdrawal of the routes until the links are flushed | old | [`LateMessages`] collects them for the tail |
+//! | until each peer that was missing has sent its spool | old | [`Departed`] matches them, and they follow the session |
+//! | 30 s after the arrival | new | `ClientState::takes_expected` drops the second copy |
+//! | until all nodes have been reachable for 60 s | any | [`DedupWindow`] lets sessions remember more message ids |
+
+mod dedup_window;
+mod departed;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::broker::clients::{Client, Clients, Moving, on_disk};
+use crate::broker::context::Context;
+use crate::broker::subscribe::SubscribeHandler;
+use crate::cluster::{MoveId, NodeId, Stamp};
+use crate::message::{MessageId, Publication};
+use crate::metrics::DropReason;
+use crate::session::{Snapshot, Subscription};
+pub(in crate::broker) use dedup_window::DedupWindow;
+use departed::Departed;
+pub(in crate::broker) use departed::LateQueues;
+
+/// Collects messages for sessions that have moved to other nodes.
+pub(in crate::broker) struct LateMessages {
+    context: Context,
+    clients: Arc<Clients>,
+    subscribe: Arc<SubscribeHandler>,
+    /// Sessions that are at other nodes by now, while messages for them may still come here.
+    withdrawn: Mutex<BTreeMap<MoveId, Arc<Client>>>,
+    /// Sessions that are at other nodes, and for which peers may still have messages.
+    departed: Departed,
+}
+
+impl LateMessages {
+    pub(in crate::broker) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        subscribe: &Arc<SubscribeHandler>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            subscribe: Arc::clone(subscribe),
+            withdrawn: Mutex::default(),
+            departed: Departed::default(),
+        }
+    }
+
+    /// Keeps a withdrawn session, so that it collects the messages that still arrive.
+    pub(super) fn begin_collecting(&self, id: MoveId, client: &Arc<Client>) {
+        self.withdrawn.lock().insert(id, Arc::clone(client));
+    }
+
+    pub(super) fn collected(&self, id: MoveId, is_over: bool) -> Snapshot {
+        let _transaction = self.context.transaction();
+        let client = {
+            let mut withdrawn = self.withdrawn.lock();
+            if is_over { withdrawn.remove(&id) } else { withdrawn.get(&id).map(Arc::clone) }
+        };
+        let Some(client) = client else { return Snapshot::of_queue([]) };
+        let (tail, subscriptions): (_, Vec<Subscription>) = client.with_state(|state| {
+            let stored = state.stored().map(|(store, session)| (Arc::clone(store), session));
+            let Some(Moving::Withdrawn { since, remains }) = state.moving.as_deref_mut() else {
+                return (Snapshot::of_queue([]), Vec::new());
+            };
+            let tail = Snapshot::of_queue(state.session.newest(std::mem::take(since)));
+            let mut tail = tail.of_user(state.session.user().cloned());
+            if !tail.queue.is_empty() {
+                *remains = remains.take().or_else(|| stored.map(on_disk));
+                tail.remains.extend(remains.clone());
+            }
+            let is_held = remains.is_some();
+            state.hand_over(0);
+            if !is_over {
+                return (tail, Vec::new());
+            }
+            if is_held {
+                state.leave_on_disk();
+            }
+            (state.moving, state.ended) = (Some(Box::new(Moving::Gone)), true);
+            (tail, state.session.subscriptions().collect())
+        });
+        for subscription in &subscriptions {
+            self.subscribe.remove_subscription(&client, &subscription.filter);
+        }
+        tail
+    }
+
+    /// Returns the last tail of a session, and notes its subscriptions for messages of the `missing` peers.
+    pub(super) fn finish_collecting(&self, id: MoveId, epoch: Stamp, missing: BTreeSet<NodeId>) -> Snapshot {
+        let client = self.withdrawn.lock().get(&id).map(Arc::clone);
+        if let Some(client) = client {
+            let (subscriptions, user) = client
+                .with_state(|state| (state.session.subscriptions().collect(), state.session.user().cloned()));
+            // First, so that nothing falls between the two; what comes both ways is known by its id.
+            let room = self.clients.away_limits().queue_len_max;
+            self.departed.note(client.id(), (epoch, user), subscriptions, missing, room);
+        }
+        self.collected(id, true)
+    }
+
+    /// The peers that may still have messages for departed sessions.
+    pub(super) fn awaited_peers(&self) -> Vec<NodeId> {
+        self.departed.missing()
+    }
+
+    /// Stops waiting for the messages of a peer.
+    pub(super) fn on_peer_heard_out(&self, peer: NodeId) {
+        self.departed.on_heard_out(peer);
+    }
+
+    /// Copies a message of a peer into `queues`, for each departed session that subscribes to it.
+    pub(in crate::broker) fn collect_for_departed(
+        &self,
+        from: NodeId,
+        id: MessageId,
+        publication: &Publication<'_>,
+        queues: &mut LateQueues,
+    ) {
+        if !self.departed.is_empty() {
+            let left_out = self.departed.follow(from, id, publication, queues);
+            self.context.metrics.dropped(DropReason::QueueFull).inc_by(left_out as u64);
+        }
+    }
+
+    /// Sends the collected messages after their sessions.
+    pub(in crate::broker) fn send_on(&self, queues: LateQueues) {
+        for (client, (epoch, user, queue)) in queues {
+            // Who has come back here has got them.
+            if let Some(cluster) =
+                self.context.cluster.as_ref().filter(|_| !self.clients.has_session(&client))
+            {
+                cluster.takeover().send_late_messages(client, epoch, Snapshot::of_queue(queue).of_user(user));
+            }
+        }
+    }
+}

@@ -1,0 +1,484 @@
+//! Sessions on their way to and from other nodes: what the cluster asks the broker for.
+//!
+//! A session that leaves stays here until the other node has it, and collects messages meanwhile; a session that
+//! arrives collects what comes here directly. Messages that came both ways are known by their ids.
+
+mod claims;
+mod late_messages;
+
+use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tracing::debug;
+
+use super::access::Access;
+use super::clients::{Burst, Client, ClientState, Clients, Due, Moving, end_of};
+use super::context::Context;
+use super::sessions::Lifecycle;
+use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
+use super::subscriptions::Subscriptions;
+use super::wills::Wills;
+use crate::cluster::{
+    Applicant, Arrived, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply, TakeoverRequest,
+    WillReplica,
+};
+use crate::codec::ReasonCode;
+use crate::log_position::LogPosition;
+use crate::metrics::{Arrival, Departure, DropReason, FromLabel};
+use crate::seeded_bugs::{self, Bug};
+use crate::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings, Snapshot};
+pub use claims::Claims;
+pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues};
+
+/// Messages of the queue of a session that arrives whose second copies are expected at most.
+const EXPECTED_QUEUED_MAX: usize = 4_096;
+
+/// While a session arrives: everything that it had has room.
+fn no_limits() -> Arc<Settings> {
+    Arc::new(Settings { queue_len_max: usize::MAX, queue_bytes_max: usize::MAX, ..Settings::default() })
+}
+
+/// Hands sessions to other nodes and installs those that arrive.
+pub struct Takeover {
+    context: Context,
+    subscriptions: Arc<Subscriptions>,
+    clients: Arc<Clients>,
+    access: Arc<Access>,
+    replayer: Arc<Replayer>,
+    subscribe: Arc<SubscribeHandler>,
+    auto_subscriber: Arc<AutoSubscriber>,
+    wills: Arc<Wills>,
+    lifecycle: Arc<Lifecycle>,
+    dedup_window: Arc<DedupWindow>,
+    late_messages: Arc<LateMessages>,
+}
+
+impl Sessions for Takeover {
+    fn last_packets(&self, client: &ClientId) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        let mut last_packets = self.clients.last_packets(client, None)?;
+        Some(Box::pin(async move { last_packets.handled().await }))
+    }
+
+    fn yield_session(&self, now: Instant, wish: &TakeoverRequest) -> TakeoverReply {
+        let known = self.clients.get(wish.client.as_str());
+        let is_anothers = |client: &Arc<Client>| {
+            client.with_state(|state| {
+                state.is_here() && self.access.is_kept_from_applicant(state.session.user(), &wish.by)
+            })
+        };
+        if known.as_ref().is_some_and(is_anothers) {
+            debug!(client = %wish.client, to = %wish.id.to.short(), "the session belongs to another user: it stays");
+            return TakeoverReply::NotTheirs;
+        }
+        self.wills.void_last_will_before(now, &wish.client, wish.epoch);
+        let Some(client) = self.clients.get(wish.client.as_str()) else { return TakeoverReply::Nothing };
+        let _last_publishes = self.clients.last_publishes(&client);
+        let _transaction = self.context.transaction();
+        let is_in_doubt = self.dedup_window.must_widen(now);
+        let mut burst = Burst::default();
+        let from = client.with_state(|state| state.address());
+        let (yielded, was_connected, farewell, generation) = client.with_state(|state| {
+            if !state.is_here() {
+                return (TakeoverReply::Nothing, false, None, state.generation);
+            }
+            let is_old = wish.epoch <= state.epoch && (wish.joins || !seeded_bugs::has(Bug::OldClaimWins));
+            if is_old {
+                return (TakeoverReply::Newer(state.epoch), false, None, state.generation);
+            }
+            let continues = !wish.clean && state.session.is_persistent();
+            let was_connected = state.is_connected();
+            let closing = Closing::TakenOver { continues };
+            let farewell = state.detach(now, closing, Some(ReasonCode::SessionTakenOver));
+            if !continues {
+                return (TakeoverReply::Nothing, was_connected, farewell, state.generation);
+            }
+            if let Some(farewell) = &farewell {
+                state.ends_at = farewell.ends_at;
+            }
+            if is_in_doubt {
+                state.session.doubt();
+            }
+            let elsewhere_since = wish.joins.then(|| self.began(now, wish.epoch)).flatten();
+            let snapshot = Box::new(state.leave(now, wish.id, elsewhere_since));
+            (TakeoverReply::Session(snapshot, state.epoch), was_connected, farewell, state.generation)
+        });
+        if was_connected {
+            debug!(client = %client.id(), "connection taken over by another node");
+            self.context.metrics.incidents.on_takeover(client.id().as_str(), from, None);
+            self.context.metrics.connections.dec();
+        }
+        if let Some((will, _)) = farewell.and_then(|farewell| farewell.will) {
+            self.wills.publish(now, client.id(), &will, &mut burst);
+        }
+        if matches!(yielded, TakeoverReply::Nothing) {
+            self.lifecycle.end_session(now, &client, generation, &mut burst);
+        }
+        burst.flush(&self.context);
+        self.wills.replicate(now, client.id());
+        drop(client.with_state(ClientState::end_will));
+        yielded
+    }
+
+    fn keep_session(&self, now: Instant, client: &ClientId, id: MoveId) {
+        let Some(client) = self.clients.get(client.as_str()) else { return };
+        let (ends_at, generation) = client.with_state(|state| {
+            if let Some(Moving::Leaving { id: known, is_off, .. }) = state.moving.as_deref_mut()
+                && *known == id
+            {
+                *is_off = true;
+                state.session.stay();
+            }
+            (state.ends_at, state.generation)
+        });
+        self.dedup_window.on_widened();
+        if let Some(at) = ends_at {
+            self.clients.schedule(at, &client, generation, Due::SessionEnd);
+        }
+        // Who holds its Will has seen the claim and takes it for void.
+        self.wills.replicate(now, client.id());
+    }
+
+    fn withdraw_session(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        id: MoveId,
+        epoch: Stamp,
+    ) -> Option<LogPosition> {
+        let client = self.clients.get(client.as_str())?;
+        let filters = client.with_state(|state| {
+            let is_known = state.is_leaving_by(id) && state.epoch == epoch;
+            if state.ended || state.is_connected() || !is_known {
+                return None;
+            }
+            let Some(Moving::Leaving { since, .. }) = state.moving.take().map(|moving| *moving) else {
+                return None;
+            };
+            state.moving = Some(Box::new(Moving::Withdrawn { since, remains: None }));
+            state.hand_over(since);
+            self.wills.take_pending(state); // It has gone with the session.
+            Some(state.session.subscriptions().map(|it| it.filter).collect::<Vec<_>>())
+        })?;
+        // From here on the client can begin another session here, or come back with this one.
+        self.late_messages.begin_collecting(id, &client);
+        self.clients.remove(&client);
+        self.context.metrics.sessions.dec();
+        self.wills.on_session_gone(now, client.id(), epoch);
+        for filter in &filters {
+            self.subscriptions.stop_counting(&client, filter);
+            self.subscribe.align_routes(filter);
+        }
+        self.context.cluster.as_ref().map(|cluster| cluster.routing().position())
+    }
+
+    fn take_collected(&self, id: MoveId) -> Snapshot {
+        self.late_messages.collected(id, false)
+    }
+
+    fn end_collecting(&self, id: MoveId, epoch: Stamp, missing: BTreeSet<NodeId>) -> Snapshot {
+        self.late_messages.finish_collecting(id, epoch, missing)
+    }
+
+    fn missing(&self) -> Vec<NodeId> {
+        self.late_messages.awaited_peers()
+    }
+
+    fn on_heard_out(&self, peer: NodeId) {
+        self.late_messages.on_peer_heard_out(peer);
+    }
+
+    fn read_waiting(&self, session: u64, places: Vec<u64>, then: Box<dyn FnOnce(Snapshot) + Send>) {
+        let Some(store) = &self.context.store else { return };
+        let metrics = Arc::clone(&self.context.metrics);
+        store.read(session, places, move |copies| {
+            // What has gone from the queue meanwhile was counted then.
+            let lost = copies.iter().filter(|(_, copy)| matches!(copy, Err(Absent::Unreadable))).count();
+            metrics.dropped(DropReason::Unreadable).inc_by(lost as u64);
+            then(Snapshot::of_queue(copies.into_iter().filter_map(|(_, copy)| copy.ok())));
+        });
+    }
+
+    fn install_session(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        epoch: Stamp,
+        arrived: Arrived,
+    ) -> Result<Option<LogPosition>, NotInstalled> {
+        let _transaction = self.context.transaction();
+        let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).collect();
+        let mut snapshots = arrived.into_iter();
+        let known =
+            self.clients.get(client.as_str()).filter(|client| client.with_state(|state| state.is_here()));
+        let (client, mut position) = match known {
+            Some(client) => {
+                let user = client.with_state(|state| state.session.user().cloned());
+                let is_foreign =
+                    |snapshot: &Snapshot| self.access.is_kept_from(snapshot.user.as_ref(), user.as_deref());
+                if snapshots.as_slice().iter().any(is_foreign) {
+                    return Err(NotInstalled); // It stays with whoever has sent it.
+                }
+                self.stay_under(&client, epoch);
+                (client, None)
+            }
+            None => {
+                // What a session has left behind waits for that one to be found.
+                let base = snapshots.next().filter(Snapshot::is_session).ok_or(NotInstalled)?;
+                self.install(now, client, epoch, base)?
+            }
+        };
+        for mut snapshot in snapshots {
+            self.access.withhold_from(&client, &mut snapshot);
+            // Its client has not made any here, so it goes on with those that it had.
+            if self.auto_subscriber.has_only_automatic(&client) {
+                position = position.max(self.subscribe.subscribe_again(&client, &snapshot.subscriptions));
+                self.replayer.resume(now, &client, std::mem::take(&mut snapshot.outstanding));
+            }
+            self.join(now, &client, snapshot, Place::Before);
+        }
+        self.context.metrics.takeovers.get_or_create(&FromLabel { from: "remote" }).inc();
+        Ok(position)
+    }
+
+    fn add_tail(&self, now: Instant, client: &ClientId, mut tail: Snapshot) -> Option<Snapshot> {
+        if seeded_bugs::has(Bug::TailLost) {
+            return None;
+        }
+        let _transaction = self.context.transaction();
+        let is_theirs = |state: &ClientState| {
+            state.is_here()
+                && !self.access.is_kept_from(tail.user.as_ref(), state.session.user().map(|user| &**user))
+        };
+        match self.clients.get(client.as_str()).filter(|client| client.with_state(|state| is_theirs(state))) {
+            Some(client) => {
+                self.access.withhold_from(&client, &mut tail);
+                self.join(now, &client, tail, Place::Behind);
+            }
+            None => return Some(tail),
+        }
+        None
+    }
+
+    fn when_kept(&self, client: &ClientId, then: Box<dyn FnOnce() + Send>) {
+        match self.clients.get(client.as_str()) {
+            Some(client) => self.clients.call_when_kept(&client, then),
+            None => then(),
+        }
+    }
+
+    fn end_arrival(&self, client: &ClientId, is_whole: bool) {
+        if !is_whole {
+            self.dedup_window.on_widened();
+        }
+        if let Some(client) = self.clients.get(client.as_str()) {
+            client.with_state(|state| {
+                if matches!(state.moving.as_deref(), Some(Moving::Arriving { .. })) {
+                    state.moving = None;
+                    if !state.has_been_connected() {
+                        state.session.set_limits(self.clients.away_limits());
+                    }
+                }
+                if !is_whole {
+                    // What it misses may have come here as well, and be acknowledged before it comes again.
+                    state.session.doubt();
+                }
+            });
+        }
+    }
+
+    fn has(&self, client: &ClientId) -> bool {
+        self.clients.get(client.as_str()).is_some_and(|client| client.with_state(|state| state.is_here()))
+    }
+
+    fn epoch_of(&self, client: &ClientId) -> Option<Stamp> {
+        let client = self.clients.get(client.as_str())?;
+        client.with_state(|state| (state.is_here() && !state.is_leaving()).then_some(state.epoch))
+    }
+
+    fn owner_of(&self, client: &ClientId) -> Applicant {
+        self.clients
+            .get(client.as_str())
+            .map_or(Applicant::Unsaid, |client| self.access.owner_of_session(&client))
+    }
+
+    fn on_seen_elsewhere(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+        self.wills.void_last_will_before(now, client, epoch);
+    }
+
+    fn has_ended_before(&self, client: &ClientId, epoch: Stamp) -> bool {
+        let clean_since = self
+            .clients
+            .get(client.as_str())
+            .and_then(|client| client.with_state(|state| state.clean_since.clone()));
+        clean_since.is_some_and(|since| epoch < *since)
+    }
+
+    fn will_replica(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
+        self.wills.replica_of(now, client)
+    }
+
+    fn publish_held_will(&self, now: Instant, client: &ClientId, bytes: &[u8]) {
+        self.wills.publish_replica(now, client, bytes);
+    }
+
+    fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+        self.wills.disarm(now, client, epoch);
+    }
+
+    fn held(&self) -> Vec<(ClientId, Stamp)> {
+        self.sessions_that(|state| !state.is_leaving())
+    }
+
+    fn all(&self) -> Vec<(ClientId, Stamp)> {
+        [self.sessions_that(|_| true), self.wills.last_wills()].concat()
+    }
+}
+
+impl Takeover {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
+    pub(super) fn new(
+        context: &Context,
+        subscriptions: &Arc<Subscriptions>,
+        clients: &Arc<Clients>,
+        access: &Arc<Access>,
+        replayer: &Arc<Replayer>,
+        subscribe: &Arc<SubscribeHandler>,
+        auto_subscriber: &Arc<AutoSubscriber>,
+        wills: &Arc<Wills>,
+        lifecycle: &Arc<Lifecycle>,
+        dedup_window: &Arc<DedupWindow>,
+        late_messages: &Arc<LateMessages>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            subscriptions: Arc::clone(subscriptions),
+            clients: Arc::clone(clients),
+            access: Arc::clone(access),
+            replayer: Arc::clone(replayer),
+            subscribe: Arc::clone(subscribe),
+            auto_subscriber: Arc::clone(auto_subscriber),
+            wills: Arc::clone(wills),
+            lifecycle: Arc::clone(lifecycle),
+            dedup_window: Arc::clone(dedup_window),
+            late_messages: Arc::clone(late_messages),
+        }
+    }
+
+    fn sessions_that(&self, is_wanted: impl Fn(&ClientState) -> bool) -> Vec<(ClientId, Stamp)> {
+        let clients = self.clients.all();
+        let epoch = |client: &Arc<Client>| {
+            client.with_state(|state| {
+                let is_held = state.is_here() && is_wanted(state);
+                is_held.then(|| (state.session.client_id().clone(), state.epoch))
+            })
+        };
+        clients.iter().filter_map(epoch).collect()
+    }
+
+    /// The session here gets this epoch, if that is higher: its client has come for it. Whoever wanted it before may have what it
+    /// was sent, but does not take this one away any more.
+    fn stay_under(&self, client: &Client, epoch: Stamp) {
+        let is_higher = client.with_state(|state| {
+            if epoch <= state.epoch {
+                return false;
+            }
+            state.epoch = epoch;
+            state.on_other_head();
+            if let Some(Moving::Leaving { is_off, .. }) = state.moving.as_deref_mut() {
+                *is_off = true;
+                state.session.stay();
+            }
+            true
+        });
+        if is_higher && let Some(cluster) = &self.context.cluster {
+            self.dedup_window.on_widened();
+            cluster.session_registry().note_session(client.id(), epoch);
+        }
+    }
+
+    /// Makes a session out of what another node had. It has no connection and gets its tail yet.
+    fn install(
+        &self,
+        now: Instant,
+        id: &ClientId,
+        epoch: Stamp,
+        mut snapshot: Snapshot,
+    ) -> Result<(Arc<Client>, Option<LogPosition>), NotInstalled> {
+        let ends_at = end_of(now, &snapshot);
+        let will = snapshot.will.take();
+        let subscriptions = snapshot.subscriptions.clone();
+        let outstanding = std::mem::take(&mut snapshot.outstanding);
+        let mut session = Session::from_snapshot(id.clone(), snapshot, &no_limits());
+        // The node that had it may be killed before it has written down that it has it no more.
+        session.doubt();
+        self.dedup_window.on_widened();
+        // Their publishers' nodes may have sent them here as well, for other clients, and they may be still under way.
+        let names = session.newest_ids(EXPECTED_QUEUED_MAX);
+        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
+        let generation = client.with_state(|state| {
+            state.epoch = epoch;
+            state.ends_at = ends_at;
+            state.waiting.account().add(Arrival::Moved, state.session.pending());
+            state.moving = Some(Box::new(Moving::Arriving { direct: 0 }));
+            state.expect(now, names);
+            if let Some((will, left)) = will {
+                self.wills.keep_pending(state, will, now.checked_add(left));
+            }
+            state.generation
+        });
+        if !self.clients.insert(&client) {
+            // Another connection of the same name was faster, and is to have it.
+            client.with_state(|state| state.hand_over(0));
+            return Err(NotInstalled);
+        }
+        client.with_state(ClientState::on_listed);
+        if let Some(cluster) = &self.context.cluster {
+            cluster.session_registry().note_session(id, epoch);
+        }
+        self.context.metrics.sessions.inc();
+        let position = self.subscribe.subscribe_again(&client, &subscriptions);
+        self.replayer.resume(now, &client, outstanding);
+        self.clients.set_timers(&client, generation);
+        self.wills.replicate(now, id);
+        Ok((client, position))
+    }
+
+    /// Another session of the client, or the tail of one, joins the one that is here. While that is still arriving, what
+    /// came here directly stays behind: the tail has everything that was sent before it, in order.
+    fn join(&self, now: Instant, client: &Arc<Client>, other: Snapshot, place: Place) {
+        client.with_state(|state| {
+            let (arriving, place) = match state.moving.as_deref() {
+                Some(Moving::Arriving { direct }) => (Some(*direct), place),
+                // What has left cannot be added to, so it goes with the tail.
+                Some(Moving::Leaving { .. } | Moving::Withdrawn { .. }) => (None, Place::Last),
+                None | Some(Moving::Gone) => (None, place),
+            };
+            let (session, out) = state.session_and_outbox();
+            let Joined { expected, direct: still_direct, came, added, doubled, left_out } =
+                session.join(other, arriving.unwrap_or_default(), place, out);
+            session.on_drained(now, out);
+            match state.moving.as_deref_mut() {
+                Some(Moving::Arriving { direct }) => *direct = still_direct,
+                Some(Moving::Leaving { since, .. } | Moving::Withdrawn { since, .. }) => *since += added,
+                None | Some(Moving::Gone) => {}
+            }
+            state.expect(now, expected);
+            state.waiting.account().add(Arrival::Moved, came + left_out);
+            state.waiting.on_dropped(DropReason::SessionEnded, left_out);
+            match arriving {
+                // Of one session that moves, each message was meant to come once, on whichever way.
+                Some(_) => state.waiting.account().remove(Departure::Doubled, doubled),
+                None => state.waiting.on_dropped(DropReason::Doubled, doubled),
+            }
+        });
+        client.flush();
+    }
+
+    /// When a session of this epoch was given its connection, by the nodes' clocks.
+    fn began(&self, now: Instant, epoch: Stamp) -> Option<Instant> {
+        let ago = self.context.cluster.as_ref()?.context().stamp().unix_ms().saturating_sub(epoch.unix_ms());
+        now.checked_sub(Duration::from_millis(ago))
+    }
+}

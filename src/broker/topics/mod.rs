@@ -1,0 +1,84 @@
+//! The rules for the topics of clients: rewriting, `$delayed/` and other `$` topics.
+
+mod delay;
+mod rewriting;
+
+use std::sync::Arc;
+
+use super::clients::Clients;
+use super::context::Context;
+use super::settings::DelayedSettings;
+use crate::codec::ReasonCode;
+use crate::metrics::DropReason;
+use crate::topic::{Rewrites, TopicRef};
+use delay::NoDelay;
+pub(super) use delay::{DELAY_PREFIX, Delay};
+
+/// Topics below it are the node's own reports.
+pub(super) const SYS_PREFIX: &str = "$SYS/";
+
+/// Rewrites the topics of clients and decides on those that begin with `$`.
+pub(super) struct TopicRules {
+    context: Context,
+    clients: Arc<Clients>,
+    rewrites: Rewrites,
+    delay_limits: DelayedSettings,
+}
+
+/// Where a message of a client goes. Whoever has one may publish it.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Destination<'a> {
+    /// To everybody who wants it.
+    Now,
+    /// The same, later.
+    Later(Delay<'a>),
+}
+
+impl TopicRules {
+    pub(super) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        rewrites: Rewrites,
+        delay_limits: DelayedSettings,
+    ) -> Self {
+        Self { context: context.clone(), clients: Arc::clone(clients), rewrites, delay_limits }
+    }
+
+    /// Decides about the Topic Name that a client publishes to, by PUBLISH or by Will: what begins with `$` is the
+    /// node's own [MQTT5-4.7.2-1], but for `$delayed/…`. A message that is refused is counted.
+    ///
+    /// # Errors
+    /// The code to acknowledge the message with.
+    pub(super) fn destination<'a>(&self, topic: TopicRef<'a>) -> Result<Destination<'a>, ReasonCode> {
+        let destination = self.look_up_destination(topic);
+        if destination.is_err() {
+            self.context.metrics.dropped(DropReason::TopicRefused).inc();
+        }
+        destination
+    }
+
+    /// The same, and nothing is counted: no message is at hand.
+    pub(super) fn look_up_destination<'a>(&self, topic: TopicRef<'a>) -> Result<Destination<'a>, ReasonCode> {
+        if !topic.is_dollar() {
+            return Ok(Destination::Now);
+        }
+        match Delay::parse(topic, &self.delay_limits) {
+            Some(Ok(delay)) => Ok(Destination::Later(delay)),
+            Some(Err(NoDelay)) => Err(ReasonCode::TopicNameInvalid),
+            None => Err(ReasonCode::NotAuthorized),
+        }
+    }
+
+    pub(super) fn refusal(&self, reason: ReasonCode, topic: TopicRef<'_>) -> String {
+        if reason == ReasonCode::TopicNameInvalid {
+            let seconds_max = self.delay_limits.seconds_max;
+            return format!(
+                "a delayed message goes to $delayed/SECONDS/TOPIC, with at most {seconds_max} seconds and a topic that does not begin with $"
+            );
+        }
+        if topic.as_str().starts_with(SYS_PREFIX) {
+            return "only the node itself publishes below $SYS/, to its own clients".to_owned();
+        }
+        "clients may not publish to topics that begin with $".to_owned()
+    }
+}

@@ -1,0 +1,215 @@
+//! Wills of clients whose node was killed, and whose sessions ended with it: the store has each as long as its client is
+//! connected. After the restart they wait for a while, because their clients may come back, and other nodes may have
+//! published them.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing::debug;
+
+use super::Wills;
+use crate::broker::clients::{Burst, Client};
+use crate::broker::context::cluster_stamp;
+use crate::broker::retained::LateWill;
+use crate::broker::topics::Destination;
+use crate::cluster::{Stamp, WillReplica};
+use crate::metrics::DropReason;
+use crate::session::{ClientId, Snapshot, Will};
+use crate::storage::{LastWill, Store, WillWrite, Write};
+
+/// Least time between the moment at which this node has caught up with the others and the Wills of its earlier life: the others
+/// may be about to publish them.
+const PEERS_PAUSE: Duration = Duration::from_secs(5);
+
+/// The Wills that the store had when the node started.
+#[derive(Default)]
+pub(super) struct LastWills {
+    waiting: Mutex<BTreeMap<ClientId, RecoveredWill>>,
+    /// Whether there are none, for those who look without the lock. Written with it.
+    is_over: AtomicBool,
+}
+
+struct RecoveredWill {
+    /// Its number in the store.
+    number: u64,
+    /// When and where the client connected.
+    epoch: Stamp,
+    will: Box<Will>,
+    /// When it is published.
+    at: Instant,
+}
+
+impl LastWills {
+    /// Takes out the client's Will if `is_void` says so of its epoch.
+    fn take(&self, client: &ClientId, is_void: impl FnOnce(Stamp) -> bool) -> Option<RecoveredWill> {
+        if self.is_over.load(Ordering::Acquire) {
+            return None;
+        }
+        let mut waiting = self.waiting.lock();
+        waiting.get(client).filter(|it| is_void(it.epoch))?;
+        let taken = waiting.remove(client);
+        self.is_over.store(waiting.is_empty(), Ordering::Release);
+        taken
+    }
+
+    fn next_due(&self, now: Instant) -> Option<ClientId> {
+        let waiting = self.waiting.lock();
+        waiting.iter().find(|(_, it)| it.at <= now).map(|(client, _)| client.clone())
+    }
+}
+
+impl Wills {
+    /// Takes back the Wills that the disk had.
+    pub(in crate::broker) fn recover_last_wills(
+        &self,
+        now: Instant,
+        store: &Arc<Store>,
+        wills: Vec<LastWill>,
+    ) {
+        let mut waiting = self.last_wills.waiting.lock();
+        let at = now + self.clients.settings().will_after_restart;
+        // The newer one of two of one client counts.
+        for LastWill { number, client, epoch, snapshot } in wills.into_iter().rev() {
+            let (mut epoch, Some((will, _))) = (cluster_stamp(epoch), snapshot.will) else { continue };
+            match waiting.entry(client) {
+                Entry::Occupied(_) => _ = store.push(Write::Will(WillWrite::Over { number })),
+                Entry::Vacant(place) => {
+                    if let Some(cluster) = &self.context.cluster {
+                        epoch = cluster.context().recover_stamp(epoch);
+                        cluster.session_registry().note_session(place.key(), epoch);
+                    }
+                    place.insert(RecoveredWill { number, epoch, will, at });
+                }
+            }
+        }
+        self.last_wills.is_over.store(waiting.is_empty(), Ordering::Release);
+        let clients: Vec<ClientId> = waiting.keys().cloned().collect();
+        drop(waiting);
+        clients.iter().for_each(|client| self.replicate(now, client));
+    }
+
+    /// The client has connected here since.
+    pub(in crate::broker) fn void_last_will(&self, client: &ClientId) {
+        if let Some(will) = self.last_wills.take(client, |_| true) {
+            self.forget_last_will(&will);
+        }
+    }
+
+    /// Another node has, or had, a session of the client under this epoch, or has published its Will.
+    pub(in crate::broker) fn void_last_will_before(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+        if let Some(will) = self.last_wills.take(client, |own| own <= epoch) {
+            debug!(%client, "the client was elsewhere since, or its Will was published there");
+            self.forget_last_will(&will);
+            self.on_session_gone(now, client, will.epoch);
+        }
+    }
+
+    fn forget_last_will(&self, will: &RecoveredWill) {
+        if let Some(store) = &self.context.store {
+            store.push(Write::Will(WillWrite::Over { number: will.number }));
+        }
+    }
+
+    /// The Will that the client leaves behind if this node dies once more.
+    pub(super) fn replica_of_last_will(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
+        if self.last_wills.is_over.load(Ordering::Acquire) {
+            return None;
+        }
+        let waiting = self.last_wills.waiting.lock();
+        let RecoveredWill { epoch, will, at, .. } = waiting.get(client)?;
+        let least = if self.may_publish_late_wills(now) { Duration::ZERO } else { PEERS_PAUSE };
+        let wait = at.saturating_duration_since(now).max(least);
+        Some(WillReplica { epoch: *epoch, wait, is_away: true, bytes: Snapshot::encode_will(now, will) })
+    }
+
+    /// Clients whose Wills wait, and their epochs.
+    pub(in crate::broker) fn last_wills(&self) -> Vec<(ClientId, Stamp)> {
+        self.last_wills.waiting.lock().iter().map(|(client, it)| (client.clone(), it.epoch)).collect()
+    }
+
+    /// Whether the Wills of an earlier life may be published: before that the other nodes may do so, or have done so and not
+    /// said it yet.
+    fn may_publish_late_wills(&self, now: Instant) -> bool {
+        let is_settled = |since: &Instant| PEERS_PAUSE <= now.saturating_duration_since(*since);
+        self.context.cluster.is_none() || self.catch_up.done_at().is_some_and(is_settled)
+    }
+
+    /// Whether the client has a Will of an earlier life that may not be published yet.
+    pub(in crate::broker) fn is_early_for_will(&self, now: Instant, client: &Client) -> bool {
+        !self.may_publish_late_wills(now)
+            && client.with_state(|state| state.pending_will.is_some() && !state.has_been_connected())
+    }
+
+    /// Publishes the Wills whose clients have not come back in time. True when there is more than is published at once.
+    pub(in crate::broker) fn publish_last_wills(&self, now: Instant, burst: &mut Burst) -> bool {
+        if self.last_wills.is_over.load(Ordering::Acquire) || !self.may_publish_late_wills(now) {
+            return false;
+        }
+        while let Some(client) = self.last_wills.next_due(now) {
+            if burst.is_spent() {
+                return true;
+            }
+            self.publish_last_will(now, &client, burst);
+        }
+        false
+    }
+
+    /// The node stops, and may not come back: publishes them all, due or not. Where the other nodes may do so or have done so, they
+    /// are left to the next start.
+    pub(in crate::broker) fn publish_all_last_wills(&self, now: Instant, burst: &mut Burst) {
+        if !self.may_publish_late_wills(now) {
+            return;
+        }
+        for (client, _) in self.last_wills() {
+            self.publish_last_will(now, &client, burst);
+        }
+    }
+
+    fn publish_last_will(&self, now: Instant, client: &ClientId, burst: &mut Burst) {
+        if let Some(will) = self.last_wills.take(client, |_| true) {
+            self.publish_late_will(now, client, will.epoch, &will.will, burst);
+            self.forget_last_will(&will);
+            self.on_session_gone(now, client, will.epoch);
+        }
+    }
+
+    /// Publishes a Will of an earlier life, whose client had connected at `epoch`. What is retained is retained as if that had
+    /// been done when the node was killed: it must not replace what the client has said elsewhere since, whether this node
+    /// knows of that or hears of it later.
+    pub(super) fn publish_late_will(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        epoch: Stamp,
+        will: &Will,
+        burst: &mut Burst,
+    ) {
+        let publication = will.publication(now, client.as_str());
+        let Some(cluster) = self.context.cluster.as_ref().filter(|_| publication.retain) else {
+            return self.publish(now, client, will, burst);
+        };
+        let is_allowed = self.access.may_still_publish(will.author(), &publication);
+        if !is_allowed || !matches!(self.topics.look_up_destination(publication.topic), Ok(Destination::Now))
+        {
+            return self.publish(now, client, will, burst);
+        }
+        let stamp = match self.retained.set_late(now, &publication, cluster.identity().id, epoch) {
+            LateWill::Void => {
+                debug!(%client, "a Will is not published: its client was elsewhere since, or it was published there");
+                return;
+            }
+            LateWill::Set(stamp) => Some(stamp),
+            LateWill::New => self.retained.retain(now, &publication),
+            LateWill::Refused => {
+                self.context.metrics.dropped(DropReason::RetainedFull).inc();
+                None
+            }
+        };
+        self.retained.update_gauges();
+        self.fan_out.spread(now, &publication, stamp, burst);
+    }
+}

@@ -1,0 +1,156 @@
+//! Wills: their delay, their publication, their replicas at other nodes and their recovery after a restart.
+
+mod last_wills;
+mod replicas;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use tracing::debug;
+
+use super::access::Access;
+use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
+use super::context::Context;
+use super::publish::{FanOut, PublishHandler};
+use super::retained::{CatchUp, Retained};
+use super::topics::TopicRules;
+use crate::cluster::Stamp;
+use crate::codec::ReasonCode;
+use crate::metrics::DropReason;
+use crate::session::{ClientId, Will};
+use last_wills::LastWills;
+
+/// Keeps, replicates and publishes Wills.
+pub(super) struct Wills {
+    context: Context,
+    catch_up: Arc<CatchUp>,
+    retained: Arc<Retained>,
+    clients: Arc<Clients>,
+    topics: Arc<TopicRules>,
+    access: Arc<Access>,
+    fan_out: Arc<FanOut>,
+    publish: Arc<PublishHandler>,
+    /// Wills of clients that were connected when the node was killed.
+    last_wills: LastWills,
+    /// Memory of the Wills that wait for their delay.
+    pending_bytes: AtomicUsize,
+    /// Held while the others are told of a Will, so that they hear the last state last.
+    replication_lock: Mutex<()>,
+}
+
+impl Wills {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
+    pub(super) fn new(
+        context: &Context,
+        catch_up: &Arc<CatchUp>,
+        retained: &Arc<Retained>,
+        clients: &Arc<Clients>,
+        topics: &Arc<TopicRules>,
+        access: &Arc<Access>,
+        fan_out: &Arc<FanOut>,
+        publish: &Arc<PublishHandler>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            catch_up: Arc::clone(catch_up),
+            retained: Arc::clone(retained),
+            clients: Arc::clone(clients),
+            topics: Arc::clone(topics),
+            access: Arc::clone(access),
+            fan_out: Arc::clone(fan_out),
+            publish: Arc::clone(publish),
+            last_wills: LastWills::default(),
+            pending_bytes: AtomicUsize::default(),
+            replication_lock: Mutex::default(),
+        }
+    }
+
+    pub(super) fn publish(&self, now: Instant, client: &ClientId, will: &Will, burst: &mut Burst) {
+        let publication = will.publication(now, client.as_str());
+        if !self.access.may_still_publish(will.author(), &publication) {
+            debug!(%client, "a Will is not published: the rules do not allow it any more");
+            self.context.metrics.dropped(DropReason::NotAuthorized).inc();
+            return;
+        }
+        burst.links().promise_room(); // Nobody can be made to wait, and the node's memory has it already.
+        let outcome = self.topics.destination(publication.topic).map(|destination| {
+            self.publish.publish(now, &destination, &publication, || will.author().cloned(), burst)
+        });
+        if let Some(cluster) =
+            self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
+        {
+            cluster.publish_order().note_publish(client);
+        }
+        // Nobody is there to be told.
+        if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {
+            debug!(%client, ?reason, "a Will is not published");
+        }
+    }
+
+    /// Publishes the Will that waits, unless the client has had another connection since. False when there is none.
+    pub(super) fn publish_pending(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        burst: &mut Burst,
+    ) -> bool {
+        let (will, late) = client.with_state(|state| {
+            // Its client has had no connection in this life of the node.
+            let late = (!state.has_been_connected()).then_some(state.epoch);
+            (if state.generation == generation { self.take_pending(state) } else { None }, late)
+        });
+        match (&will, late) {
+            (Some(will), Some(epoch)) => self.publish_late_will(now, client.id(), epoch, will, burst),
+            (Some(will), None) => self.publish(now, client.id(), will, burst),
+            (None, _) => {}
+        }
+        will.is_some()
+    }
+
+    /// Keeps a Will until its delay has passed.
+    pub(super) fn keep_pending(&self, state: &mut ClientState, will: Box<Will>, at: Option<Instant>) {
+        state.on_other_head();
+        self.pending_bytes.fetch_add(will.bytes(), Ordering::Relaxed);
+        state.pending_will = Some(Box::new(PendingWill { will, at }));
+    }
+
+    pub(super) fn take_pending(&self, state: &mut ClientState) -> Option<Box<Will>> {
+        let PendingWill { will, .. } = *state.pending_will.take()?;
+        state.on_other_head();
+        self.pending_bytes.fetch_sub(will.bytes(), Ordering::Relaxed);
+        Some(will)
+    }
+
+    /// Memory of the Wills that wait for their delay.
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.pending_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The session of this epoch is not here any more.
+    pub(super) fn on_session_gone(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+        if let Some(cluster) = &self.context.cluster {
+            cluster.publish_order().forget_session(client, epoch);
+        }
+        self.replicate(now, client);
+    }
+
+    /// The Wills of clients that have not been here in this life: an earlier one has seen to them.
+    pub(super) fn void_recovered_wills(&self, now: Instant) -> usize {
+        let clients = self.clients.all();
+        let last_wills = self.last_wills();
+        last_wills.iter().for_each(|(client, epoch)| self.void_last_will_before(now, client, *epoch));
+        let mut voided = last_wills.len();
+        for client in clients {
+            let is_void =
+                client.with_state(|state| !state.has_been_connected() && self.take_pending(state).is_some());
+            if is_void {
+                voided += 1;
+                self.replicate(now, client.id());
+            }
+        }
+        voided
+    }
+}

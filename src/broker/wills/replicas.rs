@@ -1,0 +1,61 @@
+//! Wills for the case that a node dies: what the others are told of this node's clients, and those that this node
+//! publishes in the place of a dead one.
+
+use std::time::Instant;
+
+use tracing::{debug, warn};
+
+use super::Wills;
+use crate::broker::clients::Burst;
+use crate::cluster::{Stamp, WillReplica};
+use crate::session::{ClientId, Snapshot};
+
+impl Wills {
+    /// Tells the others what the client leaves behind, after it may have changed. Not to be called with the client's
+    /// lock held.
+    pub(in crate::broker) fn replicate(&self, now: Instant, client: &ClientId) {
+        let Some(cluster) =
+            self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
+        else {
+            return;
+        };
+        // So that what was found last is told last.
+        let _guard = self.replication_lock.lock();
+        cluster.wills().replicate(client, self.replica_of(now, client));
+    }
+
+    pub(in crate::broker) fn replica_of(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
+        let known = self.clients.get(client.as_str());
+        let bequest = known.and_then(|client| client.with_state(|state| state.bequest(now)));
+        bequest.or_else(|| self.replica_of_last_will(now, client))
+    }
+
+    /// Publishes the Will of another node's client.
+    pub(in crate::broker) fn publish_replica(&self, now: Instant, client: &ClientId, bytes: &[u8]) {
+        let mut snapshot = Snapshot::default();
+        let will = snapshot.take_piece(now, bytes).ok().and(snapshot.will);
+        let Some((will, _)) = will else {
+            warn!(%client, "a Will that another node entrusted is malformed");
+            return;
+        };
+        let mut burst = Burst::default();
+        self.publish(now, client, &will, &mut burst);
+        burst.flush(&self.context);
+    }
+
+    /// The Will was published elsewhere, while this node was cut off.
+    pub(in crate::broker) fn disarm(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+        self.void_last_will_before(now, client, epoch);
+        if let Some(found) = self.clients.get(client.as_str()) {
+            found.with_state(|state| {
+                if !state.ended && state.epoch == epoch {
+                    debug!(%client, "the Will was published elsewhere");
+                    self.take_pending(state);
+                    state.session.disarm_will();
+                    state.on_other_head();
+                }
+            });
+        }
+        self.replicate(now, client);
+    }
+}

@@ -1,5 +1,5 @@
-//! Every promise of docs/guarantees.md names a test, and every test that it names is there. Every word under which the
-//! cluster counts a refusal stands in docs/internals/protocol.md.
+//! Checks that every promise of docs/guarantees.md has tests in docs/guarantees.toml and that those tests exist. Also
+//! checks that docs/internals/protocol.md explains every reason for which the cluster rejects traffic.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,28 +28,64 @@ fn collect(folder: &Path, names: &mut BTreeSet<String>) {
     }
 }
 
-/// Names of tests are the only code on the page that is made of several words joined like this.
-fn is_name(code: &&str) -> bool {
-    code.matches('_').count() >= 3 && !code.contains([' ', '.', ':', '/'])
+fn read(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("the file can be read")
 }
 
-fn page() -> String {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    fs::read_to_string(root.join("docs/guarantees.md")).expect("the page can be read")
+/// One table of docs/guarantees.toml.
+#[derive(Default)]
+struct Promise {
+    title: String,
+    tests: Vec<String>,
+    simulation: Vec<String>,
+}
+
+/// Reads docs/guarantees.toml, which holds only tables of string arrays. Any other line is an error.
+fn promises() -> Vec<Promise> {
+    let table = read("docs/guarantees.toml");
+    let mut promises: Vec<Promise> = Vec::new();
+    let mut key = "";
+    for line in table.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if let Some(title) = line.strip_prefix("[\"").and_then(|rest| rest.strip_suffix("\"]")) {
+            promises.push(Promise { title: title.to_owned(), ..Promise::default() });
+            key = "";
+            continue;
+        }
+        if !line.starts_with(['"', ']']) {
+            key = line.split_once(" = [").map_or("", |(key, _)| key);
+        }
+        let names = line.split('"').skip(1).step_by(2).map(str::to_owned);
+        match (promises.last_mut(), key) {
+            (Some(promise), "tests") => promise.tests.extend(names),
+            (Some(promise), "simulation") => promise.simulation.extend(names),
+            _ => panic!("unexpected line in docs/guarantees.toml: {line}"),
+        }
+    }
+    promises
+}
+
+#[test]
+fn the_page_and_the_table_have_the_same_promises() {
+    let page = read("docs/guarantees.md");
+    let mut titles = BTreeSet::new();
+    for item in page.lines().filter_map(|line| line.strip_prefix("- ")) {
+        let title = item.strip_prefix("**").and_then(|rest| rest.split_once(".**"));
+        let (title, _) = title.unwrap_or_else(|| panic!("this promise has no bold title: {item}"));
+        assert!(titles.insert(title), "two promises have the title {title:?}");
+    }
+    for Promise { title, .. } in promises() {
+        assert!(titles.remove(title.as_str()), "{title:?} is not on the page, or is in the table twice");
+    }
+    assert!(titles.is_empty(), "{titles:?} are missing from docs/guarantees.toml");
 }
 
 #[test]
 fn every_promise_names_what_tests_it() {
-    let page = page();
-    let promises = page.split("\n- ").skip(1).map(|rest| rest.split("\n\n").next().unwrap_or_default());
-    let mut count = 0;
-    for promise in promises {
-        let is_tested = promise.split('`').skip(1).step_by(2).any(|code| is_name(&code));
-        let is_simulated = promise.contains("simulation (\"");
-        assert!(is_tested || is_simulated, "nothing tests this: {promise}");
-        count += 1;
+    let promises = promises();
+    assert!(promises.len() > 20, "{} promises", promises.len());
+    for Promise { title, tests, simulation } in promises {
+        assert!(!tests.is_empty() || !simulation.is_empty(), "nothing tests this: {title}");
     }
-    assert!(count > 20, "{count} promises");
 }
 
 #[test]
@@ -58,11 +94,18 @@ fn every_test_that_the_promises_name_exists() {
     let mut tests = BTreeSet::new();
     collect(&root.join("src"), &mut tests);
     collect(&root.join("tests"), &mut tests);
-    let page = page();
-    let named: Vec<&str> = page.split('`').skip(1).step_by(2).filter(is_name).collect();
+    let named: Vec<String> = promises().into_iter().flat_map(|promise| promise.tests).collect();
     assert!(named.len() > 20, "{named:?}");
-    let missing: Vec<&&str> = named.iter().filter(|name| !tests.contains(**name)).collect();
+    let missing: Vec<&String> = named.iter().filter(|name| !tests.contains(*name)).collect();
     assert!(missing.is_empty(), "{missing:?} are named and not there");
+}
+
+#[test]
+fn every_simulation_check_that_the_promises_name_is_documented() {
+    let page = read("docs/internals/testing.md");
+    for check in promises().into_iter().flat_map(|promise| promise.simulation) {
+        assert!(page.contains(&format!("\n| {check} |")), "testing.md lists no check {check:?}");
+    }
 }
 
 /// The texts of a source that are one word with this beginning, and something after it.

@@ -13,7 +13,7 @@ fn every_metric_and_every_reason_of_a_drop_is_explained() {
     let client = Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V5, "counted"));
     client.disconnect();
     let page = http::get(flock.nodes[0].http(), "/metrics").expect("the page is there").body;
-    let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations.md");
+    let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md");
     let guide = fs::read_to_string(guide).expect("the guide is there");
 
     // Counters stand in the guide as in a sample, with `_total`. What was never counted is not on the page yet.

@@ -43,7 +43,7 @@ impl Dispatcher {
         let (share, me) = (&group.share, cluster.identity().id);
         let has_own = self.subscriptions.has_members(share);
         let chooser = self.subscriptions.chooser();
-        let hand = hand(copies.publication());
+        let hand = MessageKey::of(copies.publication());
         let mut roll = cluster.shared().next_snapshot(group, has_own, lane(chooser, hand));
         let mut was_tried = !tried.is_empty();
         while let Some(Pick { node, least }) =
@@ -175,7 +175,8 @@ impl Dispatcher {
     /// What each group that matches would choose now, and from what, as far as it has members at other nodes.
     pub(in crate::broker) fn foresee(&self, publication: &Publication<'_>) -> Vec<Foreseen> {
         let Some(cluster) = &self.context.cluster else { return Vec::new() };
-        let (me, chooser, hand) = (cluster.identity().id, self.subscriptions.chooser(), hand(publication));
+        let (me, chooser, hand) =
+            (cluster.identity().id, self.subscriptions.chooser(), MessageKey::of(publication));
         let foreseen = |group: RemoteGroup| {
             let has_own = self.subscriptions.has_members(&group.share);
             let roll = cluster.shared().peek_snapshot(&group, has_own, lane(chooser, hand));
@@ -196,10 +197,6 @@ pub(in crate::broker) struct Foreseen {
     pub(in crate::broker) share: Arc<SubscriptionFilter>,
     pub(in crate::broker) roll: GroupSnapshot,
     pub(in crate::broker) node: NodeId,
-}
-
-fn hand<'a>(publication: &Publication<'a>) -> MessageKey<'a> {
-    MessageKey { publisher: publication.publisher.unwrap_or_default(), topic: publication.topic.as_str() }
 }
 
 impl Members for Dispatcher {

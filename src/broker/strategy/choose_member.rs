@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use foldhash::quality::FixedState;
 use smallvec::SmallVec;
 
-use super::{Chooser, MessageKey, PUBLISHER_TURNS, below, mix};
-use crate::broker::settings::SharedStrategy;
+use super::{Candidates, Chooser, MessageKey, PUBLISHER_TURNS, below, choose, mix};
 use crate::session::Room;
 
 /// Members that are compared for one message when the least loaded is wanted.
@@ -111,23 +110,7 @@ impl Turns {
         members: &impl Members,
     ) -> Choice {
         assert!(members.count() > 0, "a group without members is removed");
-        let hash = |text: &str| FixedState::with_seed(chooser.seed).hash_one(text);
-        match chooser.strategy {
-            // Which node's members get it is decided already.
-            SharedStrategy::RoundRobinPerGroup | SharedStrategy::Local => rotate(&self.next[0], members),
-            SharedStrategy::RoundRobin => {
-                let turn = hash(hand.publisher) % PUBLISHER_TURNS as u64;
-                rotate(&self.next[turn as usize], members)
-            }
-            SharedStrategy::Random => {
-                let ticket = self.next[0].fetch_add(1, Ordering::Relaxed);
-                scatter(mix(chooser.seed, u64::from(ticket)), members)
-            }
-            SharedStrategy::Sticky => self.hold(members),
-            SharedStrategy::HashClientId => settle(hash(hand.publisher), members),
-            SharedStrategy::HashTopic => settle(hash(hand.topic), members),
-            SharedStrategy::LeastInflight => least(&self.next[0], members),
-        }
+        choose(&LocalMembers { turns: self, members, seed: chooser.seed }, chooser, hand)
     }
 
     /// The same turns for a choice that only wants to be known: what it changes is thrown away.
@@ -162,6 +145,43 @@ impl Turns {
                 choice
             }
         }
+    }
+}
+
+/// The members that a group has at this node, with the state of its rotation.
+struct LocalMembers<'a, M> {
+    turns: &'a Turns,
+    members: &'a M,
+    seed: u64,
+}
+
+impl<M: Members> Candidates for LocalMembers<'_, M> {
+    type Chosen = Choice;
+
+    fn next_in_turn(&self, lane: usize) -> Choice {
+        rotate(&self.turns.next[lane], self.members)
+    }
+
+    fn local(&self) -> Choice {
+        // Which node's members get it is decided already.
+        self.next_in_turn(0)
+    }
+
+    fn random(&self) -> Choice {
+        let ticket = self.turns.next[0].fetch_add(1, Ordering::Relaxed);
+        scatter(mix(self.seed, u64::from(ticket)), self.members)
+    }
+
+    fn sticky(&self) -> Choice {
+        self.turns.hold(self.members)
+    }
+
+    fn by_hash(&self, key: &str) -> Choice {
+        settle(FixedState::with_seed(self.seed).hash_one(key), self.members)
+    }
+
+    fn least_loaded(&self) -> Choice {
+        least(&self.turns.next[0], self.members)
     }
 }
 
@@ -261,6 +281,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::broker::settings::SharedStrategy;
 
     const NOW: MemberCandidate = MemberCandidate { room: Room::Now, load: 0 };
     const QUEUE: MemberCandidate = MemberCandidate { room: Room::Queue, load: 9 };

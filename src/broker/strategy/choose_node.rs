@@ -9,8 +9,7 @@ use std::hash::BuildHasher as _;
 
 use foldhash::quality::FixedState;
 
-use super::{Chooser, MessageKey, PUBLISHER_TURNS, below, mix};
-use crate::broker::settings::SharedStrategy;
+use super::{Candidates, Chooser, MessageKey, below, choose, mix};
 use crate::cluster::{GroupSnapshot, GroupState, NodeId, NodeLoad, Rejections};
 use crate::message::{Qos, Room};
 
@@ -23,17 +22,6 @@ pub(in crate::broker) struct Pick {
     pub(in crate::broker) node: NodeId,
     /// The least place that a member must have.
     pub(in crate::broker) least: Room,
-}
-
-/// In which lane a publisher's messages are counted.
-pub(in crate::broker) fn lane(chooser: Chooser, hand: MessageKey<'_>) -> usize {
-    match chooser.strategy {
-        SharedStrategy::RoundRobin => {
-            let hash = FixedState::with_seed(chooser.seed).hash_one(hand.publisher);
-            (hash % PUBLISHER_TURNS as u64) as usize
-        }
-        _ => 0,
-    }
 }
 
 /// The node to ask next; `None` when all have been asked for everything.
@@ -51,28 +39,56 @@ pub(in crate::broker) fn pick(
     let candidate =
         |view: &NodeLoad| NodeCandidate { view: *view, weight: view.state.count(least, qos).max(1) };
     let candidates: Vec<NodeCandidate> = able.map(candidate).collect();
-    // Without another wish, publishers of different nodes and lanes begin at different members.
-    let offset = (chooser.seed >> 32) as u32;
-    let ticket = roll.ticket.wrapping_add(offset).wrapping_add(lane(chooser, hand) as u32);
-    let node = match chooser.strategy {
-        SharedStrategy::RoundRobin | SharedStrategy::RoundRobinPerGroup => turn(&candidates, ticket.into()),
-        SharedStrategy::Random => {
-            let total = candidates.iter().map(|it| it.weight).sum::<u64>();
-            turn(&candidates, below(mix(chooser.seed, roll.ticket.into()), total as usize) as u64)
-        }
-        SharedStrategy::Local => match candidates.iter().find(|it| it.view.node == me) {
-            Some(own) => own.view.node,
-            None => turn(&candidates, ticket.into()),
-        },
-        SharedStrategy::Sticky => {
-            let oldest = candidates.iter().min_by_key(|it| (since(&it.view.state), it.view.node));
-            oldest?.view.node
-        }
-        SharedStrategy::HashClientId => home(&candidates, hand.publisher)?,
-        SharedStrategy::HashTopic => home(&candidates, hand.topic)?,
-        SharedStrategy::LeastInflight => idlest(&candidates, ticket.into())?,
-    };
-    Some(Pick { node, least })
+    let nodes = Nodes { candidates, me, seed: chooser.seed, ticket: roll.ticket };
+    Some(Pick { node: choose(&nodes, chooser, hand)?, least })
+}
+
+/// The nodes that have the best room for a message. There is at least one.
+struct Nodes {
+    candidates: Vec<NodeCandidate>,
+    me: NodeId,
+    seed: u64,
+    /// The number of the message in its lane.
+    ticket: u32,
+}
+
+impl Nodes {
+    fn ticket_in(&self, lane: usize) -> u64 {
+        // Without another wish, publishers of different nodes and lanes begin at different members.
+        let offset = (self.seed >> 32) as u32;
+        self.ticket.wrapping_add(offset).wrapping_add(lane as u32).into()
+    }
+}
+
+impl Candidates for Nodes {
+    type Chosen = Option<NodeId>;
+
+    fn next_in_turn(&self, lane: usize) -> Self::Chosen {
+        Some(turn(&self.candidates, self.ticket_in(lane)))
+    }
+
+    fn local(&self) -> Self::Chosen {
+        let is_candidate = self.candidates.iter().any(|it| it.view.node == self.me);
+        if is_candidate { Some(self.me) } else { self.next_in_turn(0) }
+    }
+
+    fn random(&self) -> Self::Chosen {
+        let total = self.candidates.iter().map(|it| it.weight).sum::<u64>();
+        Some(turn(&self.candidates, below(mix(self.seed, self.ticket.into()), total as usize) as u64))
+    }
+
+    fn sticky(&self) -> Self::Chosen {
+        let oldest = self.candidates.iter().min_by_key(|it| (since(&it.view.state), it.view.node));
+        oldest.map(|it| it.view.node)
+    }
+
+    fn by_hash(&self, key: &str) -> Self::Chosen {
+        home(&self.candidates, key)
+    }
+
+    fn least_loaded(&self) -> Self::Chosen {
+        idlest(&self.candidates, self.ticket_in(0))
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -146,7 +162,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::choose_member::{MemberCandidate as Member, Turns};
+    use super::super::lane;
     use super::*;
+    use crate::broker::settings::SharedStrategy;
 
     fn node(number: usize) -> NodeId {
         NodeId::new(number as u128 + 1)

@@ -1,11 +1,18 @@
 //! The strategies of shared subscriptions. Pure: knows no clients and no links.
+//!
+//! A message is assigned in two steps, first to a node and then to a member there. [`choose`] defines the strategies for both.
 
 mod choose_member;
 mod choose_node;
 
+use std::hash::BuildHasher as _;
+
+use foldhash::quality::FixedState;
+
 use super::settings::SharedStrategy;
+use crate::message::Publication;
 pub(super) use choose_member::{Choice, MemberCandidate, Members, Turns};
-pub(super) use choose_node::{Pick, lane, pick};
+pub(super) use choose_node::{Pick, pick};
 
 /// Turns that publishers take: those that meet at the same one share it.
 const PUBLISHER_TURNS: usize = 16;
@@ -25,6 +32,61 @@ pub(super) struct MessageKey<'a> {
     pub(super) publisher: &'a str,
     /// Its Topic Name.
     pub(super) topic: &'a str,
+}
+
+impl<'a> MessageKey<'a> {
+    pub(super) fn of(publication: &Publication<'a>) -> Self {
+        Self { publisher: publication.publisher.unwrap_or_default(), topic: publication.topic.as_str() }
+    }
+}
+
+/// The nodes or the members among which a strategy chooses.
+trait Candidates {
+    type Chosen;
+
+    /// The next one in rotation. Each lane rotates independently.
+    fn next_in_turn(&self, lane: usize) -> Self::Chosen;
+
+    /// One at this node if there is any, otherwise the next in rotation.
+    fn local(&self) -> Self::Chosen;
+
+    /// A random one.
+    fn random(&self) -> Self::Chosen;
+
+    /// The same one for as long as it stays connected.
+    fn sticky(&self) -> Self::Chosen;
+
+    /// The one that `key` maps to by consistent hashing.
+    fn by_hash(&self, key: &str) -> Self::Chosen;
+
+    /// The one with the fewest queued and unacknowledged messages.
+    fn least_loaded(&self) -> Self::Chosen;
+}
+
+/// Applies the strategy of `chooser` to one message.
+fn choose<C: Candidates>(candidates: &C, chooser: Chooser, hand: MessageKey<'_>) -> C::Chosen {
+    match chooser.strategy {
+        SharedStrategy::RoundRobin | SharedStrategy::RoundRobinPerGroup => {
+            candidates.next_in_turn(lane(chooser, hand))
+        }
+        SharedStrategy::Local => candidates.local(),
+        SharedStrategy::Random => candidates.random(),
+        SharedStrategy::Sticky => candidates.sticky(),
+        SharedStrategy::HashClientId => candidates.by_hash(hand.publisher),
+        SharedStrategy::HashTopic => candidates.by_hash(hand.topic),
+        SharedStrategy::LeastInflight => candidates.least_loaded(),
+    }
+}
+
+/// In which lane a publisher's messages are counted.
+pub(super) fn lane(chooser: Chooser, hand: MessageKey<'_>) -> usize {
+    match chooser.strategy {
+        SharedStrategy::RoundRobin => {
+            let hash = FixedState::with_seed(chooser.seed).hash_one(hand.publisher);
+            (hash % PUBLISHER_TURNS as u64) as usize
+        }
+        _ => 0,
+    }
 }
 
 /// A number below `count`, from a random one.

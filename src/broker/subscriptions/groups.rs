@@ -197,10 +197,7 @@ impl Group {
     }
 
     fn choose_by(&self, turns: &Turns, chooser: Chooser, publication: &Publication<'_>) -> SharedTarget {
-        let hand = MessageKey {
-            publisher: publication.publisher.unwrap_or_default(),
-            topic: publication.topic.as_str(),
-        };
+        let hand = MessageKey::of(publication);
         let choice = turns.choose(chooser, hand, &GroupMembers { group: self, qos: publication.qos });
         SharedTarget {
             share: Arc::clone(&self.share),

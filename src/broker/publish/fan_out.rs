@@ -10,7 +10,7 @@ use crate::broker::shared::{DispatchState, Dispatcher};
 use crate::broker::subscriptions::{Sharing, Subscriptions, Targets};
 use crate::cluster::{NodeId, Stamp};
 use crate::message::{MessageId, Publication};
-use crate::session::{Copies, Delivery};
+use crate::session::Copies;
 use crate::topic::SubscriptionFilter;
 
 /// Copies an accepted message to local subscribers and to peers.
@@ -91,7 +91,8 @@ impl FanOut {
             if groups.iter().all(|group| group.share != share)
                 && let Some(chosen) = self.subscriptions.choose(&share, publication)
             {
-                self.dispatcher.deliver_shared(now, &mut fan_out.copies, &chosen, burst);
+                chosen
+                    .deliver(&self.subscriptions, &mut self.dispatcher.sink(now, &mut fan_out.copies, burst));
                 fan_out.reached += 1;
             }
         }
@@ -156,21 +157,7 @@ impl FanOut {
     ) -> LocalCopies<'a> {
         burst.spend(targets.looked_at);
         let mut copies = Copies::new(*publication, now, targets.len()).named(id);
-        for target in &targets.plain {
-            let delivery = Delivery {
-                qos_max: target.options.qos,
-                retain: publication.retain && target.options.retain_as_published,
-                subscription_ids: &target.ids,
-                share: None,
-                receipt: None,
-            };
-            if target.client.deliver(now, &mut copies, &delivery) {
-                burst.touch(&target.client);
-            }
-        }
-        for chosen in &targets.shared {
-            self.dispatcher.deliver_shared(now, &mut copies, chosen, burst);
-        }
+        targets.deliver(&self.subscriptions, &mut self.dispatcher.sink(now, &mut copies, burst));
         LocalCopies { reached: targets.len(), named: targets.named, copies }
     }
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::clients::{Burst, Client, ClientState, Offered};
 use super::context::Context;
-use super::subscriptions::{SharedTarget, Subscriptions, Target};
+use super::subscriptions::{Placed, Sink, Subscriptions, Target};
 use crate::cluster::Rejections;
 use crate::message::Receipt;
 use crate::metrics::{Departure, DropReason};
@@ -25,18 +25,6 @@ const RETURNED_AT_ONCE: usize = 1_000;
 
 /// The work that one of them is, in units of a [`Burst`].
 const DISPATCH_WORK: usize = 10;
-
-/// Where a message has been put.
-enum Placed {
-    /// Sent, or in the queue of a member that is connected; or dropped, and counted.
-    Done,
-    /// In the queue of a member that is away.
-    Away {
-        client: Arc<Client>,
-        /// Whether other members were asked, and not only looked at.
-        asked: bool,
-    },
-}
 
 /// What is asked of a member.
 #[derive(Clone, Copy)]
@@ -69,16 +57,14 @@ impl Dispatcher {
         }
     }
 
-    /// Gives a message to the chosen member, or to another one when that cannot take it after all.
-    pub(super) fn deliver_shared(
-        &self,
+    /// The sink that gives the copies of a message to the clients of this node.
+    pub(super) fn sink<'a, 'm>(
+        &'a self,
         now: Instant,
-        copies: &mut Copies<'_>,
-        chosen: &SharedTarget,
-        burst: &mut Burst,
-    ) {
-        let placed = self.place_with(now, copies, chosen, Ask::FORCED, burst);
-        placed.into_iter().for_each(|placed| self.on_placed(now, placed, &chosen.share, || false, burst));
+        copies: &'a mut Copies<'m>,
+        burst: &'a mut Burst,
+    ) -> ClientSink<'a, 'm> {
+        ClientSink { dispatcher: self, now, copies, receipt: None, burst }
     }
 
     /// A message was put somewhere. When it waits for a member that is away, it is given out again if somebody has come in the
@@ -110,46 +96,8 @@ impl Dispatcher {
         burst: &mut Burst,
     ) -> Option<Placed> {
         let chosen = self.subscriptions.choose(share, copies.publication())?;
-        self.place_with(now, copies, &chosen, ask, burst)
-    }
-
-    fn place_with(
-        &self,
-        now: Instant,
-        copies: &mut Copies<'_>,
-        chosen: &SharedTarget,
-        ask: Ask<'_>,
-        burst: &mut Burst,
-    ) -> Option<Placed> {
-        let SharedTarget { share, target, room } = chosen;
-        let placed = |target: &Target, room, asked| match room {
-            Room::Away => Some(Placed::Away { client: Arc::clone(&target.client), asked }),
-            _ => Some(Placed::Done),
-        };
-        // With no room anywhere, it is dropped for the reason that the chosen one has.
-        if *room != Room::Full {
-            let at = |room| Ask { least: room, ..ask };
-            if ask.least <= *room && self.offer(now, copies, share, target, at(*room), burst) {
-                return placed(target, *room, false);
-            }
-            // What was known was out of date, or the message too large for this client.
-            let members = self.subscriptions.members(share);
-            for room in [Room::Now, Room::Queue, Room::Away].into_iter().filter(|room| ask.least <= *room) {
-                let mut members = members.iter();
-                let taker = members.find(|it| self.offer(now, copies, share, it, at(room), burst));
-                if let Some(taker) = taker {
-                    return placed(taker, room, true);
-                }
-            }
-        }
-        if Room::Full < ask.least {
-            return None;
-        }
-        let delivery = delivery_of(copies, share, target, ask.receipt);
-        if target.client.deliver(now, copies, &delivery) {
-            burst.touch(&target.client);
-        }
-        Some(Placed::Done)
+        let mut sink = ClientSink { dispatcher: self, now, copies, receipt: ask.receipt, burst };
+        chosen.place(&self.subscriptions, ask.least, &mut sink)
     }
 
     /// Something waits for a member that is away: whoever is connected, but busy, looks for it once it is not.
@@ -171,24 +119,6 @@ impl Dispatcher {
         if is_idle && client.is_called.swap(false, Ordering::Relaxed) {
             self.on_member_back(now, client, burst);
         }
-    }
-
-    fn offer(
-        &self,
-        now: Instant,
-        copies: &mut Copies<'_>,
-        share: &Arc<SubscriptionFilter>,
-        target: &Target,
-        ask: Ask<'_>,
-        burst: &mut Burst,
-    ) -> bool {
-        let delivery = delivery_of(copies, share, target, ask.receipt);
-        match target.client.offer(now, copies, &delivery, ask.least) {
-            Offered::Refused => return false,
-            Offered::Taken { must_flush: true } => burst.touch(&target.client),
-            Offered::Taken { must_flush: false } => {}
-        }
-        true
     }
 
     /// Chooses again for messages that a member did not get: it has left, or its session has ended.
@@ -291,18 +221,51 @@ impl Dispatcher {
     }
 }
 
-fn delivery_of<'a>(
-    copies: &Copies<'_>,
-    share: &'a Arc<SubscriptionFilter>,
-    target: &'a Target,
+/// Appends copies to the sessions of clients, and notes in the burst which clients need a flush.
+pub(super) struct ClientSink<'a, 'm> {
+    dispatcher: &'a Dispatcher,
+    now: Instant,
+    copies: &'a mut Copies<'m>,
     receipt: Option<&'a Arc<Receipt>>,
-) -> Delivery<'a> {
-    Delivery {
-        qos_max: target.options.qos,
-        retain: copies.publication().retain && target.options.retain_as_published,
-        subscription_ids: &target.ids,
-        share: Some(share),
-        receipt,
+    burst: &'a mut Burst,
+}
+
+impl<'a> ClientSink<'a, '_> {
+    fn delivery<'t>(&self, target: &'t Target, share: Option<&'t Arc<SubscriptionFilter>>) -> Delivery<'t>
+    where
+        'a: 't,
+    {
+        Delivery {
+            qos_max: target.options.qos,
+            retain: self.copies.publication().retain && target.options.retain_as_published,
+            subscription_ids: &target.ids,
+            share,
+            receipt: self.receipt,
+        }
+    }
+}
+
+impl Sink for ClientSink<'_, '_> {
+    #[inline]
+    fn deliver(&mut self, target: &Target, share: Option<&Arc<SubscriptionFilter>>) {
+        let delivery = self.delivery(target, share);
+        if target.client.deliver(self.now, self.copies, &delivery) {
+            self.burst.touch(&target.client);
+        }
+    }
+
+    fn offer(&mut self, member: &Target, share: &Arc<SubscriptionFilter>, least: Room) -> bool {
+        let delivery = self.delivery(member, Some(share));
+        match member.client.offer(self.now, self.copies, &delivery, least) {
+            Offered::Refused => return false,
+            Offered::Taken { must_flush: true } => self.burst.touch(&member.client),
+            Offered::Taken { must_flush: false } => {}
+        }
+        true
+    }
+
+    fn on_placed(&mut self, share: &SubscriptionFilter, placed: Placed) {
+        self.dispatcher.on_placed(self.now, placed, share, || false, self.burst);
     }
 }
 

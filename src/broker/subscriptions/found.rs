@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use super::groups::SharedTarget;
-use super::{Subscriber, Target};
+use super::{Overlap, Subscriber, Target, Targets};
 use crate::broker::clients::Client;
 use crate::broker::settings::Overlapping;
 use crate::broker::strategy::Chooser;
-use crate::codec::SubscribeOptions;
 use crate::message::Publication;
 use crate::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
 
@@ -26,18 +25,18 @@ pub(super) struct Asked<'a> {
 #[derive(Default)]
 pub(in crate::broker) struct Found {
     pub(in crate::broker) plain: Vec<FoundPlain>,
+    /// Subscriptions of the publisher that No Local excludes.
+    pub(in crate::broker) own: Vec<FoundPlain>,
     pub(in crate::broker) groups: Vec<FoundGroup>,
-    pub(in crate::broker) overlapping: Overlapping,
+    pub(super) overlapping: Overlapping,
     /// How many more there are.
     pub(in crate::broker) unlisted: usize,
 }
 
 /// One that is not shared.
 pub(in crate::broker) struct FoundPlain {
-    pub(in crate::broker) client: Arc<Client>,
-    pub(in crate::broker) options: SubscribeOptions,
-    pub(in crate::broker) id: Option<u32>,
-    pub(in crate::broker) filter: SubscriptionFilter,
+    subscriber: Subscriber,
+    filter: SubscriptionFilter,
 }
 
 /// A shared one: some of its members, and who would be chosen.
@@ -51,18 +50,19 @@ pub(in crate::broker) struct FoundGroup {
 impl Found {
     pub(super) fn add_plain(
         &mut self,
-        found_max: usize,
+        asked: &Asked<'_>,
         kind: SubscriptionKind,
         filter: &TopicFilter,
         subscriber: &Subscriber,
     ) {
-        if self.len() >= found_max {
+        if self.len() >= asked.found_max {
             self.unlisted += 1;
             return;
         }
         let filter = SubscriptionFilter { kind, filter: filter.clone() };
-        let client = Arc::clone(&subscriber.client);
-        self.plain.push(FoundPlain { client, options: subscriber.options, id: subscriber.id, filter });
+        let list =
+            if subscriber.is_excluded_from(asked.publication) { &mut self.own } else { &mut self.plain };
+        list.push(FoundPlain { subscriber: subscriber.clone(), filter });
     }
 
     pub(super) fn add_group(&mut self, asked: &Asked<'_>, group: FoundGroup) {
@@ -76,7 +76,29 @@ impl Found {
         self.groups.push(group);
     }
 
+    /// Merges overlapping subscriptions into targets, as for a PUBLISH.
+    pub(in crate::broker) fn targets(&self, plain: &[FoundPlain]) -> Targets {
+        let may_repeat = self.overlapping == Overlapping::Once;
+        let mut overlap = Overlap { may_repeat, ..Overlap::new(self.overlapping) };
+        plain.iter().for_each(|found| overlap.add(&found.subscriber));
+        Targets { plain: overlap.finish(), ..Targets::default() }
+    }
+
+    /// Removes from `left` the subscriptions that bring the next copy of this target. Returns their filters, sorted.
+    pub(in crate::broker) fn take_filters(
+        &self,
+        left: &mut Vec<&FoundPlain>,
+        target: &Target,
+    ) -> Vec<String> {
+        let merged_max = if self.overlapping == Overlapping::Once { usize::MAX } else { 1 };
+        let of_client = left.extract_if(.., |found| Arc::ptr_eq(&found.subscriber.client, &target.client));
+        let mut filters: Vec<String> =
+            of_client.take(merged_max).map(|found| found.filter.to_string()).collect();
+        filters.sort_unstable();
+        filters
+    }
+
     fn len(&self) -> usize {
-        self.plain.len() + self.groups.iter().map(|group| group.members.len()).sum::<usize>()
+        self.plain.len() + self.own.len() + self.groups.iter().map(|group| group.members.len()).sum::<usize>()
     }
 }

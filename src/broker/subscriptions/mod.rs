@@ -1,5 +1,6 @@
 //! Which clients of this node want which topics, and how many: the counts behind the advertised routes.
 
+mod delivery;
 mod found;
 mod groups;
 
@@ -18,8 +19,9 @@ use crate::codec::{Qos, SubscribeOptions};
 use crate::message::Publication;
 use crate::session::{Room, Subscription};
 use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind};
+pub(super) use delivery::{Placed, Sink};
 use found::Asked;
-pub(super) use found::{Found, FoundGroup};
+pub(super) use found::{Found, FoundGroup, FoundPlain};
 use groups::Groups;
 pub(super) use groups::SharedTarget;
 
@@ -64,6 +66,7 @@ enum Subscribers {
     Many(HashMap<usize, Subscriber>),
 }
 
+#[derive(Clone)]
 pub(super) struct Subscriber {
     pub(super) client: Arc<Client>,
     pub(super) options: SubscribeOptions,
@@ -197,9 +200,7 @@ impl Subscriptions {
             plain.begin(leaf);
             leaf.for_each(|subscriber| {
                 looked_at += 1;
-                let is_own = subscriber.options.no_local
-                    && publication.publisher == Some(subscriber.client.id().as_str());
-                if !is_own {
+                if !subscriber.is_excluded_from(publication) {
                     plain.add(subscriber);
                 }
             });
@@ -235,7 +236,7 @@ impl Subscriptions {
         let asked = Asked { chooser: self.chooser, publication, only, found_max };
         let mut found = Found { overlapping: self.overlapping, ..Found::default() };
         self.index.read().for_each_matching_filter(publication.topic, |filter, leaf| {
-            leaf.for_each_of(only, |kind, subscriber| found.add_plain(found_max, kind, filter, subscriber));
+            leaf.for_each_of(only, |kind, subscriber| found.add_plain(&asked, kind, filter, subscriber));
             if let Some(groups) = &leaf.groups {
                 groups.explain(&asked).for_each(|group| found.add_group(&asked, group));
             }
@@ -377,6 +378,13 @@ impl Overlap {
             });
         }
         self.targets
+    }
+}
+
+impl Subscriber {
+    /// Whether No Local keeps the message from this subscriber.
+    fn is_excluded_from(&self, publication: &Publication<'_>) -> bool {
+        self.options.no_local && publication.publisher == Some(self.client.id().as_str())
     }
 }
 

@@ -5,117 +5,122 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _};
 
 use super::report::{CopyReport, GroupReport, Outcome};
-use crate::broker::clients::{Client, Prospect, is_withheld};
-use crate::broker::settings::{Overlapping, SharedStrategy};
-use crate::broker::subscriptions::{Found, FoundGroup, Subscriptions, Target, key};
+use crate::broker::clients::{Prospect, is_withheld};
+use crate::broker::settings::SharedStrategy;
+use crate::broker::subscriptions::{Found, FoundGroup, FoundPlain, Sink, Subscriptions, Target, key};
 use crate::codec::Qos;
 use crate::message::{Message, Publication};
 use crate::session::{Ahead, Backlog, Outlook, Room, Wait, queued_bytes};
+use crate::topic::SubscriptionFilter;
 
-/// The fates of one publication's copies.
-pub(super) struct Fates<'a> {
+/// Predicts every copy of a message, in the order of the clients' names. `groups` has the choices of the groups with members
+/// at other nodes.
+pub(super) fn predict(
+    subscriptions: &Subscriptions,
+    publication: &Publication<'_>,
+    found: &Found,
+    groups: &[GroupReport],
+) -> Vec<CopyReport> {
+    let mut recorder = Recorder {
+        subscriptions,
+        publication,
+        message: publication.to_message(),
+        found,
+        unreported: found.plain.iter().collect(),
+        ahead: HashMap::new(),
+        copies: Vec::new(),
+    };
+    recorder.record_own();
+    found.targets(&found.plain).deliver(subscriptions, &mut recorder);
+    for group in &found.groups {
+        let filter = group.chosen.share.to_string();
+        match groups.iter().find(|it| it.share == filter && !it.here) {
+            Some(node) => recorder.record_remote(group, &filter, &node.name),
+            None => group.chosen.deliver(subscriptions, &mut recorder),
+        }
+    }
+    let mut copies = recorder.copies;
+    copies.sort_by(|a, b| (&a.client, &a.filters, a.outcome).cmp(&(&b.client, &b.filters, b.outcome)));
+    copies
+}
+
+/// A sink that asks each client what it would do with a copy, and records the answer.
+struct Recorder<'a> {
     subscriptions: &'a Subscriptions,
     publication: &'a Publication<'a>,
     /// The same, as a queue holds it.
     message: Arc<Message>,
+    found: &'a Found,
+    /// Plain subscriptions whose copy is not recorded yet.
+    unreported: Vec<&'a FoundPlain>,
     /// By client.
     ahead: HashMap<usize, Ahead>,
-    /// What groups choose that have members at other nodes.
-    groups: &'a [GroupReport],
+    copies: Vec<CopyReport>,
 }
 
-/// Several plain subscriptions of one client that bring one copy.
-struct Merged<'a> {
-    client: &'a Arc<Client>,
-    qos: Qos,
-    ids: Vec<u32>,
-    filters: Vec<String>,
-    is_own: bool,
+impl Sink for Recorder<'_> {
+    fn deliver(&mut self, target: &Target, share: Option<&Arc<SubscriptionFilter>>) {
+        let prospect = self.prospect(target);
+        match share {
+            Some(share) => self.record_shared(target, share, &prospect),
+            None => self.record_plain(target, &prospect),
+        }
+    }
+
+    fn offer(&mut self, member: &Target, share: &Arc<SubscriptionFilter>, least: Room) -> bool {
+        let prospect = self.prospect(member);
+        let is_taken = least <= prospect.room;
+        if is_taken {
+            self.record_shared(member, share, &prospect);
+        }
+        is_taken
+    }
 }
 
-impl<'a> Fates<'a> {
-    pub(super) fn new(
-        subscriptions: &'a Subscriptions,
-        publication: &'a Publication<'a>,
-        groups: &'a [GroupReport],
-    ) -> Self {
-        Self { subscriptions, publication, message: publication.to_message(), ahead: HashMap::new(), groups }
-    }
-
-    /// In the order of the clients' names.
-    pub(super) fn of(mut self, found: &Found) -> Vec<CopyReport> {
-        let mut copies = Vec::new();
-        for merged in self.merge(found) {
-            copies.push(self.of_plain(&merged));
-        }
-        for group in &found.groups {
-            self.of_group(group, &mut copies);
-        }
-        copies.sort_by(|a, b| (&a.client, &a.filters, a.outcome).cmp(&(&b.client, &b.filters, b.outcome)));
-        copies
-    }
-
-    fn merge<'f>(&self, found: &'f Found) -> Vec<Merged<'f>> {
-        let mut all: Vec<Merged<'f>> = Vec::new();
-        let mut places: HashMap<(usize, bool), usize> = HashMap::new();
-        for plain in &found.plain {
-            let id = plain.client.id().as_str();
-            let is_own = plain.options.no_local && self.publication.publisher == Some(id);
-            let place = places.get(&(key(&plain.client), is_own)).copied();
-            let filter = plain.filter.to_string();
-            match place.filter(|_| found.overlapping == Overlapping::Once) {
-                Some(place) => {
-                    all[place].qos = all[place].qos.max(plain.options.qos);
-                    all[place].ids.extend(plain.id);
-                    all[place].filters.push(filter);
-                }
-                None => {
-                    places.insert((key(&plain.client), is_own), all.len());
-                    let (client, qos) = (&plain.client, plain.options.qos);
-                    let ids = plain.id.into_iter().collect();
-                    all.push(Merged { client, qos, ids, filters: vec![filter], is_own });
-                }
-            }
-        }
-        all.iter_mut().for_each(|merged| merged.filters.sort_unstable());
-        all
-    }
-
-    fn of_plain(&mut self, merged: &Merged<'_>) -> CopyReport {
-        let qos = self.publication.qos.min(merged.qos);
-        let prospect = self.prospect(merged.client, qos, &merged.ids);
-        if merged.is_own {
+impl Recorder<'_> {
+    fn record_own(&mut self) {
+        let mut unreported = self.found.own.iter().collect();
+        for target in &self.found.targets(&self.found.own).plain {
+            let filters = self.found.take_filters(&mut unreported, target);
             let why = "its own message, and it subscribed with No Local".to_owned();
-            let fate = Prediction { outcome: Outcome::Own, reason: "no_local", displaced: 0, why };
-            return report(merged.client, merged.filters.clone(), qos, &prospect, fate);
+            self.record(
+                target,
+                filters,
+                &self.prospect(target),
+                Prediction::new(Outcome::Own, "no_local", why),
+            );
         }
-        if is_withheld(merged.client.rights().as_deref(), self.publication.topic) {
+    }
+
+    fn record_plain(&mut self, target: &Target, prospect: &Prospect) {
+        let filters = self.found.take_filters(&mut self.unreported, target);
+        let fate = if is_withheld(target.client.rights().as_deref(), self.publication.topic) {
             let why =
                 "the rules keep the message from it; its subscription is wider than they allow".to_owned();
-            let fate = Prediction::new(Outcome::Dropped, "not_authorized", why);
-            return report(merged.client, merged.filters.clone(), qos, &prospect, fate);
-        }
-        self.count(merged.client, qos, &merged.ids, &prospect);
-        report(merged.client, merged.filters.clone(), qos, &prospect, Prediction::of(&prospect))
+            Prediction::new(Outcome::Dropped, "not_authorized", why)
+        } else {
+            self.count(target, prospect);
+            Prediction::of(prospect)
+        };
+        self.record(target, filters, prospect, fate);
     }
 
-    fn of_group(&mut self, group: &FoundGroup, copies: &mut Vec<CopyReport>) {
-        let filter = group.chosen.share.to_string();
-        let elsewhere = self.groups.iter().find(|it| it.share == filter && !it.here);
-        if let Some(chosen) = elsewhere {
-            let taker = format!("a member at {}", chosen.name);
-            copies.extend(group.members.iter().map(|it| self.of_passed_over(it, &filter, &taker)));
+    fn record_remote(&mut self, group: &FoundGroup, filter: &str, node: &str) {
+        let taker = format!("a member at {node}");
+        group.members.iter().for_each(|member| self.record_passed_over(member, filter, &taker));
+    }
+
+    fn record_shared(&mut self, taker: &Target, share: &Arc<SubscriptionFilter>, prospect: &Prospect) {
+        let Some(group) = self.found.groups.iter().find(|it| Arc::ptr_eq(&it.chosen.share, share)) else {
             return;
-        }
-        let (taker, prospect) = self.taker(group);
-        let qos = self.publication.qos.min(taker.options.qos);
-        let taker_id = taker.client.id().as_str().to_owned();
+        };
+        let filter = share.to_string();
         for member in &group.members {
             if !Arc::ptr_eq(&member.client, &taker.client) {
-                copies.push(self.of_passed_over(member, &filter, &taker_id));
+                self.record_passed_over(member, &filter, taker.client.id().as_str());
             }
         }
-        let fate = Prediction::of(&prospect);
+        let fate = Prediction::of(prospect);
         let strategy = self.subscriptions.strategy_name();
         let is_nameless = self.subscriptions.strategy() == SharedStrategy::RoundRobin
             && self.publication.publisher.is_none();
@@ -125,35 +130,12 @@ impl<'a> Fates<'a> {
             _ => "",
         };
         let why = format!("{}; chosen of {} by {strategy}{turns}{chance}", fate.why, members(group.count));
-        self.count(&taker.client, qos, &taker.ids, &prospect);
-        copies.push(report(&taker.client, vec![filter], qos, &prospect, Prediction { why, ..fate }));
+        self.count(taker, prospect);
+        self.record(taker, vec![filter], prospect, Prediction { why, ..fate });
     }
 
-    /// Who gets a group's message: the chosen one, or whom it is offered to when that one cannot take it after all.
-    /// It goes the way of [`Dispatcher::deliver_shared`].
-    fn taker(&self, group: &FoundGroup) -> (Target, Prospect) {
-        let look = |target: &Target| {
-            self.prospect(&target.client, self.publication.qos.min(target.options.qos), &target.ids)
-        };
-        let (share, room) = (&group.chosen.share, group.chosen.room);
-        let chosen = look(&group.chosen.target);
-        if room != Room::Full && chosen.room < room {
-            let members = self.subscriptions.members(share);
-            for room in [Room::Now, Room::Queue, Room::Away] {
-                for member in &members {
-                    let prospect = look(member);
-                    if room <= prospect.room {
-                        return (member.clone(), prospect);
-                    }
-                }
-            }
-        }
-        (group.chosen.target.clone(), chosen)
-    }
-
-    fn of_passed_over(&self, member: &Target, filter: &str, taker: &str) -> CopyReport {
-        let qos = self.publication.qos.min(member.options.qos);
-        let prospect = self.prospect(&member.client, qos, &member.ids);
+    fn record_passed_over(&mut self, member: &Target, filter: &str, taker: &str) {
+        let prospect = self.prospect(member);
         let state = match prospect.room {
             Room::Now => "could take it".to_owned(),
             Room::Queue => "busy".to_owned(),
@@ -162,19 +144,36 @@ impl<'a> Fates<'a> {
         };
         let why = format!("{state}; {} gives it to {taker}", self.subscriptions.strategy_name());
         let fate = Prediction { outcome: Outcome::PassedOver, reason: "passed_over", displaced: 0, why };
-        report(&member.client, vec![filter.to_owned()], qos, &prospect, fate)
+        self.record(member, vec![filter.to_owned()], &prospect, fate);
     }
 
-    fn prospect(&self, client: &Arc<Client>, qos: Qos, ids: &[u32]) -> Prospect {
+    fn record(&mut self, target: &Target, filters: Vec<String>, prospect: &Prospect, fate: Prediction) {
+        self.copies.push(CopyReport {
+            client: target.client.id().as_str().to_owned(),
+            filters,
+            connected: prospect.is_connected,
+            qos: self.qos(target) as u8,
+            outcome: fate.outcome,
+            reason: fate.reason,
+            displaced: fate.displaced,
+            why: fate.why,
+        });
+    }
+
+    fn qos(&self, target: &Target) -> Qos {
+        self.publication.qos.min(target.options.qos)
+    }
+
+    fn prospect(&self, target: &Target) -> Prospect {
         let nothing = Ahead::default();
-        let ahead = self.ahead.get(&key(client)).unwrap_or(&nothing);
-        client.prospect(qos, queued_bytes(&self.message, ids), ahead)
+        let ahead = self.ahead.get(&key(&target.client)).unwrap_or(&nothing);
+        target.client.prospect(self.qos(target), queued_bytes(&self.message, &target.ids), ahead)
     }
 
-    fn count(&mut self, client: &Arc<Client>, qos: Qos, ids: &[u32], prospect: &Prospect) {
+    fn count(&mut self, target: &Target, prospect: &Prospect) {
         if !prospect.is_ended {
-            let bytes = queued_bytes(&self.message, ids);
-            self.ahead.entry(key(client)).or_default().add(qos, bytes, prospect.outlook);
+            let (qos, bytes) = (self.qos(target), queued_bytes(&self.message, &target.ids));
+            self.ahead.entry(key(&target.client)).or_default().add(qos, bytes, prospect.outlook);
         }
     }
 }
@@ -249,24 +248,5 @@ impl Prediction {
         };
         let why = format!("{state} ({queued} of {queued_max} in its queue){full}");
         Self { outcome, reason, displaced, why }
-    }
-}
-
-fn report(
-    client: &Client,
-    filters: Vec<String>,
-    qos: Qos,
-    prospect: &Prospect,
-    fate: Prediction,
-) -> CopyReport {
-    CopyReport {
-        client: client.id().as_str().to_owned(),
-        filters,
-        connected: prospect.is_connected,
-        qos: qos as u8,
-        outcome: fate.outcome,
-        reason: fate.reason,
-        displaced: fate.displaced,
-        why: fate.why,
     }
 }

@@ -24,7 +24,7 @@ use crate::codec::Qos;
 use crate::message::Publication;
 use crate::session::{Ahead, ClientId, Session};
 use crate::topic::{NameError, TopicName, TopicRef};
-use copies::Fates;
+use copies::predict;
 pub use report::{
     ClientReport, CopyReport, Explanation, GroupNode, GroupReport, NotMatching, NoteReport, Outcome,
     RetainedReport, SessionReport,
@@ -185,8 +185,8 @@ impl Explainer {
         let mut nodes = nodes.unwrap_or_default();
         let foreseen = if goes_on { self.dispatcher.foresee(&publication) } else { Vec::new() };
         let groups = self.groups(&foreseen, &mut nodes);
-        let fates = Fates::new(&self.subscriptions, &publication, &groups);
-        let (unlisted, copies) = (found.unlisted, fates.of(&found));
+        let (unlisted, copies) =
+            (found.unlisted, predict(&self.subscriptions, &publication, &found, &groups));
         let is_other = way.topic != question.topic;
         let explanation = Explanation {
             verdict: String::new(),

@@ -23,7 +23,7 @@ struct PeerBurst<'a> {
     broker: &'a Broker,
     burst: Burst,
     /// Up to where the peer's messages are taken that this node has to keep, with the message that comes next.
-    entrusted: Option<(NodeId, LogPosition)>,
+    spooled: Option<(NodeId, LogPosition)>,
     /// Whether the message that comes next is for persistent sessions only.
     is_late: bool,
     /// Messages for sessions that have left.
@@ -37,7 +37,7 @@ impl Inbound for Broker {
         Box::new(PeerBurst {
             broker: self,
             burst: Burst::default(),
-            entrusted: None,
+            spooled: None,
             is_late: false,
             late_queues: LateQueues::new(),
             ticket: 0,
@@ -120,7 +120,7 @@ impl PeerBurst<'_> {
 
     /// To be called in the turn of the message that was entrusted.
     fn keep_progress(&mut self) {
-        if let (Some((from, mark)), Some(store)) = (self.entrusted.take(), &self.broker.context.store) {
+        if let (Some((from, mark)), Some(store)) = (self.spooled.take(), &self.broker.context.store) {
             store.push(Write::Taken { from: from.as_u128(), place: mark });
         }
     }
@@ -137,7 +137,7 @@ impl InboundBurst for PeerBurst<'_> {
     }
 
     fn on_spooled(&mut self, from: NodeId, mark: LogPosition, is_late: bool) {
-        (self.entrusted, self.is_late) = (Some((from, mark)), is_late);
+        (self.spooled, self.is_late) = (Some((from, mark)), is_late);
     }
 
     fn ticket(&self) -> u64 {

@@ -2,6 +2,9 @@
 //!
 //! The broker is called by connections (packets in) and by the cluster (messages of peers in). It holds one
 //! lock at a time, writes to sockets only what they take at once, and never waits.
+//!
+//! Each folder is a feature that owns its state. [`Broker`] passes packets and ticks to them, `inbound` the calls of the
+//! cluster, and `wiring` builds them.
 
 mod access;
 mod admin;
@@ -26,27 +29,23 @@ mod takeover;
 mod tests;
 mod topics;
 mod wills;
+mod wiring;
 
-use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
 
-use foldhash::fast::RandomState;
 use tracing::error;
 
-use crate::auth::{Authenticator, RulesSettings};
 pub use crate::auth::{PasswordCheck, UserName};
 use crate::cluster::Cluster;
 pub use crate::cluster::{Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
 use crate::codec::Packet;
-use crate::metrics::Metrics;
-use crate::session::{self, ClientId, Request};
-use crate::storage::Store;
+use crate::session::{ClientId, Request};
 use access::Access;
 use admin::SysTopics;
 pub use admin::{
-    AccessReload, AdminPublisher, Announced, Announcement, AnnouncementError, ClientReport,
+    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, ClientReport,
     ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation, GroupNode,
     GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern, PatternError,
     PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin, RetainedListing,
@@ -71,9 +70,7 @@ pub use settings::{
     RewriteSettings, SessionsSettings, Settings, SharedSettings, SharedStrategy, WrongKey,
 };
 use shared::Dispatcher;
-use strategy::Chooser;
-use subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
-use subscriptions::Subscriptions;
+use subscribe::{Fetcher, Replayer, SubscribeHandler};
 pub use takeover::{Claims, Takeover};
 use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
@@ -107,190 +104,13 @@ pub struct Broker {
     gatekeeper: Gatekeeper,
     connector: Connector,
     recovery: Recovery,
-    admin_publisher: AdminPublisher,
-    explainer: Explainer,
-    listings: Listings,
-    retained_admin: RetainedAdmin,
-    access_reload: AccessReload,
+    admin: Admin,
     sys: SysTopics,
     /// By how many copies the ledger was out when that was said last.
     ledger_told: AtomicI64,
 }
 
 impl Broker {
-    /// Without a `cluster` the node is on its own.
-    #[must_use]
-    pub fn new(
-        settings: Settings,
-        authenticator: Authenticator,
-        metrics: Arc<Metrics>,
-        cluster: Option<Arc<Cluster>>,
-    ) -> Self {
-        Self::with_store(settings, authenticator, metrics, cluster, None, session::Settings::default())
-    }
-
-    /// Builds a broker that keeps sessions and messages in `store`. `away_limits` apply to a session until its client
-    /// has connected to this node.
-    #[must_use]
-    pub fn with_store(
-        settings: Settings,
-        authenticator: Authenticator,
-        metrics: Arc<Metrics>,
-        cluster: Option<Arc<Cluster>>,
-        store: Option<Arc<Store>>,
-        away_limits: session::Settings,
-    ) -> Self {
-        let chooser =
-            Chooser { strategy: settings.shared.strategy, seed: RandomState::default().hash_one(0) };
-        let me = cluster.as_ref().map(|cluster| cluster.identity().id);
-        metrics.queued.set_max(settings.sessions.queued_max);
-        metrics.queued_bytes.set_max(settings.sessions.queued_bytes_max);
-        metrics.outbox_bytes.set_max(settings.sessions.outbox_memory_max);
-
-        // A feature can call only features that are built before it.
-        let context = Context { metrics, cluster, store };
-        let catch_up = Arc::new(CatchUp::new(me.is_none()));
-        let retained = Arc::new(Retained::new(&context, settings.retained, me));
-        let subscriptions = Arc::new(Subscriptions::new(chooser, settings.overlapping));
-        let clients = Arc::new(Clients::new(&context, settings.sessions, away_limits));
-        let wall_clock = Arc::new(WallClock::new(&clients));
-        let spool = Arc::new(DiskSpool::new(&context));
-        let bans = Arc::new(Bans::new(&context, &clients, settings.flapping));
-        let topics =
-            Arc::new(TopicRules::new(&context, &clients, settings.rewrite.rules, settings.delayed.clone()));
-        let access = Arc::new(Access::new(&context, &clients, &topics, authenticator));
-        let dispatcher = Arc::new(Dispatcher::new(&context, &subscriptions));
-        let fetcher = Arc::new(Fetcher::new(&context, &catch_up, &retained));
-        let replayer = Arc::new(Replayer::new(&context, &catch_up, &retained, &clients, &fetcher));
-        let subscribe =
-            Arc::new(SubscribeHandler::new(&context, &subscriptions, &clients, &dispatcher, &replayer));
-        let auto_subscriber = Arc::new(AutoSubscriber::new(
-            &context,
-            &dispatcher,
-            &replayer,
-            &subscribe,
-            settings.auto_subscribe.subscriptions,
-        ));
-        let fan_out = Arc::new(FanOut::new(&context, &retained, &subscriptions, &dispatcher));
-        let delayed =
-            Arc::new(DelayedMessages::new(&context, &wall_clock, &access, &fan_out, settings.delayed));
-        let publish = Arc::new(PublishHandler::new(
-            &context,
-            &retained,
-            &subscriptions,
-            &clients,
-            &topics,
-            &access,
-            &fan_out,
-            &delayed,
-        ));
-        let backpressure = Backpressure::new(&context, &topics, &publish);
-        let wills = Arc::new(Wills::new(
-            &context, &catch_up, &retained, &clients, &topics, &access, &fan_out, &publish,
-        ));
-        let lifecycle = Arc::new(Lifecycle::new(&context, &clients, &dispatcher, &subscribe, &wills));
-        let dedup_window = Arc::new(DedupWindow::new(&context, &clients));
-        let late_messages = Arc::new(LateMessages::new(&context, &clients, &subscribe));
-        let takeover = Takeover::new(
-            &context,
-            &subscriptions,
-            &clients,
-            &access,
-            &replayer,
-            &subscribe,
-            &auto_subscriber,
-            &wills,
-            &lifecycle,
-            &dedup_window,
-            &late_messages,
-        );
-        let claims = Claims::new(&context, &clients, &access);
-        let gatekeeper = Gatekeeper::new(&context, &clients, &bans, &topics, &access, &wills);
-        let connector = Connector::new(
-            &context,
-            &clients,
-            &bans,
-            &access,
-            &dispatcher,
-            &replayer,
-            &subscribe,
-            &auto_subscriber,
-            &wills,
-            &lifecycle,
-            &dedup_window,
-        );
-        let recovery = Recovery::new(
-            &context,
-            &retained,
-            &clients,
-            &wall_clock,
-            &spool,
-            &bans,
-            &replayer,
-            &subscribe,
-            &delayed,
-            &wills,
-            &dedup_window,
-        );
-        let admin_publisher = AdminPublisher::new(&context, &retained, &topics, &fan_out, &delayed, &publish);
-        let explainer = Explainer::new(
-            &context,
-            &retained,
-            &subscriptions,
-            &clients,
-            &topics,
-            &access,
-            &dispatcher,
-            &lifecycle,
-        );
-        let listings = Listings::new(&context, &clients);
-        let retained_admin = RetainedAdmin::new(&retained);
-        let access_reload = AccessReload::new(&access, &subscribe);
-        let sys = SysTopics::new(&context, &retained, &fan_out, &delayed, settings.sys_interval);
-        Self {
-            context,
-            catch_up,
-            retained,
-            clients,
-            wall_clock,
-            spool,
-            bans,
-            topics,
-            access,
-            dispatcher,
-            fetcher,
-            replayer,
-            subscribe,
-            fan_out,
-            delayed,
-            publish,
-            backpressure,
-            wills,
-            lifecycle,
-            dedup_window,
-            late_messages,
-            takeover,
-            claims,
-            gatekeeper,
-            connector,
-            recovery,
-            admin_publisher,
-            explainer,
-            listings,
-            retained_admin,
-            access_reload,
-            sys,
-            ledger_told: AtomicI64::default(),
-        }
-    }
-
-    /// One that admits everybody, for the tests of modules above.
-    #[cfg(test)]
-    pub(crate) fn for_tests(metrics: Arc<Metrics>, cluster: Option<Arc<Cluster>>) -> Arc<Self> {
-        let authenticator = Authenticator::with_credentials(true, None);
-        Arc::new(Self::new(Settings::default(), authenticator, metrics, cluster))
-    }
-
     /// Takes one packet of a connected client. What it causes is appended and noted in `burst`; flush that
     /// after the last packet at hand.
     ///
@@ -474,13 +294,6 @@ impl Broker {
         Some(format!("the data directory cannot be written: {problem}"))
     }
 
-    /// The same broker, where clients may do what these rules allow.
-    #[must_use]
-    pub fn with_rules(self, rules: RulesSettings) -> Self {
-        self.access.set_rules(rules);
-        self
-    }
-
     /// One turn of a connection: its owner calls this whenever it has handled an input. It sends what was read for the client
     /// and goes on with its replays. True when more can be done at once: let others have their turn, then call again.
     #[must_use]
@@ -549,33 +362,9 @@ impl Broker {
         &self.recovery
     }
 
-    /// Publishes the messages of operators.
+    /// The features that operators call.
     #[must_use]
-    pub fn admin_publisher(&self) -> &AdminPublisher {
-        &self.admin_publisher
-    }
-
-    /// Predicts the delivery of a message without publishing it.
-    #[must_use]
-    pub fn explainer(&self) -> &Explainer {
-        &self.explainer
-    }
-
-    /// Lists sessions and subscriptions.
-    #[must_use]
-    pub fn listings(&self) -> &Listings {
-        &self.listings
-    }
-
-    /// Lists and removes retained messages for operators.
-    #[must_use]
-    pub fn retained_admin(&self) -> &RetainedAdmin {
-        &self.retained_admin
-    }
-
-    /// Applies new credentials and rules to connected clients.
-    #[must_use]
-    pub fn access_reload(&self) -> &AccessReload {
-        &self.access_reload
+    pub fn admin(&self) -> &Admin {
+        &self.admin
     }
 }

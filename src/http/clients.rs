@@ -30,7 +30,8 @@ pub(super) async fn find(
     let id = self::id(id)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
-    let own = audience.is_here.then(|| state.broker.listings().find_session(clock::now(), &id)).flatten();
+    let own =
+        audience.is_here.then(|| state.broker.admin().listings.find_session(clock::now(), &id)).flatten();
     let own = own.map(|session| session_row(session, &state.identity));
     let mut found = audience.gather(&Method::GET, &path(&id, ""), "clients", own).await;
     found.troubles.extend(audience.is_here.then(|| trouble(&state, &id)).flatten());

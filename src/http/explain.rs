@@ -45,7 +45,7 @@ pub(super) async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQu
     };
     // Nobody closes it, and without a turn the question would be answered all the same.
     let _turn = state.questions.acquire().await;
-    let explanation = state.broker.explainer().explain(clock::now(), &question);
+    let explanation = state.broker.admin().explainer.explain(clock::now(), &question);
     let (id, name) = (state.identity.id, state.identity.name.clone());
     let forgotten = state.cluster.as_ref().is_some_and(|cluster| cluster.membership().is_forgotten());
     Json(Answer { id, name, forgotten, explanation }).into_response()

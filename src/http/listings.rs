@@ -149,11 +149,14 @@ impl Wanted {
     fn read(&self, broker: &Broker, page: &Page, owner: &Identity) -> Result<Part, Refusal> {
         let now = clock::now();
         match self {
-            Self::Sessions(query) => Ok(part(broker.listings().list_sessions(now, query, page), owner)),
-            Self::Subscriptions(query) => Ok(part(broker.listings().list_subscriptions(query, page), owner)),
+            Self::Sessions(query) => Ok(part(broker.admin().listings.list_sessions(now, query, page), owner)),
+            Self::Subscriptions(query) => {
+                Ok(part(broker.admin().listings.list_subscriptions(query, page), owner))
+            }
             Self::Retained(query) => {
                 let listed = broker
-                    .retained_admin()
+                    .admin()
+                    .retained
                     .list_retained(now, query, page)
                     .map_err(|error| wrong("after", error))?;
                 Ok(part(listed, owner))
@@ -217,7 +220,7 @@ async fn list(
         rows = one_for_all(rows);
         // Every node keeps all of them but those that it makes itself, under `$`.
         let is_own = query.get("filter").is_some_and(|filter| filter.starts_with('$'));
-        if query.get(NODE).is_none() && !is_own && state.broker.retained_admin().mirrors_retained() {
+        if query.get(NODE).is_none() && !is_own && state.broker.admin().retained.mirrors_retained() {
             unreachable.retain(|it| !it.is_mirrored);
         }
     }

@@ -61,9 +61,9 @@ pub(super) async fn publish(
     let message = permit(&state, &headers, body)?;
     let announcement = announcement(message)?;
     state.broker.caught_up().await;
-    state.broker.admin_publisher().room_for(&announcement).await;
+    state.broker.admin().publisher.room_for(&announcement).await;
     let announced =
-        state.broker.admin_publisher().publish(clock::now(), &announcement).map_err(|refused| {
+        state.broker.admin().publisher.publish(clock::now(), &announcement).map_err(|refused| {
             let status = match refused {
                 Refused::Topic(_) => StatusCode::FORBIDDEN,
                 Refused::Full | Refused::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,

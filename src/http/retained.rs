@@ -25,7 +25,7 @@ pub(super) async fn remove(
     let audience = Audience::of(&state, &query)?;
     let wrong = |error| Refusal::wrong(format!("topic: {error}"));
     let is_removed = audience.is_here
-        && state.broker.retained_admin().remove_retained(clock::now(), topic).map_err(wrong)?;
+        && state.broker.admin().retained.remove_retained(clock::now(), topic).map_err(wrong)?;
     let own = is_removed.then(|| json!(state.identity.name));
     let path = format!("/api/v1/retained?{}", query.without(&[NODE, SCOPE]));
     let found = audience.gather(&Method::DELETE, &path, "removed", own).await;

@@ -72,14 +72,19 @@ impl Reloader {
         let (applied, waiting): (Vec<String>, _) =
             changed.into_iter().partition(|key| key.starts_with(AT_ONCE));
         self.in_force.lock().take(&config.values, &applied);
-        let changed_users = self.broker.access_reload().renew_access(authenticator, config.auth.rules);
+        let changed_users = self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules);
         if let Some((token, new)) = self.token.as_ref().zip(config.http.token.as_ref()) {
             token.renew(new);
         }
         for clients in self.broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
             let mut burst = Burst::default();
             for client in clients {
-                self.broker.access_reload().hold_to_access(clock::now(), client, &changed_users, &mut burst);
+                self.broker.admin().access_reload.hold_to_access(
+                    clock::now(),
+                    client,
+                    &changed_users,
+                    &mut burst,
+                );
             }
             self.broker.flush(&mut burst);
             tokio::task::yield_now().await;

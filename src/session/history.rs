@@ -63,12 +63,12 @@ struct Memory {
 
 impl History {
     /// Another node may have an older session of the client.
-    pub(super) fn doubt(&mut self) {
+    pub(super) fn widen(&mut self) {
         self.0.get_or_insert_default().is_doubted = true;
     }
 
     /// No other node has one any more.
-    pub(super) fn trust(&mut self) {
+    pub(super) fn narrow(&mut self) {
         let Some(Memory { origins, log, is_doubted }) = self.0.as_deref_mut() else { return };
         *is_doubted = false;
         while BYTES_MAX < log.len() {
@@ -217,7 +217,7 @@ mod tests {
         ) {
             let mut history = History::default();
             if is_doubted {
-                history.doubt();
+                history.widen();
             }
             let ids: Vec<MessageId> = messages.into_iter().map(|(node, seq)| id(node, seq)).collect();
             for id in &ids {
@@ -236,7 +236,7 @@ mod tests {
         let check = |is_doubted, at_least: usize, bytes_max: usize| {
             let mut history = History::default();
             if is_doubted {
-                history.doubt();
+                history.widen();
             }
             (0..100_000_u64).for_each(|n| note(&mut history, id(u128::from(n % 3), n)));
             let remembered = history.acknowledged().count();
@@ -251,9 +251,9 @@ mod tests {
     #[test]
     fn what_is_remembered_in_doubt_only_is_forgotten_after_it() {
         let mut history = History::default();
-        history.doubt();
+        history.widen();
         (0..10_000_u64).for_each(|n| note(&mut history, id(1, n)));
-        history.trust();
+        history.narrow();
         let remembered: Vec<u64> = history.acknowledged().map(|id| id.seq).collect();
         assert!((400..=BYTES_MAX).contains(&remembered.len()), "{}", remembered.len());
         assert!((0..10_000).collect::<Vec<_>>().ends_with(&remembered));

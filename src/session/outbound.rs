@@ -260,13 +260,13 @@ impl Outbound {
     }
 
     /// Another node may have an older session of the client.
-    pub(super) fn doubt(&mut self) {
-        self.history.doubt();
+    pub(super) fn widen_dedup_window(&mut self) {
+        self.history.widen();
     }
 
     /// No other node has one any more.
-    pub(super) fn trust(&mut self) {
-        self.history.trust();
+    pub(super) fn narrow_dedup_window(&mut self) {
+        self.history.narrow();
     }
 
     fn name(&mut self, id: Option<MessageId>) -> Name {

@@ -259,7 +259,7 @@ pub async fn trespass(slot: Arc<Slot>, running: Running, number: usize, sessions
 
 /// The roamer's session at a node, not that of a stranger.
 pub fn session_of(running: &Running, number: usize) -> Option<SessionListing> {
-    let session = running.broker.listings().find_session(clock::now(), &name(number));
+    let session = running.broker.admin().listings.find_session(clock::now(), &name(number));
     session.filter(|session| session.user.as_deref() == Some(OWNER))
 }
 

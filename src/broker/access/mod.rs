@@ -152,8 +152,8 @@ impl Access {
         arrived.subscriptions.extend(subscriptions.into_iter().flatten());
         let withheld = arrived.withhold(|message| rights.to_receive(message.topic().as_ref()).is_allowed);
         client.with_state(|state| {
-            state.waiting.account().add(Arrival::Moved, withheld);
-            state.waiting.on_dropped(DropReason::NotAuthorized, withheld);
+            state.queue_metrics.account().add(Arrival::Moved, withheld);
+            state.queue_metrics.on_dropped(DropReason::NotAuthorized, withheld);
         });
     }
 

@@ -21,3 +21,17 @@ pub use listing::{
     SubscriptionQuery,
 };
 pub(super) use sys::SysTopics;
+
+/// The features that operators call.
+pub struct Admin {
+    /// Publishes the messages of operators.
+    pub publisher: AdminPublisher,
+    /// Predicts the delivery of a message without publishing it.
+    pub explainer: Explainer,
+    /// Lists sessions and subscriptions.
+    pub listings: Listings,
+    /// Lists and removes retained messages for operators.
+    pub retained: RetainedAdmin,
+    /// Applies new credentials and rules to connected clients.
+    pub access_reload: AccessReload,
+}

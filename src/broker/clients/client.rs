@@ -10,10 +10,9 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
-use super::queue_metrics::QueueMetrics;
 use super::state::{ClientState, Output, is_withheld};
 use crate::auth::Rights;
-use crate::cluster::{NodeId, Stamp};
+use crate::cluster::Stamp;
 use crate::codec::Qos;
 use crate::metrics::{Arrival as Came, DropReason, Metrics};
 use crate::session::{
@@ -80,6 +79,8 @@ pub struct Arrival {
 pub struct Generation(u32);
 
 impl Generation {
+    pub(super) const FIRST: Self = Self(0);
+
     pub(super) fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
     }
@@ -100,7 +101,7 @@ pub struct Client {
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
     /// Written with the lock held, whenever something has changed.
-    pub(in crate::broker) notice: LoadCell,
+    pub(in crate::broker) load_cell: LoadCell,
     pub(in crate::broker) state: Mutex<ClientState>,
 }
 
@@ -181,31 +182,7 @@ pub struct Attached {
 
 impl Client {
     pub(in crate::broker) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
-        let state = ClientState {
-            waiting: QueueMetrics::new(metrics),
-            kept: kept.map(Box::new),
-            generation: Generation(0),
-            rights: None,
-            exchange: None,
-            wire: None,
-            outbox: Outbox::default(),
-            output: Output::Idle,
-            touched: false,
-            closing: false,
-            is_waiting: false,
-            pending_will: None,
-            ends_at: None,
-            epoch: Stamp { time: 0, node: NodeId::new(0) },
-            clean_since: None,
-            moving: None,
-            expected: None,
-            replays: None,
-            ended: false,
-            is_returning: false,
-            away: None,
-            ending: None,
-            session,
-        };
+        let state = ClientState::new(session, kept, metrics);
         let id = state.session.client_id().clone();
         Self {
             id,
@@ -214,7 +191,7 @@ impl Client {
             is_held: AtomicBool::new(false),
             is_reading: AtomicBool::new(false),
             covered_by: AtomicU64::new(0),
-            notice: LoadCell::default(),
+            load_cell: LoadCell::default(),
             state: Mutex::new(state),
         }
     }
@@ -276,8 +253,8 @@ impl Client {
 
     /// Notes where a message would go, if anybody asks for that.
     pub(in crate::broker) fn note(&self, state: &ClientState) {
-        if self.notice.is_watched() {
-            self.notice.set(state.standing());
+        if self.load_cell.is_watched() {
+            self.load_cell.set(state.member_load());
         }
     }
 
@@ -296,8 +273,8 @@ impl Client {
             return false;
         }
         if state.ended {
-            state.waiting.account().add(Came::Published, 1);
-            state.waiting.on_dropped(DropReason::SessionEnded, 1);
+            state.queue_metrics.account().add(Came::Published, 1);
+            state.queue_metrics.on_dropped(DropReason::SessionEnded, 1);
             return false;
         }
         state.look_at_room();
@@ -506,12 +483,12 @@ impl Client {
 
     /// The client is about to be in a shared subscription, whose members are chosen by their standing.
     pub(in crate::broker) fn be_watched(&self) {
-        self.with_state(|_| self.notice.watch());
+        self.with_state(|_| self.load_cell.watch());
     }
 
     /// Where a message would go as far as is known without the lock. Only of clients that are in a shared subscription.
-    pub(in crate::broker) fn standing(&self) -> MemberLoad {
-        self.notice.get()
+    pub(in crate::broker) fn member_load(&self) -> MemberLoad {
+        self.load_cell.get()
     }
 }
 

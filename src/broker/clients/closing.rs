@@ -6,7 +6,7 @@
 //! handled before the newcomer is let in.
 //!
 //! The connection's owner handles them; see [`Duty::TakeLastPackets`](super::Duty::TakeLastPackets). The newcomer waits,
-//! for [`LAST_PACKETS_WAIT_MAX`](super::LAST_PACKETS_WAIT_MAX) at most.
+//! for [`LAST_PACKETS_WAIT_MAX`](crate::broker::LAST_PACKETS_WAIT_MAX) at most.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -84,7 +84,7 @@ impl Client {
     /// Tells people of the client's trouble.
     pub(in crate::broker) fn tell(&self, kind: Kind, reason: &'static str, detail: &dyn fmt::Display) {
         let (metrics, user, address) = self.with_state(|state| {
-            let metrics = Arc::clone(state.waiting.account().metrics());
+            let metrics = Arc::clone(state.queue_metrics.account().metrics());
             (metrics, state.session.user().cloned(), state.address())
         });
         let who = Who { client: self.id().as_str(), user: user.as_deref(), address };
@@ -275,7 +275,7 @@ impl Clients {
     /// wait for: the client has no connection, or its connection is the one that `before` was about.
     ///
     /// Call it before [`Connector::connect`] or [`Connector::connect_here`], and before a session is given to another node; wait for
-    /// [`LastPackets::handled`], at most for [`LAST_PACKETS_WAIT_MAX`](super::LAST_PACKETS_WAIT_MAX); then call it again with the outcome, since another
+    /// [`LastPackets::handled`], at most for [`LAST_PACKETS_WAIT_MAX`](crate::broker::LAST_PACKETS_WAIT_MAX); then call it again with the outcome, since another
     /// newcomer may have been faster. Afterwards:
     ///
     /// - Every PUBLISH among these packets has been published, before anything that the newcomer sends.

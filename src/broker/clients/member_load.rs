@@ -57,13 +57,13 @@ impl LoadCell {
         self.word.fetch_or(WATCHED, Ordering::Relaxed);
     }
 
-    pub(in crate::broker) fn set(&self, standing: MemberLoad) {
+    pub(in crate::broker) fn set(&self, member_load: MemberLoad) {
         let before = self.word.load(Ordering::Relaxed);
-        let bits = u64::from(standing.load) << 8
+        let bits = u64::from(member_load.load) << 8
             | before & WATCHED
-            | u64::from(standing.is_connected) << 4
-            | (standing.acknowledged as u64) << 2
-            | standing.unacknowledged as u64;
+            | u64::from(member_load.is_connected) << 4
+            | (member_load.acknowledged as u64) << 2
+            | member_load.unacknowledged as u64;
         self.word.store(bits, Ordering::Relaxed);
         if (before ^ bits) & ROSTER_BITS != 0 {
             // Either this sees the first roster that is just being entered, or that one sees what was noted here.
@@ -138,14 +138,14 @@ mod tests {
 
     #[test]
     fn a_standing_is_read_as_it_was_noted() {
-        let notice = LoadCell::default();
-        assert_eq!(notice.get(), MemberLoad::default());
+        let load_cell = LoadCell::default();
+        assert_eq!(load_cell.get(), MemberLoad::default());
         let rooms = [Room::Full, Room::Away, Room::Queue, Room::Now];
         for (unacknowledged, acknowledged) in rooms.into_iter().flat_map(|a| rooms.map(|b| (a, b))) {
             for (is_connected, load) in [(false, 0), (true, 1), (true, u32::MAX)] {
-                let standing = MemberLoad { unacknowledged, acknowledged, is_connected, load };
-                notice.set(standing);
-                assert_eq!(notice.get(), standing);
+                let member_load = MemberLoad { unacknowledged, acknowledged, is_connected, load };
+                load_cell.set(member_load);
+                assert_eq!(load_cell.get(), member_load);
             }
         }
     }

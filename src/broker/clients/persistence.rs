@@ -231,7 +231,7 @@ impl Client {
         if let Some(kept) = &state.kept {
             let is_persistent = state.session.is_persistent() && !state.ended;
             // A session that ends with its connection may have begun as another one, and have messages only on the disk.
-            let is_needed = state.session.has_spilled() && (!state.ended || state.is_returning);
+            let is_needed = state.session.has_spilled() && (!state.ended || state.is_redispatching);
             match kept.session {
                 None if is_persistent && kept.is_listed => self.begin(state),
                 None => state.keep_last_will(),
@@ -337,12 +337,14 @@ impl Client {
     /// Keeps the session's queue within its share of memory, and has read what its client needs next. Called with the lock
     /// held, when everything that has changed is on its way to the store.
     fn balance(&self, state: &mut ClientState) {
-        let ClientState { session, kept: Some(kept), wire, waiting, closing, .. } = state else { return };
+        let ClientState { session, kept: Some(kept), wire, queue_metrics, closing, .. } = state else {
+            return;
+        };
         let Some(number) = kept.session else { return };
         if session.queued_here() == 0 && !session.has_spilled() {
             return;
         }
-        let is_short = kept.queue_memory_max < waiting.bytes_here_in_all();
+        let is_short = kept.queue_memory_max < queue_metrics.bytes_here_in_all();
         let share = if is_short { 0 } else { kept.queue_memory_max / SHARE };
         // More is read when half of it is left, and a single message may go beyond it.
         kept.read_ahead = kept.read_ahead.min(share / 2).max(READ_AHEAD_MIN);

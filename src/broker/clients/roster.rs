@@ -11,7 +11,7 @@ use crate::broker::strategy::Choice;
 use crate::codec::Qos;
 use crate::session::Room;
 
-/// Names a member; see [`super::standing::Notice::name`].
+/// Names a member; see [`super::member_load::Notice::name`].
 pub(in crate::broker) type MemberName = usize;
 
 /// One group's members, in the same places as in the group. Locked by clients that hold their own lock, so nothing else may be
@@ -60,18 +60,18 @@ impl Roster {
     }
 
     /// Notes how a member stands. It is asked with the lock held, so that the last one to ask is the last one to note.
-    pub(in crate::broker) fn note(&self, name: MemberName, standing: impl FnOnce() -> MemberLoad) {
+    pub(in crate::broker) fn note(&self, name: MemberName, member_load: impl FnOnce() -> MemberLoad) {
         let mut places = self.0.lock();
         let Some(place) = places.by_name.get(&name).copied() else { return };
         let is_at_most_once = places.members[place].is_at_most_once;
-        let standing = standing();
-        let least = if is_at_most_once { standing.unacknowledged } else { standing.acknowledged };
-        for (able, room) in places.able.iter_mut().zip([standing.unacknowledged, least]) {
+        let member_load = member_load();
+        let least = if is_at_most_once { member_load.unacknowledged } else { member_load.acknowledged };
+        for (able, room) in places.able.iter_mut().zip([member_load.unacknowledged, least]) {
             for (set, its) in able.iter_mut().zip([Room::Away, Room::Queue, Room::Now]) {
                 set.put(place, room == its);
             }
         }
-        places.connected.put(place, standing.is_connected);
+        places.connected.put(place, member_load.is_connected);
     }
 
     /// The first member from `start` on that has the best room of all.
@@ -256,21 +256,21 @@ mod tests {
             let place = |place: usize| place % count;
             match event {
                 Event::Joins(granted) => {
-                    let notice = Box::<LoadCell>::default();
-                    notice.enter(&self.roster, granted);
-                    self.members.push((notice, granted));
+                    let load_cell = Box::<LoadCell>::default();
+                    load_cell.enter(&self.roster, granted);
+                    self.members.push((load_cell, granted));
                 }
                 Event::Leaves(_) | Event::Subscribes(..) | Event::Stands(..) if self.members.is_empty() => {}
                 Event::Leaves(at) => {
-                    let (notice, _) = self.members.swap_remove(place(at));
-                    notice.leave(&self.roster);
+                    let (load_cell, _) = self.members.swap_remove(place(at));
+                    load_cell.leave(&self.roster);
                 }
                 Event::Subscribes(at, granted) => {
-                    let (notice, before) = &mut self.members[place(at)];
-                    notice.enter(&self.roster, granted);
+                    let (load_cell, before) = &mut self.members[place(at)];
+                    load_cell.enter(&self.roster, granted);
                     *before = granted;
                 }
-                Event::Stands(at, standing) => self.members[place(at)].0.set(standing),
+                Event::Stands(at, member_load) => self.members[place(at)].0.set(member_load),
             }
         }
     }
@@ -288,9 +288,9 @@ mod tests {
         }
 
         fn look(&self, place: usize) -> MemberCandidate {
-            let (notice, granted) = &self.group.members[place];
-            let standing = notice.get();
-            MemberCandidate { room: standing.room(self.qos.min(*granted)), load: standing.load }
+            let (load_cell, granted) = &self.group.members[place];
+            let member_load = load_cell.get();
+            MemberCandidate { room: member_load.room(self.qos.min(*granted)), load: member_load.load }
         }
 
         fn best_from(&self, start: usize) -> Choice {
@@ -308,7 +308,7 @@ mod tests {
         // Rarely one that can take a message at once, as that ends every search.
         let room = || prop_oneof![1 => Just(3), 20 => 0..3_usize].prop_map(|at| ROOMS[at]);
         let qos = || proptest::sample::select(&ALL_QOS[..]);
-        let standing = (room(), room(), any::<bool>(), 0..5_u32).prop_map(
+        let member_load = (room(), room(), any::<bool>(), 0..5_u32).prop_map(
             |(unacknowledged, acknowledged, is_connected, load)| MemberLoad {
                 unacknowledged,
                 acknowledged,
@@ -320,7 +320,7 @@ mod tests {
             3 => qos().prop_map(Event::Joins),
             1 => any::<usize>().prop_map(Event::Leaves),
             1 => (any::<usize>(), qos()).prop_map(|(at, qos)| Event::Subscribes(at, qos)),
-            6 => (any::<usize>(), standing).prop_map(|(at, standing)| Event::Stands(at, standing)),
+            6 => (any::<usize>(), member_load).prop_map(|(at, member_load)| Event::Stands(at, member_load)),
         ]
     }
 
@@ -341,9 +341,9 @@ mod tests {
                 }
                 let qos = if number % 2 == 0 { Qos::AtMostOnce } else { Qos::AtLeastOnce };
                 let text = number.to_string();
-                let hand = MessageKey { publisher: &text, topic: &text };
+                let message_key = MessageKey { publisher: &text, topic: &text };
                 let choose = |turns: &Turns, by_roster| {
-                    turns.choose(chooser, hand, &Found { group: &group, qos, by_roster })
+                    turns.choose(chooser, message_key, &Found { group: &group, qos, by_roster })
                 };
                 prop_assert_eq!(choose(&turns, true), choose(&reference, false), "{:?}, {:?}", strategy, event);
                 let connected = |(_, member): &(usize, &(Box<LoadCell>, Qos))| member.0.get().is_connected;

@@ -12,10 +12,10 @@ use super::persistence::Kept;
 use super::queue_metrics::QueueMetrics;
 use super::replays::{Replays, WHOLE};
 use crate::auth::{Exchange, Rights};
-use crate::cluster::{MoveId, Stamp, WillReplica};
+use crate::cluster::{MoveId, NodeId, Stamp, WillReplica};
 use crate::codec::{Qos, ReasonCode};
 use crate::message::MessageId;
-use crate::metrics::Departure;
+use crate::metrics::{Departure, Metrics};
 use crate::seeded_bugs::{self, Bug};
 use crate::session::{Closing, Farewell, Outbox, Room, Session, Snapshot, Will};
 use crate::topic::{SubscriptionFilter, TopicRef};
@@ -27,7 +27,7 @@ pub(in crate::broker) struct ClientState {
     pub(super) kept: Option<Box<Kept>>,
     pub(in crate::broker) generation: Generation,
     /// What of the session the node's gauges have.
-    pub(in crate::broker) waiting: QueueMetrics,
+    pub(in crate::broker) queue_metrics: QueueMetrics,
     /// What the client of the present or last connection may do; `None` where everybody may do everything.
     pub(in crate::broker) rights: Option<Arc<Rights>>,
     /// The client of the present connection is authenticating again. In a box of its own, since that takes half the room here.
@@ -52,13 +52,13 @@ pub(in crate::broker) struct ClientState {
     /// The session is on its way from or to another node.
     pub(in crate::broker) moving: Option<Box<Moving>>,
     /// Messages that come a second time.
-    pub(super) expected: Option<Box<Expected>>,
+    expected: Option<Box<Expected>>,
     /// Retained messages that new subscriptions have not got yet. `None` is as good as new ones.
     pub(in crate::broker) replays: Option<Box<Replays>>,
     /// The session has ended: its subscriptions are being removed and nothing may be added.
     pub(in crate::broker) ended: bool,
     /// What is left of it on the disk goes to other members of shared subscriptions.
-    pub(in crate::broker) is_returning: bool,
+    pub(in crate::broker) is_redispatching: bool,
     /// When the client went away, and when its session ends if it stays so.
     pub(super) away: Option<Box<Absence>>,
     /// What the end of a connection leaves to do.
@@ -94,6 +94,34 @@ pub(super) enum Output {
 }
 
 impl ClientState {
+    pub(super) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
+        Self {
+            queue_metrics: QueueMetrics::new(metrics),
+            kept: kept.map(Box::new),
+            generation: Generation::FIRST,
+            rights: None,
+            exchange: None,
+            wire: None,
+            outbox: Outbox::default(),
+            output: Output::Idle,
+            touched: false,
+            closing: false,
+            is_waiting: false,
+            pending_will: None,
+            ends_at: None,
+            epoch: Stamp { time: 0, node: NodeId::new(0) },
+            clean_since: None,
+            moving: None,
+            expected: None,
+            replays: None,
+            ended: false,
+            is_redispatching: false,
+            away: None,
+            ending: None,
+            session,
+        }
+    }
+
     /// Gives the session a new connection. The old one, if there is one, must have been detached.
     /// `epoch` is for the other nodes, if there are any.
     pub(in crate::broker) fn attach(&mut self, wire: Arc<dyn Wire>, epoch: Option<Stamp>) -> Generation {
@@ -178,7 +206,7 @@ impl ClientState {
 
     /// Whether so much waits that the client is to read before it may ask for more.
     pub(super) fn has_too_many_answers(&self) -> bool {
-        let is_short = self.waiting.are_outboxes_full() && WRITE_BYTES <= self.outbox.len();
+        let is_short = self.queue_metrics.are_outboxes_full() && WRITE_BYTES <= self.outbox.len();
         is_short || 2 * self.session.outbox_bytes_max() <= self.outbox.len()
     }
 
@@ -193,14 +221,14 @@ impl ClientState {
         if tally.has_losses() {
             self.on_loss();
         }
-        self.waiting.count(self.session.client_id(), &tally, &self.outbox.take_traffic());
+        self.queue_metrics.count(self.session.client_id(), &tally, &self.outbox.take_traffic());
     }
 
     /// Compares what was counted with what is here.
     pub(in crate::broker) fn settle(&mut self) {
         // Of a session that has ended others may have to get what is left.
-        let has_copies = !self.ended || self.is_returning;
-        self.waiting.set(has_copies.then_some(&self.session));
+        let has_copies = !self.ended || self.is_redispatching;
+        self.queue_metrics.set(has_copies.then_some(&self.session));
         self.count_outbox();
     }
 
@@ -210,14 +238,14 @@ impl ClientState {
             Output::Blocked => self.outbox.len(),
             Output::Idle | Output::Writing | Output::Broken => self.outbox.len() / WRITE_BYTES * WRITE_BYTES,
         };
-        self.waiting.set_outbox(bytes);
+        self.queue_metrics.set_outbox(bytes);
     }
 
     /// Tells the session what all clients together leave it. A client that does not read gets nothing more while the node has
     /// too much for such clients.
     pub(super) fn look_at_room(&mut self) {
-        self.outbox.set_closed(self.output == Output::Blocked && self.waiting.are_outboxes_full());
-        self.outbox.set_queue_room(self.waiting.queue_room());
+        self.outbox.set_closed(self.output == Output::Blocked && self.queue_metrics.are_outboxes_full());
+        self.outbox.set_queue_room(self.queue_metrics.queue_room());
     }
 
     /// Asks the owner of the connection, if there is one, to look at it again.
@@ -227,7 +255,7 @@ impl ClientState {
         }
     }
 
-    pub(in crate::broker) fn standing(&self) -> MemberLoad {
+    pub(in crate::broker) fn member_load(&self) -> MemberLoad {
         let room = |qos| self.session.room(qos, 0, &self.outbox).min(self.room_max(qos));
         MemberLoad {
             unacknowledged: room(Qos::AtMostOnce),
@@ -294,7 +322,7 @@ impl ClientState {
     }
 
     /// What is left behind if this node dies now.
-    pub(in crate::broker) fn bequest(&self, now: Instant) -> Option<WillReplica> {
+    pub(in crate::broker) fn will_replica(&self, now: Instant) -> Option<WillReplica> {
         if self.ended || seeded_bugs::has(Bug::WillUntold) {
             return None;
         }
@@ -396,7 +424,7 @@ impl ClientState {
     /// Another node has everything but the newest `count` messages of the queue.
     pub(in crate::broker) fn hand_over(&mut self, count: usize) {
         let moved = self.session.hand_over(count);
-        self.waiting.account().remove(Departure::Moved, moved);
+        self.queue_metrics.account().remove(Departure::Moved, moved);
     }
 
     pub(in crate::broker) fn is_leaving_by(&self, id: MoveId) -> bool {

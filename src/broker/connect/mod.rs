@@ -216,7 +216,7 @@ impl Connector {
         let rights = self.access.rights(negotiated);
         let mut session = Session::new(negotiated);
         if self.may_be_elsewhere(now, negotiated) {
-            session.doubt();
+            session.widen_dedup_window();
         }
         let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
         // Attached before it can be found, so nobody sees a session without its connection.

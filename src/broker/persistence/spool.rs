@@ -105,7 +105,7 @@ impl DiskSpool {
             by_peer.entry(NodeId::new(peer)).or_default().push(filter);
         }
         cluster.routing().recover_wanted(by_peer);
-        let entrusted = |it: Spooled| {
+        let to_spooled = |it: Spooled| {
             let Spooled { peer, place, seq, stamp, share, until, message } = it;
             let retain = stamp.map(|storage::Stamp { time, node }| {
                 Purpose::Retain(Stamp { time, node: NodeId::new(node) })
@@ -113,7 +113,7 @@ impl DiskSpool {
             let purpose = retain.or(share.map(Purpose::Share)).unwrap_or(Purpose::Deliver);
             (NodeId::new(peer), SpooledMessage { mark: place, seq, purpose, until, message })
         };
-        cluster.forwarding().recover_spool(spooled.into_iter().map(entrusted).collect());
+        cluster.forwarding().recover_spool(spooled.into_iter().map(to_spooled).collect());
         for (from, place) in taken {
             cluster.forwarding().recover_taken(NodeId::new(from), place);
         }

@@ -181,8 +181,15 @@ impl FanOut {
             let group = cluster.routing().remote_group(&share);
             let speaks = group.nodes.iter().all(|node| cluster.identity().id < *node);
             if speaks {
-                let care = DispatchState::default();
-                self.dispatcher.deliver_in_cluster(now, cluster, &mut fan_out.copies, &group, care, burst);
+                let dispatch_state = DispatchState::default();
+                self.dispatcher.deliver_in_cluster(
+                    now,
+                    cluster,
+                    &mut fan_out.copies,
+                    &group,
+                    dispatch_state,
+                    burst,
+                );
             }
         }
     }

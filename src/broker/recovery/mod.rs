@@ -141,8 +141,8 @@ impl Recovery {
         if !self.clients.insert(&client) {
             client.with_state(|state| {
                 let pending = state.session.pending();
-                state.waiting.account().add(Arrival::Recovered, pending);
-                state.waiting.on_dropped(DropReason::SessionEnded, pending);
+                state.queue_metrics.account().add(Arrival::Recovered, pending);
+                state.queue_metrics.on_dropped(DropReason::SessionEnded, pending);
                 state.ended = true;
             });
             return;
@@ -151,7 +151,7 @@ impl Recovery {
             state.epoch = epoch;
             state.clean_since = clean_since.map(cluster_stamp).map(recover).map(Box::new);
             state.ends_at = ends_at;
-            state.waiting.account().add(Arrival::Recovered, state.session.pending());
+            state.queue_metrics.account().add(Arrival::Recovered, state.session.pending());
             if let Some((will, left)) = will {
                 self.wills.keep_pending(state, will, now.checked_add(left).map(|at| at.max(least)));
             }

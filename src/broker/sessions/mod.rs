@@ -186,14 +186,14 @@ impl Lifecycle {
             state.ended = true;
             let shared = state.session.take_shared();
             let pending = state.session.pending();
-            let returning = state.session.keep_shared_spilled();
-            if 0 < returning {
+            let redispatch = state.session.keep_shared_spilled();
+            if 0 < redispatch {
                 // Should the node stop before they are given away, the session ends anew.
-                (state.is_returning, state.ends_at) = (true, Some(now));
+                (state.is_redispatching, state.ends_at) = (true, Some(now));
                 state.on_other_head();
             }
-            state.waiting.account().remove(Departure::Returned, shared.len());
-            state.waiting.on_dropped(DropReason::SessionEnded, pending - returning);
+            state.queue_metrics.account().remove(Departure::Returned, shared.len());
+            state.queue_metrics.on_dropped(DropReason::SessionEnded, pending - redispatch);
             (true, Some((state.session.subscriptions().collect::<Vec<_>>(), shared, pending, state.epoch)))
         });
         let epoch = left.as_ref().map(|(.., epoch)| *epoch);
@@ -205,7 +205,7 @@ impl Lifecycle {
             }
             self.context.metrics.sessions.dec();
             self.dispatcher.redispatch(now, shared, burst);
-            if client.with_state(|state| state.is_returning) {
+            if client.with_state(|state| state.is_redispatching) {
                 self.dispatcher.redispatch_later(client, None, 0);
             }
         }

@@ -106,7 +106,7 @@ impl Dispatcher {
         // Either this sees a member that is just coming, or that one sees what waits.
         fence(Ordering::SeqCst);
         let mut somebody_is_idle = false;
-        self.subscriptions.for_each_connected(share, |client| match client.standing().acknowledged {
+        self.subscriptions.for_each_connected(share, |client| match client.member_load().acknowledged {
             Room::Now => somebody_is_idle = true,
             _ => client.is_called.store(true, Ordering::Relaxed),
         });
@@ -115,7 +115,7 @@ impl Dispatcher {
 
     /// An acknowledgement or room in the socket may have made a member idle that was called.
     pub(super) fn answer_call(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
-        let is_idle = client.standing().acknowledged == Room::Now;
+        let is_idle = client.member_load().acknowledged == Room::Now;
         if is_idle && client.is_called.swap(false, Ordering::Relaxed) {
             self.on_member_back(now, client, burst);
         }
@@ -208,7 +208,7 @@ impl Dispatcher {
             }
             let has_spilled = !state.session.spilled_of(Some(share), 1).is_empty();
             let taken = state.session.take_waiting(share, max);
-            state.waiting.account().remove(Departure::Returned, taken.len());
+            state.queue_metrics.account().remove(Departure::Returned, taken.len());
             let left = if taken.len() == max { state.session.queued().0 } else { 0 };
             (taken, left, has_spilled)
         };

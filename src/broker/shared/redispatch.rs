@@ -31,32 +31,32 @@ impl Dispatcher {
         share: Option<&SubscriptionFilter>,
         left: usize,
     ) {
-        let mut returning = self.redispatches.lock();
+        let mut redispatch = self.redispatches.lock();
         let is_it = |it: &&mut Redispatch| Arc::ptr_eq(&it.client, client) && it.share.as_ref() == share;
-        if let Some(known) = returning.iter_mut().find(is_it) {
+        if let Some(known) = redispatch.iter_mut().find(is_it) {
             known.left = known.left.max(left);
             return;
         }
         let (client, share) = (Arc::clone(client), share.cloned());
-        returning.push(Redispatch { client, share, left, answer: None });
+        redispatch.push(Redispatch { client, share, left, answer: None });
     }
 
     /// Gives away the next piece of each, and has more read. True when more can be given at once.
     pub(in crate::broker) fn continue_redispatch(&self, now: Instant, burst: &mut Burst) -> bool {
         let under_way = std::mem::take(&mut *self.redispatches.lock());
         let mut has_more = false;
-        for mut returning in under_way {
-            if burst.is_spent() || self.give_piece(now, &mut returning, burst) {
-                has_more |= 0 < returning.left;
-                self.redispatches.lock().push(returning);
+        for mut redispatch in under_way {
+            if burst.is_spent() || self.give_piece(now, &mut redispatch, burst) {
+                has_more |= 0 < redispatch.left;
+                self.redispatches.lock().push(redispatch);
             }
         }
         has_more
     }
 
     /// False when there is nothing left to give.
-    fn give_piece(&self, now: Instant, returning: &mut Redispatch, burst: &mut Burst) -> bool {
-        let Redispatch { client, share, left, answer } = returning;
+    fn give_piece(&self, now: Instant, redispatch: &mut Redispatch, burst: &mut Burst) -> bool {
+        let Redispatch { client, share, left, answer } = redispatch;
         let copies = match answer {
             Some(read) => match read.lock().take() {
                 Some(copies) => copies,
@@ -71,7 +71,7 @@ impl Dispatcher {
         });
         let (messages, goes_on) = client.with_state(|state| {
             // A member that is back, or on its way elsewhere, keeps what it has.
-            let is_given = state.is_returning
+            let is_given = state.is_redispatching
                 || is_wanted && state.moving.is_none() && !state.has_joined(share.as_ref());
             if !is_given {
                 return (Vec::new(), false);
@@ -85,7 +85,7 @@ impl Dispatcher {
                 messages.extend(taken);
             }
             if 0 < *left {
-                state.waiting.account().remove(Departure::Returned, messages.len());
+                state.queue_metrics.account().remove(Departure::Returned, messages.len());
                 return (messages, true);
             }
             let places = session.spilled_of(share.as_ref(), PIECE_BYTES);
@@ -96,8 +96,8 @@ impl Dispatcher {
                 store.read(number, places, move |copies| *read.lock() = Some(copies));
             }
             // What is left of other shared subscriptions is given away with everything else.
-            state.is_returning &= goes_on || share.is_some();
-            state.waiting.account().remove(Departure::Returned, messages.len());
+            state.is_redispatching &= goes_on || share.is_some();
+            state.queue_metrics.account().remove(Departure::Returned, messages.len());
             (messages, goes_on)
         });
         burst.spend(messages.len() * DISPATCH_WORK);

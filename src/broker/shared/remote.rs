@@ -36,18 +36,18 @@ impl Dispatcher {
         cluster: &Arc<Cluster>,
         copies: &mut Copies<'_>,
         group: &RemoteGroup,
-        care: DispatchState,
+        dispatch_state: DispatchState,
         burst: &mut Burst,
     ) {
-        let DispatchState { mut tried, mut receipt } = care;
+        let DispatchState { mut tried, mut receipt } = dispatch_state;
         let (share, me) = (&group.share, cluster.identity().id);
         let has_own = self.subscriptions.has_members(share);
         let chooser = self.subscriptions.chooser();
-        let hand = MessageKey::of(copies.publication());
-        let mut roll = cluster.shared().next_snapshot(group, has_own, lane(chooser, hand));
+        let message_key = MessageKey::of(copies.publication());
+        let mut snapshot = cluster.shared().next_snapshot(group, has_own, lane(chooser, message_key));
         let mut was_tried = !tried.is_empty();
         while let Some(Pick { node, least }) =
-            pick(chooser, hand, copies.publication().qos, me, &roll, &tried)
+            pick(chooser, message_key, copies.publication().qos, me, &snapshot, &tried)
         {
             if node != me {
                 let order =
@@ -58,7 +58,7 @@ impl Dispatcher {
                 }
                 // It cannot be reached, whatever its members could take.
                 was_tried = true;
-                roll.views.retain(|view| view.node != node);
+                snapshot.views.retain(|view| view.node != node);
                 continue;
             }
             let ask = Ask { least, receipt: receipt.as_ref() };
@@ -175,13 +175,13 @@ impl Dispatcher {
     /// What each group that matches would choose now, and from what, as far as it has members at other nodes.
     pub(in crate::broker) fn foresee(&self, publication: &Publication<'_>) -> Vec<Foreseen> {
         let Some(cluster) = &self.context.cluster else { return Vec::new() };
-        let (me, chooser, hand) =
+        let (me, chooser, message_key) =
             (cluster.identity().id, self.subscriptions.chooser(), MessageKey::of(publication));
         let foreseen = |group: RemoteGroup| {
             let has_own = self.subscriptions.has_members(&group.share);
-            let roll = cluster.shared().peek_snapshot(&group, has_own, lane(chooser, hand));
-            let chosen = pick(chooser, hand, publication.qos, me, &roll, &Rejections::default())?;
-            Some(Foreseen { share: group.share, roll, node: chosen.node })
+            let snapshot = cluster.shared().peek_snapshot(&group, has_own, lane(chooser, message_key));
+            let chosen = pick(chooser, message_key, publication.qos, me, &snapshot, &Rejections::default())?;
+            Some(Foreseen { share: group.share, snapshot, node: chosen.node })
         };
         cluster
             .routing()
@@ -195,7 +195,7 @@ impl Dispatcher {
 /// The node that a group would choose.
 pub(in crate::broker) struct Foreseen {
     pub(in crate::broker) share: Arc<SubscriptionFilter>,
-    pub(in crate::broker) roll: GroupSnapshot,
+    pub(in crate::broker) snapshot: GroupSnapshot,
     pub(in crate::broker) node: NodeId,
 }
 

@@ -106,11 +106,11 @@ impl Turns {
     pub(in crate::broker) fn choose(
         &self,
         chooser: Chooser,
-        hand: MessageKey<'_>,
+        message_key: MessageKey<'_>,
         members: &impl Members,
     ) -> Choice {
         assert!(members.count() > 0, "a group without members is removed");
-        choose(&LocalMembers { turns: self, members, seed: chooser.seed }, chooser, hand)
+        choose(&LocalMembers { turns: self, members, seed: chooser.seed }, chooser, message_key)
     }
 
     /// The same turns for a choice that only wants to be known: what it changes is thrown away.
@@ -292,7 +292,7 @@ mod tests {
         Chooser { strategy, seed: 7 }
     }
 
-    fn hand(publisher: &'static str) -> MessageKey<'static> {
+    fn message_key(publisher: &'static str) -> MessageKey<'static> {
         MessageKey { publisher, topic: "topic" }
     }
 
@@ -308,15 +308,18 @@ mod tests {
             Self { turns: Turns::new(), chooser: chooser(strategy), members: members.to_vec() }
         }
 
-        fn choose(&self, hand: MessageKey<'_>) -> usize {
-            let choice =
-                self.turns.choose(self.chooser, hand, &(self.members.len(), |at: usize| self.members[at]));
+        fn choose(&self, message_key: MessageKey<'_>) -> usize {
+            let choice = self.turns.choose(
+                self.chooser,
+                message_key,
+                &(self.members.len(), |at: usize| self.members[at]),
+            );
             assert_eq!(choice.room, self.members[choice.place].room);
             choice.place
         }
 
         fn run(&self, publisher: &'static str, messages: usize) -> Vec<usize> {
-            (0..messages).map(|_| self.choose(hand(publisher))).collect()
+            (0..messages).map(|_| self.choose(message_key(publisher))).collect()
         }
     }
 
@@ -348,7 +351,7 @@ mod tests {
         // These two do not meet at the same turn.
         for _ in 0..6 {
             for publisher in ["fin", "gus"] {
-                interleaved.entry(publisher).or_default().push(row.choose(hand(publisher)));
+                interleaved.entry(publisher).or_default().push(row.choose(message_key(publisher)));
             }
         }
         for publisher in ["fin", "gus"] {
@@ -407,11 +410,11 @@ mod tests {
             let mut row = Row::new(strategy, &[NOW; 8]);
             let keys: Vec<String> = (0..200).map(|key| format!("key/{key}")).collect();
             let homes = |row: &Row| {
-                let hand = |key| match strategy {
+                let message_key = |key| match strategy {
                     SharedStrategy::HashTopic => MessageKey { publisher: "same", topic: key },
                     _ => MessageKey { publisher: key, topic: "same" },
                 };
-                keys.iter().map(|key| row.choose(hand(key))).collect::<Vec<_>>()
+                keys.iter().map(|key| row.choose(message_key(key))).collect::<Vec<_>>()
             };
             let before = homes(&row);
             assert_eq!(before, homes(&row), "{strategy:?}: the same again");
@@ -473,8 +476,8 @@ mod tests {
             let best = members.iter().map(|member| member.room).max().unwrap();
             for message in 0..20 {
                 let topic = message.to_string();
-                let hand = MessageKey { publisher: &topic, topic: &topic };
-                let choice = turns.choose(chooser, hand, &(members.len(), |at: usize| members[at]));
+                let message_key = MessageKey { publisher: &topic, topic: &topic };
+                let choice = turns.choose(chooser, message_key, &(members.len(), |at: usize| members[at]));
                 prop_assert_eq!(choice.room, members[choice.place].room);
                 prop_assert_eq!(choice.room, best, "{:?}", strategy);
             }
@@ -510,7 +513,7 @@ mod tests {
             let chooser = Chooser { strategy: SharedStrategy::Random, seed };
             let messages = able * 2_000;
             let chosen: Vec<usize> = (0..messages)
-                .map(|_| turns.choose(chooser, hand("a"), &(members.len(), |at: usize| members[at])).place)
+                .map(|_| turns.choose(chooser, message_key("a"), &(members.len(), |at: usize| members[at])).place)
                 .collect();
             let counts = shares(&chosen, able);
             let (min, max) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
@@ -525,7 +528,7 @@ mod tests {
             for _ in 0..500 {
                 let candidate = |at: usize| MemberCandidate { room: Room::Now, load: loads[at] };
                 let chooser = chooser(SharedStrategy::LeastInflight);
-                let chosen = row.choose(chooser, hand("a"), &(loads.len(), candidate)).place;
+                let chosen = row.choose(chooser, message_key("a"), &(loads.len(), candidate)).place;
                 loads[chosen] += 10;
                 for (load, speed) in loads.iter_mut().zip(&speeds) {
                     *load = load.saturating_sub(*speed);
@@ -543,8 +546,8 @@ mod tests {
             let chosen: Vec<usize> = (0..count * 200)
                 .map(|publisher| {
                     let publisher = format!("client-{publisher}");
-                    let hand = MessageKey { publisher: &publisher, topic: "topic" };
-                    turns.choose(chooser, hand, &(count, |_| NOW)).place
+                    let message_key = MessageKey { publisher: &publisher, topic: "topic" };
+                    turns.choose(chooser, message_key, &(count, |_| NOW)).place
                 })
                 .collect();
             let counts = shares(&chosen, count);

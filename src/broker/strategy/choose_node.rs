@@ -27,20 +27,20 @@ pub(in crate::broker) struct Pick {
 /// The node to ask next; `None` when all have been asked for everything.
 pub(in crate::broker) fn pick(
     chooser: Chooser,
-    hand: MessageKey<'_>,
+    message_key: MessageKey<'_>,
     qos: Qos,
     me: NodeId,
-    roll: &GroupSnapshot,
+    snapshot: &GroupSnapshot,
     tried: &Rejections,
 ) -> Option<Pick> {
     let hope = |view: &NodeLoad| hope(&view.state, qos, tried.of(view.node));
-    let least = roll.views.iter().filter_map(hope).max()?;
-    let able = roll.views.iter().filter(|view| hope(view) == Some(least));
+    let least = snapshot.views.iter().filter_map(hope).max()?;
+    let able = snapshot.views.iter().filter(|view| hope(view) == Some(least));
     let candidate =
         |view: &NodeLoad| NodeCandidate { view: *view, weight: view.state.count(least, qos).max(1) };
     let candidates: Vec<NodeCandidate> = able.map(candidate).collect();
-    let nodes = Nodes { candidates, me, seed: chooser.seed, ticket: roll.ticket };
-    Some(Pick { node: choose(&nodes, chooser, hand)?, least })
+    let nodes = Nodes { candidates, me, seed: chooser.seed, ticket: snapshot.ticket };
+    Some(Pick { node: choose(&nodes, chooser, message_key)?, least })
 }
 
 /// The nodes that have the best room for a message. There is at least one.
@@ -197,9 +197,9 @@ mod tests {
 
         /// The place of the member that gets a message that is published at a node.
         fn publish(&mut self, at: usize, publisher: &str, topic: &str) -> (usize, usize) {
-            let hand = MessageKey { publisher, topic };
+            let message_key = MessageKey { publisher, topic };
             let chooser = self.chooser(at);
-            let ticket = self.tickets.entry((at, lane(chooser, hand))).or_default();
+            let ticket = self.tickets.entry((at, lane(chooser, message_key))).or_default();
             *ticket += 1;
             let view = |(place, count): (usize, &u32)| {
                 let load = self.loads[place].iter().map(|load| u64::from(*load)).sum();
@@ -208,13 +208,15 @@ mod tests {
                 NodeLoad { node: node(place), state }
             };
             let views = self.members.iter().enumerate().filter(|(_, count)| **count > 0).map(view).collect();
-            let roll = GroupSnapshot { views, ticket: *ticket };
+            let snapshot = GroupSnapshot { views, ticket: *ticket };
             let picked =
-                pick(chooser, hand, Qos::AtLeastOnce, node(at), &roll, &Rejections::default()).unwrap();
+                pick(chooser, message_key, Qos::AtLeastOnce, node(at), &snapshot, &Rejections::default())
+                    .unwrap();
             assert_eq!(picked.least, Room::Now);
             let to = (0..self.members.len()).find(|place| node(*place) == picked.node).unwrap();
             let look = |place: usize| Member { room: Room::Now, load: self.loads[to][place] };
-            let choice = self.turns[to].choose(self.chooser(to), hand, &(self.members[to] as usize, look));
+            let choice =
+                self.turns[to].choose(self.chooser(to), message_key, &(self.members[to] as usize, look));
             self.loads[to][choice.place] += 1;
             (to, choice.place)
         }
@@ -303,10 +305,12 @@ mod tests {
                 let state = GroupState { ready: *count, since: 1, ..GroupState::default() };
                 NodeLoad { node: node(place), state }
             };
-            let roll = GroupSnapshot { views: counts.iter().enumerate().map(view).collect(), ticket: 0 };
+            let snapshot = GroupSnapshot { views: counts.iter().enumerate().map(view).collect(), ticket: 0 };
             let chooser = Chooser { strategy: SharedStrategy::HashTopic, seed: 1 };
-            let hand = MessageKey { publisher: "", topic: key };
-            pick(chooser, hand, Qos::AtLeastOnce, node(0), &roll, &Rejections::default()).unwrap().node
+            let message_key = MessageKey { publisher: "", topic: key };
+            pick(chooser, message_key, Qos::AtLeastOnce, node(0), &snapshot, &Rejections::default())
+                .unwrap()
+                .node
         };
         let mut moved = 0;
         for key in 0..3_000 {
@@ -337,14 +341,14 @@ mod tests {
         ) {
             let qos = Qos::from_u8(qos).unwrap();
             let view = |(place, state): (usize, &GroupState)| NodeLoad { node: node(place), state: *state };
-            let roll = GroupSnapshot { views: states.iter().enumerate().map(view).collect(), ticket };
+            let snapshot = GroupSnapshot { views: states.iter().enumerate().map(view).collect(), ticket };
             let chooser = Chooser { strategy, seed: 5 };
-            let hand = MessageKey { publisher: "p", topic: "t" };
+            let message_key = MessageKey { publisher: "p", topic: "t" };
             let mut tried = Rejections::default();
             let mut asked = BTreeSet::new();
             let mut least_before = Room::Now;
             let best = states.iter().map(|state| state.best(qos)).max().unwrap();
-            while let Some(Pick { node, least }) = pick(chooser, hand, qos, node(0), &roll, &tried) {
+            while let Some(Pick { node, least }) = pick(chooser, message_key, qos, node(0), &snapshot, &tried) {
                 if asked.is_empty() {
                     prop_assert_eq!(least, best.max(Room::Away));
                 }

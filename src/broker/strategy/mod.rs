@@ -64,25 +64,25 @@ trait Candidates {
 }
 
 /// Applies the strategy of `chooser` to one message.
-fn choose<C: Candidates>(candidates: &C, chooser: Chooser, hand: MessageKey<'_>) -> C::Chosen {
+fn choose<C: Candidates>(candidates: &C, chooser: Chooser, message_key: MessageKey<'_>) -> C::Chosen {
     match chooser.strategy {
         SharedStrategy::RoundRobin | SharedStrategy::RoundRobinPerGroup => {
-            candidates.next_in_turn(lane(chooser, hand))
+            candidates.next_in_turn(lane(chooser, message_key))
         }
         SharedStrategy::Local => candidates.local(),
         SharedStrategy::Random => candidates.random(),
         SharedStrategy::Sticky => candidates.sticky(),
-        SharedStrategy::HashClientId => candidates.by_hash(hand.publisher),
-        SharedStrategy::HashTopic => candidates.by_hash(hand.topic),
+        SharedStrategy::HashClientId => candidates.by_hash(message_key.publisher),
+        SharedStrategy::HashTopic => candidates.by_hash(message_key.topic),
         SharedStrategy::LeastInflight => candidates.least_loaded(),
     }
 }
 
 /// In which lane a publisher's messages are counted.
-pub(super) fn lane(chooser: Chooser, hand: MessageKey<'_>) -> usize {
+pub(super) fn lane(chooser: Chooser, message_key: MessageKey<'_>) -> usize {
     match chooser.strategy {
         SharedStrategy::RoundRobin => {
-            let hash = FixedState::with_seed(chooser.seed).hash_one(hand.publisher);
+            let hash = FixedState::with_seed(chooser.seed).hash_one(message_key.publisher);
             (hash % PUBLISHER_TURNS as u64) as usize
         }
         _ => 0,

@@ -176,7 +176,7 @@ impl Group {
 
     fn remove(&mut self, client: &Arc<Client>) -> bool {
         let Some(place) = self.places.remove(&key(client)) else { return false };
-        self.roster.iter().for_each(|roster| client.notice.leave(roster));
+        self.roster.iter().for_each(|roster| client.load_cell.leave(roster));
         self.turns.on_removed(place, self.members.len() - 1);
         // The last one moves, so that hashed choices change for as few as possible.
         let removed = self.members.swap_remove(place);
@@ -197,8 +197,8 @@ impl Group {
     }
 
     fn choose_by(&self, turns: &Turns, chooser: Chooser, publication: &Publication<'_>) -> SharedTarget {
-        let hand = MessageKey::of(publication);
-        let choice = turns.choose(chooser, hand, &GroupMembers { group: self, qos: publication.qos });
+        let message_key = MessageKey::of(publication);
+        let choice = turns.choose(chooser, message_key, &GroupMembers { group: self, qos: publication.qos });
         SharedTarget {
             share: Arc::clone(&self.share),
             target: Target::new(&self.members[choice.place]),
@@ -211,7 +211,7 @@ impl Group {
             Some(roster) => roster.connected().into_iter().for_each(|place| act(&self.members[place].client)),
             None => {
                 let clients = self.members.iter().map(|member| &*member.client);
-                clients.filter(|client| client.standing().is_connected).for_each(act);
+                clients.filter(|client| client.member_load().is_connected).for_each(act);
             }
         }
     }
@@ -237,7 +237,7 @@ impl Group {
 
 impl Subscriber {
     fn enter(&self, roster: &Arc<Roster>) {
-        self.client.notice.enter(roster, self.options.qos);
+        self.client.load_cell.enter(roster, self.options.qos);
     }
 }
 
@@ -248,8 +248,8 @@ impl Members for GroupMembers<'_> {
 
     fn look(&self, place: usize) -> MemberCandidate {
         let member = &self.group.members[place];
-        let standing = member.client.standing();
-        MemberCandidate { room: standing.room(self.qos.min(member.options.qos)), load: standing.load }
+        let member_load = member.client.member_load();
+        MemberCandidate { room: member_load.room(self.qos.min(member.options.qos)), load: member_load.load }
     }
 
     fn best_from(&self, start: usize) -> Choice {

@@ -268,8 +268,8 @@ impl Subscriptions {
             let mut state = GroupState::default();
             self.with_members(&share, |members| {
                 for member in members.iter().filter(|member| !member.is_leaving) {
-                    let standing = member.client.standing();
-                    state.add(standing.acknowledged, if counts_loads { standing.load } else { 0 });
+                    let member_load = member.client.member_load();
+                    state.add(member_load.acknowledged, if counts_loads { member_load.load } else { 0 });
                 }
             });
             (share, state)
@@ -298,8 +298,8 @@ impl Subscriptions {
     /// The members of a shared subscription that are away while messages wait for them.
     pub(super) fn away_with_messages(&self, share: &SubscriptionFilter) -> Vec<Arc<Client>> {
         let is_wanted = |client: &Client| {
-            let standing = client.standing();
-            !standing.is_connected && standing.load > 0
+            let member_load = client.member_load();
+            !member_load.is_connected && member_load.load > 0
         };
         self.with_members(share, |members| {
             let clients = members.iter().map(|member| &member.client);

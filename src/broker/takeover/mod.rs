@@ -76,7 +76,7 @@ impl Sessions for Takeover {
         let Some(client) = self.clients.get(wish.client.as_str()) else { return TakeoverReply::Nothing };
         let _last_publishes = self.clients.last_publishes(&client);
         let _transaction = self.context.transaction();
-        let is_in_doubt = self.dedup_window.must_widen(now);
+        let must_widen = self.dedup_window.must_widen(now);
         let mut burst = Burst::default();
         let from = client.with_state(|state| state.address());
         let (yielded, was_connected, farewell, generation) = client.with_state(|state| {
@@ -97,8 +97,8 @@ impl Sessions for Takeover {
             if let Some(farewell) = &farewell {
                 state.ends_at = farewell.ends_at;
             }
-            if is_in_doubt {
-                state.session.doubt();
+            if must_widen {
+                state.session.widen_dedup_window();
             }
             let elsewhere_since = wish.joins.then(|| self.began(now, wish.epoch)).flatten();
             let snapshot = Box::new(state.leave(now, wish.id, elsewhere_since));
@@ -282,7 +282,7 @@ impl Sessions for Takeover {
                 }
                 if !is_whole {
                     // What it misses may have come here as well, and be acknowledged before it comes again.
-                    state.session.doubt();
+                    state.session.widen_dedup_window();
                 }
             });
         }
@@ -412,7 +412,7 @@ impl Takeover {
         let outstanding = std::mem::take(&mut snapshot.outstanding);
         let mut session = Session::from_snapshot(id.clone(), snapshot, &no_limits());
         // The node that had it may be killed before it has written down that it has it no more.
-        session.doubt();
+        session.widen_dedup_window();
         self.dedup_window.on_widened();
         // Their publishers' nodes may have sent them here as well, for other clients, and they may be still under way.
         let names = session.newest_ids(EXPECTED_QUEUED_MAX);
@@ -420,7 +420,7 @@ impl Takeover {
         let generation = client.with_state(|state| {
             state.epoch = epoch;
             state.ends_at = ends_at;
-            state.waiting.account().add(Arrival::Moved, state.session.pending());
+            state.queue_metrics.account().add(Arrival::Moved, state.session.pending());
             state.moving = Some(Box::new(Moving::Arriving { direct: 0 }));
             state.expect(now, names);
             if let Some((will, left)) = will {
@@ -465,12 +465,12 @@ impl Takeover {
                 None | Some(Moving::Gone) => {}
             }
             state.expect(now, expected);
-            state.waiting.account().add(Arrival::Moved, came + left_out);
-            state.waiting.on_dropped(DropReason::SessionEnded, left_out);
+            state.queue_metrics.account().add(Arrival::Moved, came + left_out);
+            state.queue_metrics.on_dropped(DropReason::SessionEnded, left_out);
             match arriving {
                 // Of one session that moves, each message was meant to come once, on whichever way.
-                Some(_) => state.waiting.account().remove(Departure::Doubled, doubled),
-                None => state.waiting.on_dropped(DropReason::Doubled, doubled),
+                Some(_) => state.queue_metrics.account().remove(Departure::Doubled, doubled),
+                None => state.queue_metrics.on_dropped(DropReason::Doubled, doubled),
             }
         });
         client.flush();

@@ -53,7 +53,7 @@ fn move_session(from: &Node, to: &Node) {
 }
 
 fn waiting(node: &Node) -> usize {
-    let session = node.broker.listings().find_session(node.clock.now(), "c").unwrap();
+    let session = node.broker.admin().listings.find_session(node.clock.now(), "c").unwrap();
     session.queued + session.in_flight
 }
 

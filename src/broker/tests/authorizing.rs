@@ -134,7 +134,7 @@ fn what_the_rules_refuse_is_explained_and_not_counted() {
     let verdict = |topic: &str, publisher: &str, client: Option<&str>| {
         let question = Question::new(topic).unwrap().by_publisher(publisher).unwrap();
         let question = client.map_or(question.clone(), |client| question.for_client(client).unwrap());
-        node.broker.explainer().explain(node.clock.now(), &question).verdict
+        node.broker.admin().explainer.explain(node.clock.now(), &question).verdict
     };
     let by = |rule: &str| format!("nobody would get it: reader may not publish to it, by {rule}");
     assert_eq!(verdict("secret/a", "reader", None), by("auth.rule.0"));
@@ -221,7 +221,8 @@ fn a_subscription_wider_than_the_rules_brings_what_they_allow() {
     reader.received();
     publish("new");
     assert_eq!(reader.received(), ["PUBLISH news/1:new q0"]);
-    let explained = node.broker.explainer().explain(node.clock.now(), &Question::new("secret/1").unwrap());
+    let explained =
+        node.broker.admin().explainer.explain(node.clock.now(), &Question::new("secret/1").unwrap());
     assert!(format!("{explained:?}").contains("wider than they allow"), "{explained:?}");
 }
 
@@ -234,12 +235,13 @@ fn new_rules_hold_for_those_who_are_connected() {
     let renew = |takes_anonymous, lines: &[&str]| {
         let changed = node
             .broker
-            .access_reload()
+            .admin()
+            .access_reload
             .renew_access(Authenticator::with_credentials(takes_anonymous, None), rules(lines));
         let mut burst = Burst::default();
         let clients = node.broker.clients().connected();
         clients.iter().for_each(|client| {
-            node.broker.access_reload().hold_to_access(node.clock.now(), client, &changed, &mut burst)
+            node.broker.admin().access_reload.hold_to_access(node.clock.now(), client, &changed, &mut burst)
         });
         node.broker.flush(&mut burst);
         clients.len()

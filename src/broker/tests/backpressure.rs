@@ -13,6 +13,7 @@ use crate::codec::{
     Connect, ConnectProperties, ProtocolVersion, Publish, PublishProperties, Qos, RetainHandling, Subscribe,
     SubscribeFilter, SubscribeOptions, UserProperties, peek,
 };
+use crate::metrics::Metrics;
 use crate::net::clock;
 use crate::session;
 

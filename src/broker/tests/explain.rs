@@ -8,7 +8,7 @@ use crate::topic::RewriteAction;
 
 impl Node {
     fn ask(&self, question: Question) -> Explanation {
-        self.broker.explainer().explain(self.clock.now(), &question)
+        self.broker.admin().explainer.explain(self.clock.now(), &question)
     }
 
     /// Each copy as `client outcome reason qN filter,filter`.

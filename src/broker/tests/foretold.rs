@@ -186,7 +186,7 @@ impl World {
             question = question.by_publisher(publisher).unwrap();
         }
         let mut effect = before;
-        for copy in self.node.broker.explainer().explain(self.node.clock.now(), &question).copies {
+        for copy in self.node.broker.admin().explainer.explain(self.node.clock.now(), &question).copies {
             let load = effect.loads.get_mut(copy.client.as_str()).unwrap();
             match copy.outcome {
                 Outcome::Sent => {

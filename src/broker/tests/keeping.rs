@@ -494,7 +494,7 @@ fn what_an_operator_publishes_is_safe_before_it_is_said_to_be() {
     let (broker, now) = (Arc::clone(&keeper.node.broker), keeper.node.clock.now());
     let announce = |topic: &str, qos, retain| {
         let announcement = Announcement::new(topic, b"x".to_vec()).and_then(|it| it.at_qos(qos)).unwrap();
-        broker.admin_publisher().publish(now, &announcement.retained(retain)).map(|it| it.durability)
+        broker.admin().publisher.publish(now, &announcement.retained(retain)).map(|it| it.durability)
     };
     let check_kept = |writer: &mut Writer, topic, qos, retain| {
         let durability = announce(topic, qos, retain).unwrap();

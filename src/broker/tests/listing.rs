@@ -16,7 +16,8 @@ fn page(limit: usize) -> Page {
 }
 
 fn sessions(node: &Node, query: &SessionQuery) -> Vec<SessionListing> {
-    let Listed { rows, next } = node.broker.listings().list_sessions(node.clock.now(), query, &page(100));
+    let Listed { rows, next } =
+        node.broker.admin().listings.list_sessions(node.clock.now(), query, &page(100));
     assert_eq!(next, None);
     rows
 }
@@ -64,9 +65,9 @@ fn a_session_is_listed_with_what_it_holds() {
     assert_eq!((connection.version.as_str(), connection.in_flight_max), ("5.0", 128));
     assert_eq!((here.connected, here.away_seconds, here.expires_in_seconds), (true, None, None));
     assert_eq!((here.expiry_seconds, here.subscriptions, here.queued, here.in_flight), (Some(0), 2, 0, 1));
-    let found = node.broker.listings().find_session(node.clock.now(), "away");
+    let found = node.broker.admin().listings.find_session(node.clock.now(), "away");
     assert_eq!(found.as_ref(), Some(away));
-    assert_eq!(node.broker.listings().find_session(node.clock.now(), "nobody"), None);
+    assert_eq!(node.broker.admin().listings.find_session(node.clock.now(), "nobody"), None);
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn subscriptions_are_listed_with_their_options_and_found_by_topic_and_group() {
     let options = crate::codec::SubscribeOptions { no_local: true, ..Default::default() };
     b.subscribe_with("x/#", options, Some(9));
     let check = |query: &SubscriptionQuery, expected: &[(&str, &str)]| {
-        let rows = paged(2, |page| node.broker.listings().list_subscriptions(query, page));
+        let rows = paged(2, |page| node.broker.admin().listings.list_subscriptions(query, page));
         let found: Vec<(&str, &str)> = rows.iter().map(|row| (&*row.client, &*row.filter)).collect();
         assert_eq!(found, expected, "{query:?}");
     };
@@ -125,7 +126,7 @@ fn subscriptions_are_listed_with_their_options_and_found_by_topic_and_group() {
         &[("a", "$share/g/x/1"), ("a", "x/+"), ("b", "x/#")],
     );
     check(&SubscriptionQuery { client: Pattern::parse("b").ok(), ..all() }, &[("b", "x/#")]);
-    let rows = node.broker.listings().list_subscriptions(&all(), &page(100)).rows;
+    let rows = node.broker.admin().listings.list_subscriptions(&all(), &page(100)).rows;
     assert_eq!((rows[0].exclusive, rows[1].share.as_deref()), (true, Some("g")));
     assert_eq!((rows[4].no_local, rows[4].id, rows[4].qos), (true, Some(9), 0));
 }
@@ -142,7 +143,7 @@ fn retained_messages_are_listed_in_order_without_the_nodes_own() {
     let list = |filter: &str, limit| {
         let query = RetainedQuery::new(filter).unwrap();
         paged(limit, |page| {
-            node.broker.retained_admin().list_retained(node.clock.now(), &query, page).unwrap()
+            node.broker.admin().retained.list_retained(node.clock.now(), &query, page).unwrap()
         })
     };
     for limit in [700, 1_000, 10_000] {
@@ -157,7 +158,7 @@ fn retained_messages_are_listed_in_order_without_the_nodes_own() {
 
     let mut query = RetainedQuery::new("t/0007").unwrap();
     query.payload_bytes_max = Some(3);
-    let rows = node.broker.retained_admin().list_retained(node.clock.now(), &query, &page(1)).unwrap().rows;
+    let rows = node.broker.admin().retained.list_retained(node.clock.now(), &query, &page(1)).unwrap().rows;
     let payload = rows[0].payload.as_ref().unwrap();
     assert_eq!((payload.text.as_deref(), payload.is_truncated), (Some("pay"), true));
 }
@@ -170,8 +171,8 @@ fn what_is_retained_can_be_removed_once() {
     let watcher = node.client("w");
     watcher.subscribe("t", Qos::AtMostOnce);
     watcher.received();
-    assert_eq!(node.broker.retained_admin().remove_retained(node.clock.now(), "t"), Ok(true));
-    assert_eq!(node.broker.retained_admin().remove_retained(node.clock.now(), "t"), Ok(false));
+    assert_eq!(node.broker.admin().retained.remove_retained(node.clock.now(), "t"), Ok(true));
+    assert_eq!(node.broker.admin().retained.remove_retained(node.clock.now(), "t"), Ok(false));
     assert_eq!(watcher.received(), [""; 0], "nobody is told");
     assert_eq!(node.metrics.retained.get(), 0);
 }
@@ -231,7 +232,7 @@ fn a_message_without_a_client_goes_to_who_wants_it() {
         let properties = Properties { content_type: Some("text"), ..Properties::default() };
         let announcement = Announcement::new(topic, b"hello".to_vec()).and_then(|it| it.at_qos(1));
         let announcement = announcement.unwrap().with_properties(&properties).unwrap();
-        node.broker.admin_publisher().publish(node.clock.now(), &announcement)
+        node.broker.admin().publisher.publish(node.clock.now(), &announcement)
     };
     let announced = announce("t").unwrap();
     assert_eq!((announced.copies, announced.nodes, announced.delay_seconds), (1, 0, None));
@@ -273,13 +274,13 @@ proptest! {
             passing.extend(newcomers.iter().map(|n| node.client(&name(*n))));
             if let Some(key) = after.take() {
                 let page = page(limit).after(&key);
-                let listed = node.broker.listings().list_sessions(node.clock.now(), &SessionQuery::default(), &page);
+                let listed = node.broker.admin().listings.list_sessions(node.clock.now(), &SessionQuery::default(), &page);
                 clients.extend(listed.rows.into_iter().map(|row| row.client));
                 after = listed.next;
             }
             if let Some(key) = after_subscription.take() {
                 let page = page(limit).after(&key);
-                let listed = node.broker.listings().list_subscriptions(&SubscriptionQuery::default(), &page);
+                let listed = node.broker.admin().listings.list_subscriptions(&SubscriptionQuery::default(), &page);
                 subscriptions.extend(listed.rows.into_iter().map(|row| (row.client, row.filter)));
                 after_subscription = listed.next;
             }

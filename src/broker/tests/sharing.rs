@@ -313,8 +313,8 @@ fn what_is_known_of_a_client_is_true_after_each_step() {
     let node = Node::with_sessions(settings);
     let publisher = node.client("publisher");
     let check = |peer: &Peer, step: &str, expected: [Room; 2]| {
-        let standing = peer.client().standing();
-        assert_eq!(standing, peer.client().with_state(|state| state.standing()), "{step}");
+        let standing = peer.client().member_load();
+        assert_eq!(standing, peer.client().with_state(|state| state.member_load()), "{step}");
         assert_eq!([standing.room(Qos::AtMostOnce), standing.room(Qos::AtLeastOnce)], expected, "{step}");
     };
     let peer = node.durable("fin");
@@ -379,7 +379,8 @@ fn what_waits_for_a_group_goes_to_a_member_that_comes_back_in_pieces() {
     away.iter().for_each(Peer::lose_connection);
     let publisher = node.client("publisher");
     publish_all(&publisher, Qos::AtLeastOnce, 0..MESSAGES);
-    let waiting = |name: &str| node.broker.listings().find_session(node.clock.now(), name).unwrap().queued;
+    let waiting =
+        |name: &str| node.broker.admin().listings.find_session(node.clock.now(), name).unwrap().queued;
     let before = waiting("member-1") + waiting("member-2");
     let back = node.welcome(&narrow("member-0", 100));
     let left = waiting("member-1") + waiting("member-2");

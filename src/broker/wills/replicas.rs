@@ -26,8 +26,8 @@ impl Wills {
 
     pub(in crate::broker) fn replica_of(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
         let known = self.clients.get(client.as_str());
-        let bequest = known.and_then(|client| client.with_state(|state| state.bequest(now)));
-        bequest.or_else(|| self.replica_of_last_will(now, client))
+        let will_replica = known.and_then(|client| client.with_state(|state| state.will_replica(now)));
+        will_replica.or_else(|| self.replica_of_last_will(now, client))
     }
 
     /// Publishes the Will of another node's client.

@@ -503,7 +503,7 @@ impl Mesh {
                         mesh.end_collecting(id, epoch, missing.clone())
                     } else {
                         let mut tail = mesh.take_collected(id);
-                        tail.doubt();
+                        tail.widen_dedup_window();
                         tail
                     };
                     mesh.move_sessions(|takeover, out| takeover.on_withdrawn(now(), id, tail, out));

@@ -71,7 +71,7 @@ impl Outbound {
         own.append(&mut direct);
         self.line_up(own);
         if history.is_doubted() {
-            self.history.doubt();
+            self.history.widen();
         }
         self.history.note_all(there);
         self.shrink_queue(settings, out);

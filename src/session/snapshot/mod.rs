@@ -284,8 +284,8 @@ impl Snapshot {
     }
 
     /// More of its messages may come later, so that whoever takes them has to remember more of what its client has had.
-    pub fn doubt(&mut self) {
-        self.history.doubt();
+    pub fn widen_dedup_window(&mut self) {
+        self.history.widen();
         self.has_begun = false;
     }
 
@@ -487,18 +487,18 @@ impl Session {
     /// joins this one.
     pub fn stay(&mut self) {
         self.outbound.skip_ids();
-        self.outbound.doubt();
+        self.outbound.widen_dedup_window();
     }
 
     /// Another node may have an older session of the client, which will join this one: more is remembered of its
     /// messages.
-    pub fn doubt(&mut self) {
-        self.outbound.doubt();
+    pub fn widen_dedup_window(&mut self) {
+        self.outbound.widen_dedup_window();
     }
 
     /// No other node has one any more, or it has joined this one.
-    pub fn trust(&mut self) {
-        self.outbound.trust();
+    pub fn narrow_dedup_window(&mut self) {
+        self.outbound.narrow_dedup_window();
     }
 
     /// The messages that it has, or that its client has acknowledged lately; of the queue this many at most, the newest.

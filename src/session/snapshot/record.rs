@@ -311,7 +311,7 @@ fn history_of(
 ) -> Result<History, SnapshotError> {
     let mut history = History::default();
     if is_doubted {
-        history.doubt();
+        history.widen();
     }
     let mut last = vec![0_u64; origins.len()];
     for (place, step) in messages {

@@ -66,7 +66,7 @@ prop_compose! {
     ) -> Snapshot {
         let mut history = History::default();
         if is_doubted {
-            history.doubt();
+            history.widen();
         }
         history.note_all(acknowledged.into_iter().map(|(node, seq)| MessageId { node, incarnation: 1, seq }));
         let mut outstanding = Vec::new();
@@ -156,7 +156,7 @@ fn show(snapshot: &Snapshot) -> String {
 fn the_record_of_acknowledged_messages_is_read_and_written_byte_for_byte() {
     let documented = [0, 0, 0, 0x0c, 7, 1, 1, 7, 0xac, 0x02, 2, 0, 0xd8, 0x04, 0, 1];
     let mut history = History::default();
-    history.doubt();
+    history.widen();
     history.note_all([300, 299].map(|seq| MessageId { node: 7, incarnation: 300, seq }));
     let written = show(&Snapshot { history: history.clone(), ..Snapshot::default() });
     let piece = Snapshot { history, ..Snapshot::default() }.give_piece(base(), 1_000).unwrap();

@@ -94,7 +94,7 @@ impl Recorder<'_> {
 
     fn record_plain(&mut self, target: &Target, prospect: &Prospect) {
         let filters = self.found.take_filters(&mut self.unreported, target);
-        let fate = if is_withheld(target.client.rights().as_deref(), self.publication.topic) {
+        let prediction = if is_withheld(target.client.rights().as_deref(), self.publication.topic) {
             let why =
                 "the rules keep the message from it; its subscription is wider than they allow".to_owned();
             Prediction::new(Outcome::Dropped, "not_authorized", why)
@@ -102,7 +102,7 @@ impl Recorder<'_> {
             self.count(target, prospect);
             Prediction::of(prospect)
         };
-        self.record(target, filters, prospect, fate);
+        self.record(target, filters, prospect, prediction);
     }
 
     fn record_remote(&mut self, group: &FoundGroup, filter: &str, node: &str) {
@@ -120,7 +120,7 @@ impl Recorder<'_> {
                 self.record_passed_over(member, &filter, taker.client.id().as_str());
             }
         }
-        let fate = Prediction::of(prospect);
+        let prediction = Prediction::of(prospect);
         let strategy = self.subscriptions.strategy_name();
         let is_nameless = self.subscriptions.strategy() == SharedStrategy::RoundRobin
             && self.publication.publisher.is_none();
@@ -129,9 +129,10 @@ impl Recorder<'_> {
             SharedStrategy::Random => ", each time anew",
             _ => "",
         };
-        let why = format!("{}; chosen of {} by {strategy}{turns}{chance}", fate.why, members(group.count));
+        let why =
+            format!("{}; chosen of {} by {strategy}{turns}{chance}", prediction.why, members(group.count));
         self.count(taker, prospect);
-        self.record(taker, vec![filter], prospect, Prediction { why, ..fate });
+        self.record(taker, vec![filter], prospect, Prediction { why, ..prediction });
     }
 
     fn record_passed_over(&mut self, member: &Target, filter: &str, taker: &str) {
@@ -143,20 +144,21 @@ impl Recorder<'_> {
             Room::Full => Prediction::of(&prospect).why,
         };
         let why = format!("{state}; {} gives it to {taker}", self.subscriptions.strategy_name());
-        let fate = Prediction { outcome: Outcome::PassedOver, reason: "passed_over", displaced: 0, why };
-        self.record(member, vec![filter.to_owned()], &prospect, fate);
+        let prediction =
+            Prediction { outcome: Outcome::PassedOver, reason: "passed_over", displaced: 0, why };
+        self.record(member, vec![filter.to_owned()], &prospect, prediction);
     }
 
-    fn record(&mut self, target: &Target, filters: Vec<String>, prospect: &Prospect, fate: Prediction) {
+    fn record(&mut self, target: &Target, filters: Vec<String>, prospect: &Prospect, prediction: Prediction) {
         self.copies.push(CopyReport {
             client: target.client.id().as_str().to_owned(),
             filters,
             connected: prospect.is_connected,
             qos: self.qos(target) as u8,
-            outcome: fate.outcome,
-            reason: fate.reason,
-            displaced: fate.displaced,
-            why: fate.why,
+            outcome: prediction.outcome,
+            reason: prediction.reason,
+            displaced: prediction.displaced,
+            why: prediction.why,
         });
     }
 

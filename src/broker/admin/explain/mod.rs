@@ -310,7 +310,7 @@ impl Explainer {
                 let GroupState { ready, busy, away, full, .. } = view.state;
                 GroupNode { id: view.node, ready, busy, away, full }
             };
-            let nodes = foreseen.roll.views.iter().map(node).collect();
+            let nodes = foreseen.snapshot.views.iter().map(node).collect();
             let is_here = me.is_some_and(|me| me.id == foreseen.node);
             GroupReport { share, node: foreseen.node, name, here: is_here, strategy, nodes }
         };

@@ -41,19 +41,19 @@ impl DedupWindow {
 
     /// Whether some node is out of reach, so that copies of messages may come after a session has gone on.
     pub(in crate::broker) fn must_widen(&self, now: Instant) -> bool {
-        let is_in_doubt =
+        let must_widen =
             self.context.cluster.as_ref().is_some_and(|cluster| !cluster.takeover().hears_everybody(now));
-        if is_in_doubt {
+        if must_widen {
             *self.phase.lock() = DedupPhase::Present;
         }
-        is_in_doubt
+        must_widen
     }
 
     /// Some session remembers more.
     pub(in crate::broker) fn on_widened(&self) {
-        let mut doubts = self.phase.lock();
-        if matches!(*doubts, DedupPhase::None) {
-            *doubts = DedupPhase::Present;
+        let mut phase = self.phase.lock();
+        if matches!(*phase, DedupPhase::None) {
+            *phase = DedupPhase::Present;
         }
     }
 
@@ -72,7 +72,9 @@ impl DedupWindow {
             Some(false) => return,
             Some(true) => {
                 let clients = self.clients.all();
-                clients.iter().for_each(|client| client.with_state(|state| state.session.trust()));
+                clients
+                    .iter()
+                    .for_each(|client| client.with_state(|state| state.session.narrow_dedup_window()));
                 DedupPhase::None
             }
         };

@@ -85,7 +85,7 @@ impl Departed {
         from: NodeId,
         id: MessageId,
         publication: &Publication<'_>,
-        followers: &mut LateQueues,
+        queues: &mut LateQueues,
     ) -> usize {
         let notes = &mut *self.notes.lock();
         if publication.qos == Qos::AtMostOnce || !notes.missing.contains_key(&from) {
@@ -125,7 +125,7 @@ impl Departed {
                 continue;
             }
             note.room -= 1;
-            followers
+            queues
                 .entry(client)
                 .or_insert_with(|| (note.epoch, note.user.clone(), Vec::new()))
                 .2
@@ -198,7 +198,7 @@ mod tests {
     }
 
     /// Who gets a message of a peer, with which QoS and by which subscriptions.
-    fn followers(departed: &Departed, from: NodeId, topic: &str) -> Vec<(String, Qos, Vec<u32>)> {
+    fn queues(departed: &Departed, from: NodeId, topic: &str) -> Vec<(String, Qos, Vec<u32>)> {
         let publication = Publication {
             topic: TopicRef::parse(topic).unwrap(),
             payload: b"",
@@ -241,21 +241,21 @@ mod tests {
         note("a", &both, &[P, Q]);
         note("b", &[subscription("b", Qos::ExactlyOnce, 3)], &[P]);
         note("never", &[subscription("#", Qos::AtMostOnce, 4)], &[P]);
-        assert_eq!(followers(&departed, P, "a/1"), [("a".to_owned(), Qos::AtLeastOnce, vec![1, 2])]);
-        assert_eq!(followers(&departed, P, "b"), [("b".to_owned(), Qos::ExactlyOnce, vec![3])]);
-        assert_eq!(followers(&departed, Q, "b"), []);
+        assert_eq!(queues(&departed, P, "a/1"), [("a".to_owned(), Qos::AtLeastOnce, vec![1, 2])]);
+        assert_eq!(queues(&departed, P, "b"), [("b".to_owned(), Qos::ExactlyOnce, vec![3])]);
+        assert_eq!(queues(&departed, Q, "b"), []);
         note("full", &[subscription("full", Qos::AtLeastOnce, 6)], &[P]);
         departed.notes.lock().by_client.get_mut(&client("full")).unwrap().room = 0;
-        assert_eq!(followers(&departed, P, "full"), []);
+        assert_eq!(queues(&departed, P, "full"), []);
 
         // It has been here again, with another subscription.
         note("a", &[subscription("c", Qos::ExactlyOnce, 5)], &[Q]);
-        assert_eq!(followers(&departed, P, "a/1"), []);
-        assert_eq!(followers(&departed, P, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
+        assert_eq!(queues(&departed, P, "a/1"), []);
+        assert_eq!(queues(&departed, P, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
         departed.on_heard_out(P);
         assert_eq!(departed.missing(), [Q]);
-        assert_eq!(followers(&departed, P, "c"), []);
-        assert_eq!(followers(&departed, Q, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
+        assert_eq!(queues(&departed, P, "c"), []);
+        assert_eq!(queues(&departed, Q, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
         departed.on_heard_out(Q);
         assert!(departed.is_empty() && departed.missing().is_empty());
         assert!(departed.notes.lock().wanted.is_empty());

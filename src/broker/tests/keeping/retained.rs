@@ -132,7 +132,8 @@ fn what_is_on_the_disk_only_is_listed_expires_and_is_removed_like_the_rest() {
         let listed = keeper
             .node
             .broker
-            .retained_admin()
+            .admin()
+            .retained
             .list_retained(keeper.node.clock.now(), &query, &page)
             .unwrap();
         let row = |row: &crate::broker::RetainedListing| {
@@ -143,7 +144,7 @@ fn what_is_on_the_disk_only_is_listed_expires_and_is_removed_like_the_rest() {
     let row = |topic: &str, expiry| (topic.to_owned(), PADDING + 1, expiry);
     assert_eq!(list(&keeper), [row("a", None), row("b", Some(10)), row("c", None)]);
     keeper.node.advance(secs(11));
-    assert!(keeper.node.broker.retained_admin().remove_retained(keeper.node.clock.now(), "c").unwrap());
+    assert!(keeper.node.broker.admin().retained.remove_retained(keeper.node.clock.now(), "c").unwrap());
     assert_eq!(list(&keeper), [row("a", None)]);
     assert_eq!(keeper.subscribe("viewer", "#", Qos::AtMostOnce), ["a:1"]);
 }

@@ -214,7 +214,7 @@ fn a_queue_is_as_long_after_a_start_as_before_and_ends_as_soon() {
     place.sleeper((0..5).map(|number| number.to_string()));
     place.restart();
     let now = place.keeper.node.clock.now();
-    let listed = place.keeper.node.broker.listings().find_session(now, "receiver").unwrap();
+    let listed = place.keeper.node.broker.admin().listings.find_session(now, "receiver").unwrap();
     assert_eq!(listed.away_seconds, None, "nobody knows since when");
     assert!(
         listed.expires_in_seconds.is_some_and(|seconds| (3_500..=3_600).contains(&seconds)),

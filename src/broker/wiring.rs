@@ -1,0 +1,213 @@
+//! Builds the features of a broker, and gives each the features that it calls.
+
+use std::hash::BuildHasher as _;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use foldhash::fast::RandomState;
+
+use super::Broker;
+use super::access::Access;
+use super::admin::{AccessReload, Admin, AdminPublisher, Explainer, Listings, RetainedAdmin, SysTopics};
+use super::bans::Bans;
+use super::clients::Clients;
+use super::connect::{Connector, Gatekeeper};
+use super::context::Context;
+use super::persistence::{DiskSpool, WallClock};
+use super::publish::{Backpressure, DelayedMessages, FanOut, PublishHandler};
+use super::recovery::Recovery;
+use super::retained::{CatchUp, Retained};
+use super::sessions::Lifecycle;
+use super::settings::Settings;
+use super::shared::Dispatcher;
+use super::strategy::Chooser;
+use super::subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
+use super::subscriptions::Subscriptions;
+use super::takeover::{Claims, DedupWindow, LateMessages, Takeover};
+use super::topics::TopicRules;
+use super::wills::Wills;
+use crate::auth::{Authenticator, RulesSettings};
+use crate::cluster::Cluster;
+use crate::metrics::Metrics;
+use crate::session;
+use crate::storage::Store;
+
+impl Broker {
+    /// Without a `cluster` the node is on its own.
+    #[must_use]
+    pub fn new(
+        settings: Settings,
+        authenticator: Authenticator,
+        metrics: Arc<Metrics>,
+        cluster: Option<Arc<Cluster>>,
+    ) -> Self {
+        Self::with_store(settings, authenticator, metrics, cluster, None, session::Settings::default())
+    }
+
+    /// Builds a broker that keeps sessions and messages in `store`. `away_limits` apply to a session until its client
+    /// has connected to this node.
+    #[must_use]
+    pub fn with_store(
+        settings: Settings,
+        authenticator: Authenticator,
+        metrics: Arc<Metrics>,
+        cluster: Option<Arc<Cluster>>,
+        store: Option<Arc<Store>>,
+        away_limits: session::Settings,
+    ) -> Self {
+        let chooser =
+            Chooser { strategy: settings.shared.strategy, seed: RandomState::default().hash_one(0) };
+        let me = cluster.as_ref().map(|cluster| cluster.identity().id);
+        metrics.queued.set_max(settings.sessions.queued_max);
+        metrics.queued_bytes.set_max(settings.sessions.queued_bytes_max);
+        metrics.outbox_bytes.set_max(settings.sessions.outbox_memory_max);
+
+        // A feature can call only features that are built before it.
+        let context = Context { metrics, cluster, store };
+        let catch_up = Arc::new(CatchUp::new(me.is_none()));
+        let retained = Arc::new(Retained::new(&context, settings.retained, me));
+        let subscriptions = Arc::new(Subscriptions::new(chooser, settings.overlapping));
+        let clients = Arc::new(Clients::new(&context, settings.sessions, away_limits));
+        let wall_clock = Arc::new(WallClock::new(&clients));
+        let spool = Arc::new(DiskSpool::new(&context));
+        let bans = Arc::new(Bans::new(&context, &clients, settings.flapping));
+        let topics =
+            Arc::new(TopicRules::new(&context, &clients, settings.rewrite.rules, settings.delayed.clone()));
+        let access = Arc::new(Access::new(&context, &clients, &topics, authenticator));
+        let dispatcher = Arc::new(Dispatcher::new(&context, &subscriptions));
+        let fetcher = Arc::new(Fetcher::new(&context, &catch_up, &retained));
+        let replayer = Arc::new(Replayer::new(&context, &catch_up, &retained, &clients, &fetcher));
+        let subscribe =
+            Arc::new(SubscribeHandler::new(&context, &subscriptions, &clients, &dispatcher, &replayer));
+        let auto_subscriber = Arc::new(AutoSubscriber::new(
+            &context,
+            &dispatcher,
+            &replayer,
+            &subscribe,
+            settings.auto_subscribe.subscriptions,
+        ));
+        let fan_out = Arc::new(FanOut::new(&context, &retained, &subscriptions, &dispatcher));
+        let delayed =
+            Arc::new(DelayedMessages::new(&context, &wall_clock, &access, &fan_out, settings.delayed));
+        let publish = Arc::new(PublishHandler::new(
+            &context,
+            &retained,
+            &subscriptions,
+            &clients,
+            &topics,
+            &access,
+            &fan_out,
+            &delayed,
+        ));
+        let backpressure = Backpressure::new(&context, &topics, &publish);
+        let wills = Arc::new(Wills::new(
+            &context, &catch_up, &retained, &clients, &topics, &access, &fan_out, &publish,
+        ));
+        let lifecycle = Arc::new(Lifecycle::new(&context, &clients, &dispatcher, &subscribe, &wills));
+        let dedup_window = Arc::new(DedupWindow::new(&context, &clients));
+        let late_messages = Arc::new(LateMessages::new(&context, &clients, &subscribe));
+        let takeover = Takeover::new(
+            &context,
+            &subscriptions,
+            &clients,
+            &access,
+            &replayer,
+            &subscribe,
+            &auto_subscriber,
+            &wills,
+            &lifecycle,
+            &dedup_window,
+            &late_messages,
+        );
+        let claims = Claims::new(&context, &clients, &access);
+        let gatekeeper = Gatekeeper::new(&context, &clients, &bans, &topics, &access, &wills);
+        let connector = Connector::new(
+            &context,
+            &clients,
+            &bans,
+            &access,
+            &dispatcher,
+            &replayer,
+            &subscribe,
+            &auto_subscriber,
+            &wills,
+            &lifecycle,
+            &dedup_window,
+        );
+        let recovery = Recovery::new(
+            &context,
+            &retained,
+            &clients,
+            &wall_clock,
+            &spool,
+            &bans,
+            &replayer,
+            &subscribe,
+            &delayed,
+            &wills,
+            &dedup_window,
+        );
+        let admin = Admin {
+            publisher: AdminPublisher::new(&context, &retained, &topics, &fan_out, &delayed, &publish),
+            explainer: Explainer::new(
+                &context,
+                &retained,
+                &subscriptions,
+                &clients,
+                &topics,
+                &access,
+                &dispatcher,
+                &lifecycle,
+            ),
+            listings: Listings::new(&context, &clients),
+            retained: RetainedAdmin::new(&retained),
+            access_reload: AccessReload::new(&access, &subscribe),
+        };
+        let sys = SysTopics::new(&context, &retained, &fan_out, &delayed, settings.sys_interval);
+        Self {
+            context,
+            catch_up,
+            retained,
+            clients,
+            wall_clock,
+            spool,
+            bans,
+            topics,
+            access,
+            dispatcher,
+            fetcher,
+            replayer,
+            subscribe,
+            fan_out,
+            delayed,
+            publish,
+            backpressure,
+            wills,
+            lifecycle,
+            dedup_window,
+            late_messages,
+            takeover,
+            claims,
+            gatekeeper,
+            connector,
+            recovery,
+            admin,
+            sys,
+            ledger_told: AtomicI64::default(),
+        }
+    }
+
+    /// One that admits everybody, for the tests of modules above.
+    #[cfg(test)]
+    pub(crate) fn for_tests(metrics: Arc<Metrics>, cluster: Option<Arc<Cluster>>) -> Arc<Self> {
+        let authenticator = Authenticator::with_credentials(true, None);
+        Arc::new(Self::new(Settings::default(), authenticator, metrics, cluster))
+    }
+
+    /// The same broker, where clients may do what these rules allow.
+    #[must_use]
+    pub fn with_rules(self, rules: RulesSettings) -> Self {
+        self.access.set_rules(rules);
+        self
+    }
+}

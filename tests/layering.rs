@@ -3,8 +3,12 @@
 //!
 //! Code inside `#[cfg(test)]` may mention time, tasks and sockets, but does not import upwards either.
 
+#[path = "layering/broker.rs"]
+mod broker;
 #[path = "layering/folders.rs"]
 mod folders;
+#[path = "layering/impls.rs"]
+mod impls;
 #[path = "layering/imports.rs"]
 mod imports;
 #[path = "layering/table.rs"]
@@ -99,6 +103,7 @@ fn violations(sources: &[Source]) -> Vec<String> {
         }
     }
     let mut broken = Vec::new();
+    let mut files = Vec::new();
     for (source, (tokens, scan)) in sources.iter().zip(&scans) {
         let module = source.module();
         let for_tests = (1..=module.len()).any(|len| test_modules.contains(&module[..len]));
@@ -119,7 +124,11 @@ fn violations(sources: &[Source]) -> Vec<String> {
         if is_sans_io(&module) && !for_tests {
             check_words(source, tokens, scan, &mut broken);
         }
+        if !for_tests {
+            files.push(impls::File { module, tokens, scan });
+        }
     }
+    broken.extend(impls::violations(&files));
     broken
 }
 

@@ -143,7 +143,7 @@ pub(crate) const TABLE: &[Row] = &[
 ];
 
 /// The modules whose folders have rows of their own.
-pub(crate) const FOLDERS: &[Folders] = &[];
+pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"];

@@ -1,4 +1,5 @@
-//! Messages that arrive for a session after it has moved. The broker has one rule for each time window:
+//! Messages that arrive for a session after it has moved. The table has the broker's part of the rules;
+//! docs/internals/late-messages.md has all of them.
 //!
 //! | window | node | rule |
 //! |---|---|---|

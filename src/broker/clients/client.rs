@@ -154,7 +154,7 @@ pub enum Duty {
     /// Handle all packets that have arrived, without reading more than has: between [`Client::take_newcomers`] and
     /// [`Client::let_in`]. Another connection is to take the place of this one, or nothing can be said to the client any more.
     TakeLastPackets,
-    /// Wait for room in the socket as well, then call [`Broker::on_writable`](super::Broker::on_writable).
+    /// Wait for room in the socket as well, then call [`Broker::on_writable`](crate::broker::Broker::on_writable).
     AwaitRoom,
     /// The same, and read nothing until then: the client sends without reading, so each of its packets would add
     /// an answer to those that wait already.
@@ -165,7 +165,7 @@ pub enum Duty {
     /// The connection is to be closed, but what was said last is not written yet. Wait for a wake-up and, with
     /// `room`, for room in the socket as well, for as long as that client is worth; then close.
     Part {
-        /// Whether the socket was full: then call [`Broker::on_writable`](super::Broker::on_writable).
+        /// Whether the socket was full: then call [`Broker::on_writable`](crate::broker::Broker::on_writable).
         room: bool,
     },
     /// Close the connection: everything is written, or nothing can be.

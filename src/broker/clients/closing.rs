@@ -274,7 +274,7 @@ impl Clients {
     /// order, whatever rates the client has, up to the bounds that `server` states. Returns `None` when there is nothing to
     /// wait for: the client has no connection, or its connection is the one that `before` was about.
     ///
-    /// Call it before [`Connector::connect`] or [`Connector::connect_here`], and before a session is given to another node; wait for
+    /// Call it before [`Connector::connect`](crate::broker::Connector::connect) or [`Connector::connect_here`](crate::broker::Connector::connect_here), and before a session is given to another node; wait for
     /// [`LastPackets::handled`], at most for [`LAST_PACKETS_WAIT_MAX`](crate::broker::LAST_PACKETS_WAIT_MAX); then call it again with the outcome, since another
     /// newcomer may have been faster. Afterwards:
     ///

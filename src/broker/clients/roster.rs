@@ -11,7 +11,7 @@ use crate::broker::strategy::Choice;
 use crate::codec::Qos;
 use crate::session::Room;
 
-/// Names a member; see [`super::member_load::Notice::name`].
+/// Names a member; see [`super::member_load::LoadCell::name`].
 pub(in crate::broker) type MemberName = usize;
 
 /// One group's members, in the same places as in the group. Locked by clients that hold their own lock, so nothing else may be

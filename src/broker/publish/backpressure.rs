@@ -11,7 +11,7 @@
 //! 4. The owner bounds the time. A queue that nothing leaves any more stops being a bottleneck, and calls `resume`, too. What
 //!    finds no room from then on is refused or dropped, and counted, by the owner.
 //! 5. What was let through was promised room: it is queued even when other threads have filled the queue since. So are the last
-//!    packets of a connection, which are not asked about: see [`Duty::TakeLastPackets`](super::Duty::TakeLastPackets).
+//!    packets of a connection, which are not asked about: see [`Duty::TakeLastPackets`](crate::broker::Duty::TakeLastPackets).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

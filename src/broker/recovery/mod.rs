@@ -176,7 +176,7 @@ impl Recovery {
     }
 
     /// Looks at the wall clock, and plans anew what was read from the disk when that has jumped. To be called before
-    /// [`Broker::on_tick`].
+    /// [`Broker::on_tick`](crate::broker::Broker::on_tick).
     pub fn on_wall_clock(&self, now: Instant, unix_ms: u64) {
         let Some(jump) = self.wall_clock.take_jump(now, unix_ms) else { return };
         self.retained.on_jump(jump);

@@ -222,7 +222,7 @@ impl Explainer {
         explanation.with_verdict()
     }
 
-    /// The way of a message up to the index: as [`Broker::on_packet`] goes it.
+    /// The way of a message up to the index: as [`Broker::on_packet`](crate::broker::Broker::on_packet) goes it.
     fn way(&self, question: &Question) -> Way {
         let asked = question.topic.clone();
         if question.is_forwarded {

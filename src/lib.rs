@@ -1,6 +1,6 @@
 //! FlockMQ: a leaderless clustered MQTT broker for MQTT 3.1, 3.1.1 and 5.0.
 //!
-//! ARCHITECTURE.md is the map of the modules below and of what each may import.
+//! docs/internals/architecture.md is the map of the modules below and of what each may import.
 
 pub mod auth;
 pub mod broker;
@@ -10,6 +10,7 @@ pub mod codec;
 pub mod config;
 pub mod http;
 pub mod incidents;
+pub mod log_position;
 pub mod message;
 pub mod metrics;
 pub mod net;

@@ -3,6 +3,12 @@
 //!
 //! Code inside `#[cfg(test)]` may mention time, tasks and sockets, but does not import upwards either.
 
+#[path = "layering/broker.rs"]
+mod broker;
+#[path = "layering/folders.rs"]
+mod folders;
+#[path = "layering/impls.rs"]
+mod impls;
 #[path = "layering/imports.rs"]
 mod imports;
 #[path = "layering/table.rs"]
@@ -15,7 +21,8 @@ use std::path::{Path, PathBuf};
 
 use imports::{Import, Scan, scan};
 use table::{
-    EMPTY_NAMES, LEAVES, LEAVES_OF_TESTS, LINES_MAX, NOT_FOR_SANS_IO, Row, SANS_IO, SANS_IO_WORDS, TABLE,
+    EMPTY_NAMES, FOLDERS, LEAVES, LEAVES_OF_TESTS, LINES_MAX, NOT_FOR_SANS_IO, Row, SANS_IO, SANS_IO_WORDS,
+    TABLE,
 };
 use tokens::{Token, tokens};
 
@@ -96,6 +103,7 @@ fn violations(sources: &[Source]) -> Vec<String> {
         }
     }
     let mut broken = Vec::new();
+    let mut files = Vec::new();
     for (source, (tokens, scan)) in sources.iter().zip(&scans) {
         let module = source.module();
         let for_tests = (1..=module.len()).any(|len| test_modules.contains(&module[..len]));
@@ -116,7 +124,11 @@ fn violations(sources: &[Source]) -> Vec<String> {
         if is_sans_io(&module) && !for_tests {
             check_words(source, tokens, scan, &mut broken);
         }
+        if !for_tests {
+            files.push(impls::File { module, tokens, scan });
+        }
     }
+    broken.extend(impls::violations(&files));
     broken
 }
 
@@ -145,7 +157,7 @@ fn check_import(row: &Row, module: &[String], import: &Import) -> Result<(), Str
         return Err(format!("{from} imports the root of the crate"));
     };
     if to == from {
-        return Ok(());
+        return FOLDERS.iter().try_for_each(|folders| folders.check(module, import));
     }
     if !TABLE.iter().any(|row| row.module == to) {
         // An item of main.rs itself.

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::State;
 use super::changes::{Body, Refusal, permit};
-use crate::broker::{Announcement, Assurance, Properties, Refused, Safety};
+use crate::broker::{Announcement, Properties, PublishDurability, Refused, Safety};
 use crate::net::clock;
 
 /// What is published.
@@ -61,15 +61,16 @@ pub(super) async fn publish(
     let message = permit(&state, &headers, body)?;
     let announcement = announcement(message)?;
     state.broker.caught_up().await;
-    state.broker.room_for(&announcement).await;
-    let announced = state.broker.announce(clock::now(), &announcement).map_err(|refused| {
-        let status = match refused {
-            Refused::Topic(_) => StatusCode::FORBIDDEN,
-            Refused::Full | Refused::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
-        };
-        Refusal::new(status, refused.to_string())
-    })?;
-    until_safe(&announced.assurance).await?;
+    state.broker.admin().publisher.room_for(&announcement).await;
+    let announced =
+        state.broker.admin().publisher.publish(clock::now(), &announcement).map_err(|refused| {
+            let status = match refused {
+                Refused::Topic(_) => StatusCode::FORBIDDEN,
+                Refused::Full | Refused::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+            };
+            Refusal::new(status, refused.to_string())
+        })?;
+    until_safe(&announced.durability).await?;
     let answer = json!({
         "id": state.identity.id,
         "name": state.identity.name,
@@ -83,9 +84,9 @@ pub(super) async fn publish(
 }
 
 /// As a client waits for its PUBACK.
-async fn until_safe(assurance: &Assurance) -> Result<(), Refusal> {
+async fn until_safe(durability: &PublishDurability) -> Result<(), Refusal> {
     loop {
-        match assurance.safety() {
+        match durability.safety() {
             Safety::Safe => return Ok(()),
             Safety::Refused(obstacle) => {
                 let error = format!(
@@ -97,7 +98,7 @@ async fn until_safe(assurance: &Assurance) -> Result<(), Refusal> {
         }
         let (tell, told) = oneshot::channel();
         // Whoever asked may have gone.
-        assurance.on_news(Box::new(move || _ = tell.send(())));
+        durability.on_news(Box::new(move || _ = tell.send(())));
         if told.await.is_err() {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the node stops"));
         }

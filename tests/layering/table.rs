@@ -1,5 +1,7 @@
-//! The table of modules (ARCHITECTURE.md) and the rules that go with it, as data.
+//! The table of modules (docs/internals/architecture.md) and the rules that go with it, as data.
 //! A new arrow is a change here, alone in its commit.
+
+use crate::folders::Folders;
 
 /// One module of the top level and what it may import.
 pub(crate) struct Row {
@@ -96,6 +98,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("message"),
             all("topic"),
             all("codec"),
+            all("log_position"),
             all("seeded_bugs"),
         ],
         true,
@@ -108,6 +111,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("message"),
             all("topic"),
             all("net"),
+            all("log_position"),
             all("seeded_bugs"),
         ],
         true,
@@ -118,12 +122,14 @@ pub(crate) const TABLE: &[Row] = &[
             only("session", &["Absent", "Change", "ClientId", "Queued", "ReadCopy", "Snapshot"]),
             all("message"),
             all("topic"),
+            all("log_position"),
             all("seeded_bugs"),
         ],
         true,
     ),
     row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),
     row("message", &[all("topic"), all("codec")], false),
+    row("log_position", &[], false),
     row("topic", &[], false),
     row("codec", &[], false),
     row("net", &[all("simulated")], false),
@@ -135,6 +141,9 @@ pub(crate) const TABLE: &[Row] = &[
     // A leaf of the simulation only, not part of a normal build.
     row("simulated", &[], false),
 ];
+
+/// The modules whose folders have rows of their own.
+pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"];

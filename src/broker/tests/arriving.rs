@@ -3,10 +3,10 @@
 use super::authorizing::rules;
 use super::replaying::{keep, one_by_one};
 use super::{Node, Peer, Settings, secs};
-use crate::broker::publish::Burst;
+use crate::broker::Burst;
 use crate::broker::subscriptions::Sharing;
 use crate::cluster::Applicant;
-use crate::cluster::{MoveId, NodeId, Sessions as _, Stamp, Wish, Yielded};
+use crate::cluster::{MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
 use crate::codec::Qos;
 use crate::message::{MessageId, Publication};
 use crate::metrics::DropReason;
@@ -28,7 +28,7 @@ fn arrive(node: &Node, seq: u64) {
         publisher: None,
     };
     let mut burst = Burst::default();
-    node.broker.fan_out(node.clock.now(), Some(id), &publication, Sharing::Nobody, &mut burst);
+    node.broker.fan_out.copy_locally(node.clock.now(), Some(id), &publication, Sharing::Nobody, &mut burst);
     node.broker.flush(&mut burst);
 }
 
@@ -37,16 +37,23 @@ fn move_session(from: &Node, to: &Node) {
     let (now, client) = (from.clock.now(), ClientId::parse("c", 10).unwrap());
     let epoch = Stamp { time: 100, node: THERE };
     let id = MoveId { to: THERE, request: 1 };
-    let wish = Wish { id, client: client.clone(), clean: false, joins: false, epoch, by: Applicant::Unsaid };
-    let Yielded::Session(snapshot, was) = from.broker.yield_session(now, &wish) else {
+    let wish = TakeoverRequest {
+        id,
+        client: client.clone(),
+        clean: false,
+        joins: false,
+        epoch,
+        by: Applicant::Unsaid,
+    };
+    let TakeoverReply::Session(snapshot, was) = from.broker.takeover().yield_session(now, &wish) else {
         panic!("there is a session")
     };
-    to.broker.install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();
-    to.broker.end_arrival(&client, true);
+    to.broker.takeover().install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();
+    to.broker.takeover().end_arrival(&client, true);
 }
 
 fn waiting(node: &Node) -> usize {
-    let session = node.broker.find_session(node.clock.now(), "c").unwrap();
+    let session = node.broker.admin().listings.find_session(node.clock.now(), "c").unwrap();
     session.queued + session.in_flight
 }
 

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::Order;
+use super::SharedDelivery;
 use crate::cluster::node_id::NodeId;
-use crate::message::{Qos, Room, Settled};
+use crate::message::{DeliveryOutcome, Qos, Room};
 use crate::topic::SubscriptionFilter;
 
 /// What an order costs beside its message.
@@ -14,19 +14,19 @@ const ORDER_BYTES: usize = 256;
 
 /// Orders that other nodes have, and those that somebody else is to get.
 #[derive(Debug)]
-pub struct Orders {
+pub struct SharedDeliveries {
     /// Bytes that one node may have at a time.
     node_bytes_max: usize,
     next: u64,
     open: BTreeMap<(NodeId, u64), Open>,
     bytes: BTreeMap<NodeId, usize>,
     /// To be chosen for again.
-    returned: VecDeque<Order>,
+    returned: VecDeque<SharedDelivery>,
 }
 
 #[derive(Debug)]
 struct Open {
-    order: Order,
+    order: SharedDelivery,
     /// The least place that was asked for.
     least: Room,
     /// The number of its frame on the link.
@@ -39,7 +39,7 @@ pub struct Ended {
     /// Whose it was.
     pub share: Arc<SubscriptionFilter>,
     /// What became of it.
-    pub settled: Settled,
+    pub settled: DeliveryOutcome,
     /// Of the message.
     pub qos: Qos,
 }
@@ -53,7 +53,7 @@ pub struct Lost {
     pub given_up: usize,
 }
 
-impl Orders {
+impl SharedDeliveries {
     /// None, the first of which gets this number.
     #[must_use]
     pub fn new(first: u64, node_bytes_max: usize) -> Self {
@@ -75,9 +75,9 @@ impl Orders {
         &mut self,
         node: NodeId,
         least: Room,
-        order: Order,
-        send: impl FnOnce(u64, &Order) -> Option<u64>,
-    ) -> Result<(), Order> {
+        order: SharedDelivery,
+        send: impl FnOnce(u64, &SharedDelivery) -> Option<u64>,
+    ) -> Result<(), SharedDelivery> {
         let (cost, taken) = (cost(&order), self.bytes(node));
         // One of any size when the node has few.
         if self.node_bytes_max / 2 < taken && self.node_bytes_max < taken + cost {
@@ -112,10 +112,10 @@ impl Orders {
     }
 
     /// A node says what became of an order. `None` when it does not have that one, or not any longer.
-    pub fn on_settled(&mut self, node: NodeId, number: u64, settled: Settled) -> Option<Ended> {
+    pub fn on_settled(&mut self, node: NodeId, number: u64, settled: DeliveryOutcome) -> Option<Ended> {
         let Open { mut order, least, .. } = self.remove(node, number)?;
         let ended = Ended { share: Arc::clone(&order.share), settled, qos: order.message.qos() };
-        if let Settled::Refused(_) = settled {
+        if let DeliveryOutcome::Refused(_) = settled {
             order.tried.note(node, least);
             self.returned.push_back(order);
         }
@@ -140,7 +140,7 @@ impl Orders {
     }
 
     /// Some of the orders that somebody else is to get, oldest first.
-    pub fn take_returned(&mut self, max: usize) -> Vec<Order> {
+    pub fn take_returned(&mut self, max: usize) -> Vec<SharedDelivery> {
         let count = max.min(self.returned.len());
         self.returned.drain(..count).collect()
     }
@@ -163,6 +163,6 @@ impl Orders {
     }
 }
 
-fn cost(order: &Order) -> usize {
+fn cost(order: &SharedDelivery) -> usize {
     ORDER_BYTES + order.message.bytes()
 }

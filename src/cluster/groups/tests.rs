@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use smallvec::SmallVec;
 
 use super::*;
-use crate::message::{Publication, Settled};
+use crate::message::{DeliveryOutcome, Publication};
 use crate::topic::TopicRef;
 
 fn node(number: u128) -> NodeId {
@@ -18,8 +18,8 @@ fn share(text: &str) -> SubscriptionFilter {
     SubscriptionFilter::parse(text).unwrap()
 }
 
-fn group(nodes: impl IntoIterator<Item = u128>) -> Elsewhere {
-    Elsewhere {
+fn group(nodes: impl IntoIterator<Item = u128>) -> RemoteGroup {
+    RemoteGroup {
         share: Arc::new(share("$share/g/a")),
         nodes: nodes.into_iter().map(node).collect(),
         away: None,
@@ -30,7 +30,7 @@ fn ready(ready: u32) -> GroupState {
     GroupState { ready, ..GroupState::default() }
 }
 
-fn order(payload: &[u8], qos: Qos) -> Order {
+fn order(payload: &[u8], qos: Qos) -> SharedDelivery {
     let publication = Publication {
         topic: TopicRef::parse("a").unwrap(),
         payload,
@@ -41,7 +41,12 @@ fn order(payload: &[u8], qos: Qos) -> Order {
         publisher: None,
     };
     let message = publication.to_message();
-    Order { share: Arc::new(share("$share/g/a")), message, tried: Tried::default(), receipt: None }
+    SharedDelivery {
+        share: Arc::new(share("$share/g/a")),
+        message,
+        tried: Rejections::default(),
+        receipt: None,
+    }
 }
 
 /// The states that a choice at node 1 would be made from.
@@ -146,7 +151,7 @@ fn rooms_are_those_of_the_best_members() {
 
 #[test]
 fn what_was_sent_at_qos_2_to_a_node_that_is_gone_is_for_nobody_else() {
-    let mut orders = Orders::new(1, 100_000);
+    let mut orders = SharedDeliveries::new(1, 100_000);
     let mut give =
         |qos, frame| orders.give(node(2), Room::Now, order(b"m", qos), |_, _| Some(frame)).unwrap();
     give(Qos::AtLeastOnce, 1);
@@ -163,7 +168,7 @@ fn what_was_sent_at_qos_2_to_a_node_that_is_gone_is_for_nobody_else() {
 
 #[test]
 fn a_node_has_so_many_orders_and_no_more() {
-    let mut orders = Orders::new(1, 2_000);
+    let mut orders = SharedDeliveries::new(1, 2_000);
     let mut given = 0;
     while orders.give(node(2), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok() {
         given += 1;
@@ -171,9 +176,9 @@ fn a_node_has_so_many_orders_and_no_more() {
     assert!((3..8).contains(&given), "{given}");
     assert!(orders.give(node(3), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok());
     assert!(orders.give(node(3), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| None).is_err(), "not sent");
-    assert!(orders.on_settled(node(2), 1, Settled::Done).is_some());
-    assert!(orders.on_settled(node(2), 1, Settled::Done).is_none(), "again");
-    assert!(orders.on_settled(node(3), 2, Settled::Done).is_none(), "not that node's");
+    assert!(orders.on_settled(node(2), 1, DeliveryOutcome::Done).is_some());
+    assert!(orders.on_settled(node(2), 1, DeliveryOutcome::Done).is_none(), "again");
+    assert!(orders.on_settled(node(3), 2, DeliveryOutcome::Done).is_none(), "not that node's");
     assert!(orders.give(node(2), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok());
 }
 
@@ -211,7 +216,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 struct Net {
-    orders: Orders,
+    orders: SharedDeliveries,
     /// What each node was given and has not answered, oldest first.
     held: BTreeMap<u128, Vec<(u64, u32)>>,
     frames: BTreeMap<u128, u64>,
@@ -226,7 +231,7 @@ struct Net {
 
 impl Net {
     /// Asks the nodes in turn, for less each time.
-    fn place(&mut self, mut order: Order) {
+    fn place(&mut self, mut order: SharedDelivery) {
         let number = u32::from_be_bytes(order.message.payload().try_into().unwrap());
         for least in Room::DOWNWARDS {
             for to in 2..5_u128 {
@@ -250,7 +255,8 @@ impl Net {
     }
 
     fn place_returned(&mut self) {
-        let returned: SmallVec<[Order; 4]> = self.orders.take_returned(usize::MAX).into_iter().collect();
+        let returned: SmallVec<[SharedDelivery; 4]> =
+            self.orders.take_returned(usize::MAX).into_iter().collect();
         returned.into_iter().for_each(|order| self.place(order));
     }
 }
@@ -261,7 +267,7 @@ proptest! {
     #[test]
     fn each_message_is_done_once_whoever_dies_or_refuses(steps in steps()) {
         let mut net = Net {
-            orders: Orders::new(7, 1 << 20),
+            orders: SharedDeliveries::new(7, 1 << 20),
             held: BTreeMap::new(),
             frames: BTreeMap::new(),
             done: BTreeMap::new(),
@@ -280,8 +286,8 @@ proptest! {
                 Step::Answer { node: at, refused } => {
                     let Some(held) = net.held.get_mut(&at).filter(|held| !held.is_empty()) else { continue };
                     let (id, number) = held.remove(0);
-                    let settled = refused.map_or(Settled::Done, |it| Settled::Refused(Room::from_u8(it).unwrap()));
-                    if settled == Settled::Done {
+                    let settled = refused.map_or(DeliveryOutcome::Done, |it| DeliveryOutcome::Refused(Room::from_u8(it).unwrap()));
+                    if settled == DeliveryOutcome::Done {
                         *net.done.entry(number).or_default() += 1;
                     }
                     let ended = net.orders.on_settled(node(at), id, settled);
@@ -306,7 +312,7 @@ proptest! {
         while let Some(at) = net.held.iter().find(|(_, held)| !held.is_empty()).map(|(at, _)| *at) {
             let (id, number) = net.held.get_mut(&at).unwrap().remove(0);
             *net.done.entry(number).or_default() += 1;
-            net.orders.on_settled(node(at), id, Settled::Done);
+            net.orders.on_settled(node(at), id, DeliveryOutcome::Done);
         }
         prop_assert!(net.orders.is_empty(), "{:?}", net.orders);
         prop_assert_eq!(net.orders.nodes().count(), 0);

@@ -25,12 +25,12 @@ impl Conversation {
         let reason = error.reason_code();
         match &self.stage {
             Stage::Attached(it) => {
-                self.shared.broker.refuse_because(&it.client, it.generation, reason, error);
+                self.shared.broker.clients().refuse_because(&it.client, it.generation, reason, error);
                 End::Ours
             }
             // In the version of the CONNECT that began it, which is 5.
             Stage::Proving(_) => self.refuse_connect(reason, ""),
-            Stage::Introduced
+            Stage::AwaitingProxyHeader
             | Stage::New
             | Stage::Checking(..)
             | Stage::Following(..)
@@ -95,7 +95,7 @@ impl Conversation {
         let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
         let because = match (because, reason, names) {
             ("", ReasonCode::NotAuthorized, Some((client, user))) => {
-                self.shared.broker.why_not_authorized(client, user.as_deref())
+                self.shared.broker.gatekeeper().why_not_authorized(client, user.as_deref())
             }
             ("", ..) => reason.name(),
             (because, ..) => because,
@@ -105,7 +105,7 @@ impl Conversation {
             return End::Ours;
         }
         let elsewhere = match reason {
-            ReasonCode::UseAnotherServer => self.shared.broker.another_server(),
+            ReasonCode::UseAnotherServer => self.shared.broker.gatekeeper().another_server(),
             _ => None,
         };
         let away = self.busy().map(|away| away.as_millis().to_string());

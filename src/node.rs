@@ -172,7 +172,7 @@ impl Node {
         http.start(state, &tasks);
         if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
             info!(
-                remedy = "listener.bind = \"0.0.0.0:1883\", or --listen 0.0.0.0:1883",
+                remedy = "bind = '0.0.0.0:1883' below [[listener]], or --listen 0.0.0.0:1883",
                 "only this machine can connect: every listener is on loopback"
             );
         }

@@ -45,6 +45,11 @@ pub enum LineError {
     /// It has no verifier.
     #[error("expected name:SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey")]
     Form,
+    /// The line has a hash as `mosquitto_passwd` writes it.
+    #[error(
+        "this looks like a password file of mosquitto: set the passwords in a new file with `flockmq passwd FILE USER`"
+    )]
+    Mosquitto,
     /// Its name is none.
     #[error(transparent)]
     UserName(#[from] UserNameError),
@@ -80,7 +85,10 @@ impl<'a> Line<'a> {
         if let Some(key) = line.strip_prefix(UNKNOWN_USERS) {
             return Ok(Self::UnknownUsers(key));
         }
-        let verifier = line.rfind(SCHEME).ok_or(LineError::Form)?;
+        let verifier = line.rfind(SCHEME).ok_or_else(|| {
+            let is_mosquitto = [":$6$", ":$7$", ":$argon2id$"].iter().any(|scheme| line.contains(scheme));
+            if is_mosquitto { LineError::Mosquitto } else { LineError::Form }
+        })?;
         let name = line[..verifier].strip_suffix(':').ok_or(LineError::Form)?;
         Ok(Self::User(name, &line[verifier..]))
     }

@@ -47,9 +47,9 @@ impl Target {
         let failed = |error: config::ConfigError| Failure::new(error.to_string());
         // An empty variable is none.
         if let Some(file) = self.token_file.as_ref().filter(|file| !file.is_empty()) {
-            let text = std::fs::read_to_string(file)
+            let token = config::read_token(file.as_ref())
                 .map_err(|error| Failure::new(format!("cannot read {}: {error}", visible(file))))?;
-            TOKEN.get_or_init(|| text.trim().to_owned());
+            TOKEN.get_or_init(|| token);
         } else if let Some(token) = config::http_token(self.config.as_deref(), environment()) {
             TOKEN.get_or_init(|| token);
         }

@@ -47,6 +47,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 fn show(config: &Config) -> Result<(), Failure> {
     let mut rows: BTreeMap<String, (String, String)> = defaults().collect();
+    rows.extend((0..config.server.listeners.len()).flat_map(listener_defaults));
     for limit in &config.chosen_limits {
         if let Some((key, value)) = limit.split_once('=') {
             rows.insert(key.to_owned(), (value.to_owned(), "chosen for this machine".to_owned()));
@@ -81,6 +82,16 @@ fn defaults() -> impl Iterator<Item = (String, (String, String))> {
         let key = key.trim();
         let key = if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
         Some((key, (value.trim().to_owned(), "default".to_owned())))
+    })
+}
+
+/// The defaults of the listener with this number. Its session limits are those of `[mqtt]`.
+fn listener_defaults(number: usize) -> impl Iterator<Item = (String, (String, String))> {
+    let section = REFERENCE.lines().skip_while(|line| *line != "#[[listener]]").skip(1);
+    let lines = section.map(|line| line.trim_start_matches('#')).take_while(|line| !line.starts_with('['));
+    let keys = lines.filter(|line| !line.starts_with(' ')).filter_map(|line| line.split_once(" = "));
+    keys.filter(|(key, _)| *key != "mqtt").map(move |(key, value)| {
+        (format!("listener.{number}.{key}"), (value.to_owned(), "default".to_owned()))
     })
 }
 

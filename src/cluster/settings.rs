@@ -134,12 +134,12 @@ impl Secret {
     }
 
     /// Whether somebody who tries could find it out.
-    pub(super) fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.0.len() < SECRET_BYTES_ENOUGH
     }
 
     /// Whether everybody can read it in the examples of this project.
-    pub(super) fn is_example(&self) -> bool {
+    pub(crate) fn is_example(&self) -> bool {
         EXAMPLES.contains(&self.0.as_slice())
     }
 

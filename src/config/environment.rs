@@ -7,13 +7,23 @@ const PREFIX: &str = "FLOCKMQ__";
 
 /// Variables that are not keys of the configuration.
 const OTHERS: &[&str] = &["FLOCKMQ_PASSWORD", "FLOCKMQ_TOKEN_FILE"];
+/// Sections in double brackets. Their variables carry the number of the entry.
+const LISTS: &[&str] = &["listener.", "auth.rule.", "rewrite.", "auto_subscribe."];
 
 /// What is wrong with a variable that looks like one of ours, and has one `_` where two belong.
 pub(super) fn misnamed(name: &str, keys: &[String]) -> Option<String> {
     let rest =
         name.strip_prefix("FLOCKMQ_").filter(|rest| !rest.starts_with('_') && !OTHERS.contains(&name))?;
     let plain = |text: &str| text.replace(['.', '_'], "").to_ascii_lowercase();
-    let key = keys.iter().find(|key| plain(key) == plain(rest))?;
+    let (numbers, words): (Vec<&str>, Vec<&str>) =
+        rest.split('_').partition(|word| word.parse::<usize>().is_ok());
+    let written = plain(&words.concat());
+    let listener_limits =
+        keys.iter().filter(|key| key.starts_with("mqtt.")).map(|key| format!("listener.{key}"));
+    let mut key = keys.iter().cloned().chain(listener_limits).find(|key| plain(key) == written)?;
+    if let Some(list) = LISTS.iter().find(|list| key.starts_with(**list)) {
+        key.insert_str(list.len(), &format!("{}.", numbers.first().unwrap_or(&"0")));
+    }
     let meant = format!("{PREFIX}{}", key.replace('.', "__").to_ascii_uppercase());
     Some(format!("{name} is not read: the variable for {key} is {meant}"))
 }

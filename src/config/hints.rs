@@ -47,7 +47,15 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
     if line.contains('\u{a0}') {
         return Some("there is a no-break space, as web pages have them: write an ordinary one");
     }
+    if line.starts_with(';') || line.starts_with("//") {
+        return Some("a comment begins with #");
+    }
     let Some((key, value)) = line.split_once('=') else {
+        if line.starts_with('{') {
+            return Some(
+                "this looks like JSON: the file is TOML, with sections as [name] and lines as key = value",
+            );
+        }
         if MOSQUITTO.iter().any(|word| line.starts_with(word)) {
             return Some(
                 "this looks like a mosquitto.conf: docs/configuration.md says how the same is written for FlockMQ",
@@ -59,7 +67,7 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
                 && !key.is_empty()
                 && (value.is_empty() || value.starts_with(' '))
         });
-        return is_yaml.then_some(
+        return (is_yaml || line == "---").then_some(
             "this looks like YAML: the file is TOML, with sections as [name] and lines as key = value",
         );
     };
@@ -71,6 +79,9 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
         "" => Some("the value is missing"),
         "yes" | "on" | "true" => Some("write true"),
         "no" | "off" | "false" => Some("write false"),
+        _ if value.starts_with('"') && value.get(2..4) == Some(":\\") => {
+            Some("a path with backslashes stands in single quotation marks: key = 'C:\\data'")
+        }
         _ if value.starts_with(['"', '\'', '[', '{']) => None,
         // A number with a unit, an address, a name, a path.
         _ if value.chars().any(|c| c.is_alphabetic() || matches!(c, ':' | '/' | '~' | '$'))

@@ -205,6 +205,10 @@ fn within<T: PartialOrd>(
 
 /// An address to listen on, `IP:port`.
 pub(super) fn socket_address(node: &Node) -> Fit<SocketAddr> {
+    if let Value::Integer(port) = node.value {
+        let forms = format!("\"0.0.0.0:{port}\" for the network, or \"127.0.0.1:{port}\" for this machine");
+        return Err(format!("a port needs an address: write {forms}").into());
+    }
     let text = text(node)?;
     text.parse().map_err(|_| {
         format!("expected IP:port such as \"127.0.0.1:1883\" or \"[::]:1883\", found {text:?}").into()

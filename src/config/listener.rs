@@ -63,7 +63,7 @@ fn read_one(
 
 fn transport(node: &Node) -> Fit<()> {
     let name = text(node)?;
-    match name.as_str() {
+    match name.to_ascii_lowercase().as_str() {
         "tcp" => Ok(()),
         "tls" | "ws" | "wss" | "quic" | "unix" => {
             Err(format!("{name:?} is not built in this version: use \"tcp\"").into())
@@ -80,7 +80,7 @@ pub(super) fn read_http(reader: &mut Reader) -> Result<(HttpSettings, Place), Co
     settings.allow_changes = section.take("allow_changes", boolean)?.map(|placed| placed.value);
     if let Some(Placed { value: file, place }) = section.take("token_file", path)? {
         let text = text_file::read_secret(&file).map_err(|problem| place.error(problem))?;
-        settings.set_token(&text).map_err(|problem| place.error(problem))?;
+        settings.set_token(text_file::trim_token(&text)).map_err(|problem| place.error(problem))?;
     }
     section.fill("host_names", list(host_name), &mut settings.host_names)?;
     reader.close(section);
@@ -151,7 +151,13 @@ impl Listeners {
         let listeners = self.0.iter().map(|listener| (&listener.place, listener.value.bind));
         let mut taken: Vec<(&Place, SocketAddr)> = Vec::new();
         for (place, bind) in others.iter().copied().chain(listeners) {
-            if let Some((earlier, address)) = taken.iter().find(|(_, address)| collide(*address, bind)) {
+            // Only two MQTT listeners share a port by address family.
+            let mut earlier_others = taken.iter().take(others.len());
+            let dual_stack =
+                earlier_others.find(|(_, other)| covers_ipv4(*other, bind) || covers_ipv4(bind, *other));
+            if let Some((earlier, address)) =
+                taken.iter().find(|(_, address)| collide(*address, bind)).or(dual_stack)
+            {
                 let at = match &earlier.origin {
                     Origin::File { line: Some(line), .. } => format!(" (line {line})"),
                     _ => String::new(),
@@ -163,6 +169,12 @@ impl Listeners {
         }
         Ok(ServerSettings { listeners: self.0.into_iter().map(|listener| listener.value).collect() })
     }
+}
+
+/// Tells whether `wide` is `[::]`, which as a dual-stack socket also takes the port of the IPv4 address `other`.
+fn covers_ipv4(wide: SocketAddr, other: SocketAddr) -> bool {
+    let is_dual_stack = wide.is_ipv6() && wide.ip().is_unspecified();
+    is_dual_stack && other.is_ipv4() && wide.port() != 0 && wide.port() == other.port()
 }
 
 /// Whether one of the two keeps the other from being opened.

@@ -31,6 +31,7 @@ use limits::{Defaults, Needs};
 pub use machine::Machine;
 pub use places::Places;
 use section::{Placed, Reader};
+pub use text_file::read_token;
 use tree::{Node, Table, Value, overlay};
 pub use values::Values;
 

@@ -115,6 +115,19 @@ pub(super) fn read_secret(file: &Path) -> Result<String, String> {
     Ok(text.trim_end_matches(['\n', '\r']).to_owned())
 }
 
+/// Reads the token that a command sends to a node.
+///
+/// # Errors
+/// The file is unreadable, too large, or a pipe without a writer.
+pub fn read_token(file: &Path) -> io::Result<String> {
+    read(file, SECRET_BYTES_MAX).map(|text| trim_token(&text).to_owned())
+}
+
+/// Strips the byte order mark and the white space that editors put around a token.
+pub(super) fn trim_token(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim()
+}
+
 /// The permissions of a file, not a pipe, if others than its owner may write it.
 #[cfg(unix)]
 pub(super) fn mode_for_others_to_write(metadata: &fs::Metadata) -> Option<u32> {

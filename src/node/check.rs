@@ -12,7 +12,7 @@ use crate::config::{Config, ConfigError};
 /// # Errors
 /// The first thing that would keep it from starting, with its key and place.
 pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
-    authenticator(config)?;
+    let users = authenticator(config)?.users();
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
@@ -21,7 +21,7 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
         listeners.map(|(n, listener)| (format!("listener.{n}.bind"), listener.bind)).collect();
     binds.push(("http.bind".to_owned(), config.http.bind));
     binds.extend(config.cluster.as_ref().map(|cluster| ("cluster.listen".to_owned(), cluster.listen)));
-    let mut notes = Vec::new();
+    let mut notes = access_notes(config, users);
     for (key, bind) in binds {
         match TcpListener::bind(bind) {
             Ok(_) => {}
@@ -33,6 +33,29 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
         }
     }
     Ok(notes)
+}
+
+/// Notes on settings that let in fewer clients, or more peers, than is likely meant.
+fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
+    let mut notes = Vec::new();
+    if config.server.listeners.iter().all(|listener| listener.bind.ip().is_loopback()) {
+        notes.push(
+            "only this machine can connect: every listener is on loopback; \
+             bind = \"0.0.0.0:1883\" below [[listener]] lets the network in",
+        );
+    }
+    if users == Some(0) && !config.auth.allow_anonymous {
+        notes.push("nobody can connect: auth.password_file has no user; `flockmq passwd FILE USER` adds one");
+    }
+    let exposed = config.cluster.as_ref().filter(|cluster| !cluster.listen.ip().is_loopback());
+    let secret = exposed.and_then(|cluster| cluster.secret.as_ref());
+    if secret.is_some_and(|secret| secret.is_example() || secret.is_short()) {
+        notes.push(
+            "cluster.secret is short or from the example files, so it can be guessed; \
+             `openssl rand -hex 16` makes one for all nodes",
+        );
+    }
+    notes.into_iter().map(str::to_owned).collect()
 }
 
 /// Whether a node could keep its data there. The directory need not be there yet.

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{Target, parse, post};
-use super::console::{Failure, say, say_json};
+use super::console::{Failure, complain, say, say_json};
 use super::serve::runtime;
 use crate::visible::visible;
 
@@ -28,6 +28,8 @@ struct Answer {
     users: Option<u64>,
     applied: Vec<String>,
     needs_restart: Vec<String>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
@@ -37,8 +39,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         if arguments.json {
             return say_json(&value);
         }
-        let Answer { users, applied, needs_restart } = parse(&address, value)?;
-        let users = users.map_or_else(String::new, |users| format!(", {users} users"));
+        let Answer { users, applied, needs_restart, warnings } = parse(&address, value)?;
+        warnings.iter().for_each(|warning| complain(&format!("note: {warning}")));
+        let users = match users {
+            None => String::new(),
+            Some(1) => ", 1 user".to_owned(),
+            Some(users) => format!(", {users} users"),
+        };
         say(format_args!("{address} has read users and rules again{users}"))?;
         for (keys, meaning) in [(applied, "in force now"), (needs_restart, "at the next start")] {
             if !keys.is_empty() {

@@ -51,6 +51,8 @@ pub struct Reloaded {
     pub applied: Vec<String>,
     /// Keys that have changed and are read at the next start only.
     pub needs_restart: Vec<String>,
+    /// Warnings about the configuration, as a start would log them.
+    pub warnings: Vec<String>,
 }
 
 /// Why a request is refused.

@@ -90,7 +90,8 @@ impl Reloader {
             needs_restart = waiting.join(" "),
             "users and rules read again"
         );
-        Ok(Reloaded { users, applied, needs_restart: waiting })
+        config.warnings.iter().for_each(|warning| warn!("{warning}"));
+        Ok(Reloaded { users, applied, needs_restart: waiting, warnings: config.warnings })
     }
 }
 

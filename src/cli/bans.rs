@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::api::{Target, delete, get, parse, post};
 use super::cluster::parse_seconds;
-use super::console::{Failure, say, say_json, say_table, visible};
+use super::console::{Failure, say, say_json, say_list, visible};
 use super::listing::{path, span};
 use super::serve::runtime;
 
@@ -94,5 +94,5 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 fn show(bans: Vec<Ban>) -> Result<(), Failure> {
     let row = |ban: Ban| vec![ban.who, ban.seconds_left.map_or_else(|| "ever".to_owned(), span), ban.reason];
-    say_table(&["banned", "for", "reason"], bans.into_iter().map(row))
+    say_list(&["banned", "for", "reason"], bans.into_iter().map(row).collect(), "there are no bans")
 }

@@ -170,7 +170,7 @@ fn show_clients(rows: Vec<Session>) -> Result<(), Failure> {
             epoch,
         ]
     };
-    say_list(&header, rows.into_iter().map(cells).collect(), "no client is connected")
+    say_list(&header, rows.into_iter().map(cells).collect(), "no such client is connected")
 }
 
 fn show_sessions(rows: Vec<Session>) -> Result<(), Failure> {

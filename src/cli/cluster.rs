@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::api::{Target, get, parse, parse_host_port, post};
-use super::console::{Failure, Progress, say, say_json, say_table, visible};
+use super::console::{Failure, Progress, say, say_json, say_list, say_table, visible};
 use super::drain;
 use super::serve::runtime;
 use super::status::{Status, get_status, status, yes};
@@ -253,13 +253,11 @@ async fn routes(address: &str, json: bool) -> Result<(), Failure> {
         return say_json(&value);
     }
     let Routes { routes } = parse(address, value)?;
-    say_table(
-        &["filter", "share", "durable", "nodes"],
-        routes.into_iter().map(|route| {
-            let share = route.share.unwrap_or_default();
-            vec![route.filter, share, yes(route.durable), route.nodes.join(" ")]
-        }),
-    )
+    let rows = routes.into_iter().map(|route| {
+        let share = route.share.unwrap_or_default();
+        vec![route.filter, share, yes(route.durable), route.nodes.join(" ")]
+    });
+    say_list(&["filter", "share", "durable", "nodes"], rows.collect(), "there are no routes")
 }
 
 /// What `wait` waits for.

@@ -66,7 +66,7 @@ pub(super) async fn get_status(address: &str) -> Result<(Status, Value), Failure
 }
 
 pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
-    let (status, value) = get_status(address).await?;
+    let (mut status, value) = get_status(address).await?;
     if json {
         return say_json(&value);
     }
@@ -86,6 +86,7 @@ pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
         say(format_args!("{}", visible(&line)))?;
     }
     say(format_args!(""))?;
+    status.nodes.sort_by_cached_key(|node| (!node.is_self, node.name.clone()));
     let header = ["node", "address", "state", "link", "routes", "lag", "agrees", "seen", "unacked", "reason"];
     say_table(
         &header,

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::console::{Failure, say_table};
+use super::console::{Failure, say_list};
 use super::listing::Scope;
 use super::serve::runtime;
 
@@ -62,7 +62,8 @@ fn show(rows: Vec<Subscription>) -> Result<(), Failure> {
         let id = row.id.map(|id| id.to_string()).unwrap_or_default();
         vec![row.node, row.client, row.filter, row.qos.to_string(), options, id]
     };
-    say_table(&["node", "client", "filter", "qos", "options", "id"], rows.into_iter().map(cells))
+    let header = ["node", "client", "filter", "qos", "options", "id"];
+    say_list(&header, rows.into_iter().map(cells).collect(), "there are no such subscriptions")
 }
 
 impl Subscription {

@@ -86,15 +86,20 @@ async fn metrics(Shared(state): Shared<State>, headers: HeaderMap) -> Response {
     }
 }
 
-/// Whether the request asks for `text/plain` and knows nothing of OpenMetrics.
+/// Tells whether the request prefers `text/plain` to OpenMetrics.
 fn wants_plain_metrics(headers: &HeaderMap) -> bool {
+    weight(headers, "application/openmetrics-text") < weight(headers, "text/plain")
+}
+
+/// The highest weight that `Accept` gives a media type by name (RFC 9110, 12.4.2); 0 when it is not named.
+fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let (mut has_plain, mut has_open) = (false, false);
-    for kind in accepted.flat_map(|value| value.split(',')) {
-        has_plain |= kind.trim_start().starts_with("text/plain");
-        has_open |= kind.trim_start().starts_with("application/openmetrics-text");
-    }
-    has_plain && !has_open
+    let weights = accepted.flat_map(|value| value.split(',')).filter_map(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        parts.next().filter(|name| name.eq_ignore_ascii_case(media_type))?;
+        Some(parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
+    });
+    weights.fold(0.0, f32::max)
 }
 
 async fn cluster(Shared(state): Shared<State>) -> Json<Status> {

@@ -18,9 +18,11 @@ pub fn remedy(reason: &str) -> &'static str {
         }
         "shared_name" => "give each device a client identifier of its own",
         "Banned" => "`flockmq bans` lists and lifts bans",
-        "PacketTooLarge" => "raise mqtt.max_packet_size if such packets are to be taken",
+        "PacketTooLarge" => {
+            "raise mqtt.max_packet_size if such packets are to be taken; a CONNECT may have 64 KiB at most"
+        }
         "TopicNameInvalid" | "TopicFilterInvalid" => {
-            "the topic is empty, has a wildcard in the wrong place, or has more levels than mqtt.max_topic_levels"
+            "the topic is empty, has a wildcard in the wrong place, or breaks mqtt.max_topic_levels, mqtt.max_topic_len or mqtt.refuse_control_characters"
         }
         "KeepAliveTimeout" => "the network was away, or the client does not send within its keep alive",
         "ReceiveMaximumExceeded" => "the client sends more unacknowledged messages than the CONNACK allows",
@@ -36,6 +38,9 @@ pub fn remedy(reason: &str) -> &'static str {
         }
         // Before there is an answer.
         "anonymous" => "add a user by `flockmq passwd`, or set auth.allow_anonymous = true",
+        "enhanced_authentication" => {
+            "check the name and the password of the SCRAM login; if they are right, the Will is not allowed or the client identifier is another user's"
+        }
         "other_user" => {
             "the client identifier is another user's: give the client its own, or see auth.bind_sessions"
         }
@@ -58,7 +63,7 @@ pub fn remedy(reason: &str) -> &'static str {
         }
         "unfinished_bytes" => "too many clients send long CONNECTs at the same time",
         "control_characters" => {
-            "mosquitto_sub reconnects for ever on such a topic: `flockmq retained --remove`; mqtt.refuse_control_characters refuses them"
+            "mosquitto_sub reconnects for ever on such a topic: `flockmq retained --remove $'TOPIC'` removes it; mqtt.refuse_control_characters refuses them"
         }
         "topic_refused" => {
             "topics that begin with $ are the node's own; a bridge of mosquitto stops saying its state there with `notifications false`"

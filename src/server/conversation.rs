@@ -568,6 +568,9 @@ impl Conversation {
             }
             (Stage::Proving(candidate), Packet::Auth(auth)) => {
                 let admission = self.shared.broker.on_auth(*candidate, &auth);
+                if matches!(admission, Err(ReasonCode::NotAuthorized)) {
+                    return Err(self.refuse_connect(ReasonCode::NotAuthorized, "enhanced_authentication"));
+                }
                 self.on_admission(now, admission, burst)
             }
             (Stage::Proving(_), Packet::Disconnect(_)) => {
@@ -594,7 +597,7 @@ impl Conversation {
         self.version = connect.version;
         self.client_packet_size_max = connect.properties.packet_size_max.map_or(u32::MAX, |size| size.get());
         if let Some(entrance) = &mut self.entrance {
-            let user = connect.user_name.map(str::to_owned);
+            let user = connect.user_name.filter(|name| !name.is_empty()).map(str::to_owned);
             entrance.names = Some(Box::new((connect.client_id.to_owned(), user)));
         }
         if let Some(away) = self.busy() {

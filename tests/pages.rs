@@ -69,6 +69,9 @@ fn follow(section: &Section, directory: &Path, ports: &[u16], expected: &str) ->
             Some(command) => (command.trim(), true),
             None => (line.split(" #").next().unwrap().trim(), false),
         };
+        if command.starts_with("flockmq pub") {
+            wait_for_subscriber(directory, expected.split(' ').next().unwrap());
+        }
         let mut child = shell(directory, command).spawn().unwrap();
         if !runs_on {
             // `passwd` asks for it.
@@ -80,8 +83,6 @@ fn follow(section: &Section, directory: &Path, ports: &[u16], expected: &str) ->
         if command.starts_with("flockmq sub") {
             subscriber = child.stdout.take();
             background.0.push(child);
-            // Whoever types the next command takes that long.
-            std::thread::sleep(Duration::from_secs(1));
             continue;
         }
         let at = background.0.len();
@@ -100,6 +101,19 @@ fn follow(section: &Section, directory: &Path, ports: &[u16], expected: &str) ->
         printed.push(byte[0]);
     }
     String::from_utf8(printed).unwrap()
+}
+
+/// Waits until a message that is published at the first node would reach a subscriber.
+fn wait_for_subscriber(directory: &Path, topic: &str) {
+    let begun = Instant::now();
+    loop {
+        let explained = shell(directory, &format!("flockmq explain {topic}")).output().unwrap();
+        if explained.stdout.starts_with(b"1 client") {
+            return;
+        }
+        assert!(begun.elapsed() < PATIENCE, "nobody subscribes to {topic}: {explained:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// Both use the ports that people use, so one comes after the other.

@@ -119,7 +119,7 @@ impl Balancer {
 }
 
 /// Makes a certificate for 127.0.0.1 and returns the file that HAProxy wants.
-fn certificate(directory: &Path) -> PathBuf {
+pub(crate) fn certificate(directory: &Path) -> PathBuf {
     let made = Command::new("openssl")
         .args([
             "req",

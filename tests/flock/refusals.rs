@@ -5,7 +5,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, wait_for};
 
-fn start(auth_lines: &str) -> Flock {
+pub(crate) fn start(auth_lines: &str) -> Flock {
     let mut flock = Flock::empty();
     let spec = Spec { in_cluster: false, auth_lines: auth_lines.to_owned(), ..Spec::new("alone") };
     let at = flock.spawn(spec);
@@ -15,7 +15,7 @@ fn start(auth_lines: &str) -> Flock {
 
 /// The line of the log with all of these parts.
 #[track_caller]
-fn line(node: &Node, parts: &[&str]) -> String {
+pub(crate) fn line(node: &Node, parts: &[&str]) -> String {
     wait_for(&format!("{} logs {parts:?}", node.spec.name), PATIENCE, || {
         let log = node.log();
         log.lines().find(|line| parts.iter().all(|part| line.contains(part))).map(str::to_owned)

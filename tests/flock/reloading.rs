@@ -13,7 +13,7 @@ use crate::support::{PATIENCE, http, wait_until};
 const TOKEN: &str = "a-token-of-more-than-sixteen-characters";
 
 #[track_caller]
-fn set_password(file: &Path, user: &str, password: &str) {
+pub(crate) fn set_password(file: &Path, user: &str, password: &str) {
     let mut command = Command::new(PROGRAM);
     command.arg("passwd").arg(file).arg(user).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut passwd = command.spawn().expect("flockmq starts");

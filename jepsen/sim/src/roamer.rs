@@ -143,16 +143,12 @@ impl Roamers {
 
     /// Two nodes may have a session of a client, also one that it has never heard of. While one moves there is one.
     pub fn look_for_doubled(&self, history: &Mutex<History>) {
-        let slots: Vec<_> = self.slots.lock().iter().filter_map(Weak::upgrade).collect();
+        let nodes: Vec<_> = self.slots.lock().iter().filter_map(|slot| slot.upgrade()?.running()).collect();
         for number in 0..self.len() {
             let Ok(client) = ClientId::parse(&name(number), usize::MAX) else { continue };
-            let has_it = |slot: &&Arc<Slot>| {
-                slot.running().is_some_and(|running| {
-                    session_of(&running, number).is_some()
-                        && running.broker.takeover().epoch_of(&client).is_some()
-                })
-            };
-            if 1 < slots.iter().filter(has_it).count() {
+            let holders = || nodes.iter().filter(|node| node.broker.takeover().epoch_of(&client).is_some());
+            // This runs at every tick, so the costly listing is made only when two nodes know the client.
+            if 1 < holders().count() && 1 < holders().filter_map(|node| session_of(node, number)).count() {
                 self.with(number, |roamer| roamer.is_doubled = true);
                 history.lock().doubled.insert(number);
             }

@@ -14,7 +14,7 @@ use divan::Bencher;
 use flockmq::auth::Authenticator;
 use flockmq::broker::{Admission, Attached, Broker, Burst, Settings, Wire};
 use flockmq::cluster::NodeId;
-use flockmq::cluster::routes::{Change, Delta, RouteKey, Routes};
+use flockmq::cluster::routing::table::{Change, Delta, RouteKey, Routes};
 use flockmq::codec::{
     self, Connect, Outgoing, Packet, PacketId, ProtocolVersion, PubAck, Publish, Qos, ReasonCode, Subscribe,
     SubscribeFilter, SubscribeOptions,

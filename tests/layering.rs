@@ -5,6 +5,8 @@
 
 #[path = "layering/broker.rs"]
 mod broker;
+#[path = "layering/cluster.rs"]
+mod cluster;
 #[path = "layering/folders.rs"]
 mod folders;
 #[path = "layering/impls.rs"]
@@ -134,9 +136,11 @@ fn violations(sources: &[Source]) -> Vec<String> {
 
 fn is_sans_io(module: &[String]) -> bool {
     let name = module.join("::");
-    SANS_IO.iter().any(|sans_io| {
-        name.strip_prefix(sans_io).is_some_and(|below| below.is_empty() || below.starts_with("::"))
-    })
+    let is_driver = name.starts_with("cluster::") && module.iter().any(|part| part == "driver");
+    !is_driver
+        && SANS_IO.iter().any(|sans_io| {
+            name.strip_prefix(sans_io).is_some_and(|below| below.is_empty() || below.starts_with("::"))
+        })
 }
 
 fn check_file(source: &Source, broken: &mut Vec<String>) {
@@ -311,7 +315,7 @@ mod tests {
 
     #[test]
     fn sans_io_modules_do_none() {
-        let path = "cluster/routes/log.rs";
+        let path = "cluster/routing/table/log.rs";
         let word = |text, found| check(path, text, &[found]);
         word("use tokio::sync::watch;", "tokio");
         word("fn f() { x.await }", ".await");
@@ -322,13 +326,14 @@ mod tests {
         word("fn f() { let now = Instant::now(); }", "Instant::now");
         word("fn f() { start.elapsed() }", ".elapsed");
         word("fn f(at: std::time::SystemTime) {}", "SystemTime");
-        word("use crate::net::clock;", "cluster::routes::log is sans-io and imports net::clock");
+        word("use crate::net::clock;", "cluster::routing::table::log is sans-io and imports net::clock");
         word("use crate::metrics::Metrics;", "sans-io and imports metrics::Metrics");
-        word("use super::super::super::tasks::Tasks;", "sans-io and imports tasks::Tasks");
+        word("use super::super::super::super::tasks::Tasks;", "sans-io and imports tasks::Tasks");
         check(path, "use std::net::SocketAddr; use std::time::Instant; fn f(now: Instant) {}", &[]);
         check(path, "// tokio, Mutex\nconst X: &str = \"Instant::now\"; struct Tokio;", &[]);
         check("cluster/link.rs", "use tokio::sync::Mutex; async fn f() { x.await }", &[]);
-        check("cluster/routes_view.rs", "use tokio::sync::Mutex;", &[]);
+        check("cluster/routing/driver/mod.rs", "use tokio::sync::Mutex;", &[]);
+        check("cluster/routing_view.rs", "use tokio::sync::Mutex;", &[]);
         check("codec/mod.rs", "use parking_lot::RwLock;", &["RwLock"]);
         check("message.rs", "fn f() { Instant::now(); }", &["Instant::now"]);
     }

@@ -114,7 +114,7 @@ impl PeerBurst<'_> {
         if std::mem::take(&mut self.is_late) {
             self.broker.fan_out.publish_late(now, id, publication, &mut self.burst);
         } else {
-            self.broker.fan_out.publish_from_peer(now, from, id, publication, &mut self.burst);
+            self.broker.fan_out.publish_from_peer(now, id, publication, &mut self.burst);
         }
     }
 

@@ -123,7 +123,7 @@ pub(super) async fn forget(
     body: Body<Forget>,
 ) -> Result<Response, Refusal> {
     let Forget { node, force } = permit(&state, &headers, body)?;
-    let forgotten = cluster(&state)?.forget(&node, force).map_err(|error| {
+    let forgotten = cluster(&state)?.membership().forget(&node, force).map_err(|error| {
         let status = match error {
             ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
             ForgetError::Ambiguous { .. } | ForgetError::Own(_) | ForgetError::Alive { .. } => {

@@ -12,9 +12,7 @@ const FILES_MAX: usize = 3;
 
 /// Types that are older than the rule, each with its number of files. A number may only shrink, and no type may be added.
 const EXCEPTIONS: &[(&str, usize)] = &[
-    ("cluster::Cluster", 6),
-    ("cluster::mesh::Mesh", 25),
-    ("cluster::routes::Routes", 4),
+    ("cluster::routing::table::Routes", 4),
     ("cluster::takeover::Takeover", 7),
     ("server::conversation::Conversation", 4),
     ("session::Session", 6),

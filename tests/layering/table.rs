@@ -143,7 +143,7 @@ pub(crate) const TABLE: &[Row] = &[
 ];
 
 /// The modules whose folders have rows of their own.
-pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER];
+pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER, crate::cluster::CLUSTER];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"];
@@ -151,23 +151,25 @@ pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"]
 /// What tests may import beside what their module may: a clock to begin at, tasks to run something.
 pub(crate) const LEAVES_OF_TESTS: &[&str] = &["net", "incidents", "metrics", "tasks", "visible"];
 
-/// Modules that are plain functions of what they are given. All files below are meant.
+/// Modules that are plain functions of what they are given. All files below are meant, but for the `driver` of a
+/// feature of the cluster.
 pub(crate) const SANS_IO: &[&str] = &[
     "codec",
     "topic",
     "message",
     "session",
-    "cluster::routes",
     "cluster::frame",
-    "cluster::sync",
+    "cluster::routing",
     "cluster::takeover",
     "cluster::retained",
-    "cluster::groups",
-    "cluster::directory",
-    "cluster::publishers",
-    "cluster::spool",
-    "cluster::rendezvous",
+    "cluster::shared",
     "cluster::wills",
+    "cluster::bans",
+    "cluster::forwarding::frame",
+    "cluster::forwarding::spool",
+    "cluster::membership::frame",
+    "cluster::admin::remote_query::frame",
+    "cluster::rendezvous",
 ];
 
 /// What a sans-io module does not say, as tokens between spaces, and what it does instead.

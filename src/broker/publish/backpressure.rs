@@ -197,7 +197,7 @@ impl Backpressure {
                 return Some(Bottleneck::Store);
             }
         }
-        cluster.filter(|_| !is_delayed)?.congested(topic, qos, retain).map(Bottleneck::Peer)
+        cluster.filter(|_| !is_delayed)?.forwarding().congested(topic, qos, retain).map(Bottleneck::Peer)
     }
 
     pub(in crate::broker) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {

@@ -8,7 +8,7 @@ use crate::broker::context::Context;
 use crate::broker::retained::Retained;
 use crate::broker::shared::{DispatchState, Dispatcher};
 use crate::broker::subscriptions::{Sharing, Subscriptions, Targets};
-use crate::cluster::{NodeId, Stamp};
+use crate::cluster::Stamp;
 use crate::message::{MessageId, Publication};
 use crate::session::Copies;
 use crate::topic::SubscriptionFilter;
@@ -161,36 +161,16 @@ impl FanOut {
         LocalCopies { reached: targets.len(), named: targets.named, copies }
     }
 
-    /// Delivers a message of a peer to this node's clients. What groups get of it is that peer's to say, unless it is of
-    /// an earlier release: then every node with members has a copy, and one of them speaks for each group.
+    /// Delivers a message of a peer to this node's clients. What groups get of it is that peer's to say.
     pub(in crate::broker) fn publish_from_peer(
         &self,
         now: Instant,
-        from: NodeId,
         id: MessageId,
         publication: &Publication<'_>,
         burst: &mut Burst,
     ) {
-        let Some(cluster) = &self.context.cluster else { return };
-        let mut fan_out = self.copy_locally(now, Some(id), publication, Sharing::Named, burst);
-        let named = std::mem::take(&mut fan_out.named);
-        if named.is_empty() || cluster.gives_orders(from) {
-            return;
-        }
-        for share in named {
-            let group = cluster.routing().remote_group(&share);
-            let speaks = group.nodes.iter().all(|node| cluster.identity().id < *node);
-            if speaks {
-                let dispatch_state = DispatchState::default();
-                self.dispatcher.deliver_in_cluster(
-                    now,
-                    cluster,
-                    &mut fan_out.copies,
-                    &group,
-                    dispatch_state,
-                    burst,
-                );
-            }
+        if self.context.cluster.is_some() {
+            self.copy_locally(now, Some(id), publication, Sharing::Nobody, burst);
         }
     }
 }

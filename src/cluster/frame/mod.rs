@@ -1,44 +1,18 @@
 //! The bytes on a mesh link, inside its encryption; docs/internals/protocol.md has them one by one. Sans-io.
 //!
 //! A frame is a length, a version, a kind and a body. Control frames have postcard bodies, made of structs that only
-//! live here; PUBLISH is laid out by hand. Decoding checks everything: what comes out is made of proven types.
+//! live in the `frame` module of their feature; PUBLISH is laid out by hand. Decoding checks everything: what comes out is made of proven types.
 
-mod ban;
-mod control;
-mod data;
-mod directory;
-mod entrust;
-#[cfg(test)]
-mod golden;
-mod group;
-mod question;
-mod retained;
-mod route;
-mod session;
-mod snapshot;
-#[cfg(test)]
-mod tests;
-mod will;
+pub(super) mod feature_bits;
+pub mod heartbeat;
+pub mod publish;
 
-pub use self::control::{Control, decode_control};
-pub use self::data::{Data, Publish, decode_data, encode_data_ack, encode_retain_done};
-pub use self::directory::RegistryFrame;
-pub use self::entrust::{Entrust, EntrustShared, Kept};
-pub use self::group::{GroupStates, Order, SETTLED_MAX, STATES_MAX, SettledOrders};
-pub use self::question::QueryFrame;
-pub use self::retained::{
-    FINGERPRINTS_MAX, PrivateFetch, PrivateSubscribe, Retain, RetainMoved, RetainedDigest,
-};
-pub use self::session::{Applicant, PIECE_BYTES_MAX, SessionFrame};
-pub use self::snapshot::{
-    Assembly, AssemblyError, SNAPSHOT_KEYS_MAX, SnapshotBegin, SnapshotChunk, SnapshotFrames, SnapshotResume,
-};
-pub use self::will::{PublishVote, WILL_BYTES_MAX, WillFrame};
+use std::ops::RangeInclusive;
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::routes::DELTA_BYTES_MAX;
-use crate::topic::TOPIC_BYTES_MAX;
+use crate::session::ClientId;
 
 /// The version of the frames described here.
 pub const FRAME_VERSION: u8 = 1;
@@ -49,14 +23,68 @@ pub const CONTROL_FRAME_LEN_MAX: usize = 1_024 * 1_024;
 /// The longest data frame, header included: the longest MQTT packet and what a link adds to it.
 pub const DATA_FRAME_LEN_MAX: usize = 268_435_455 + 128 * 1_024;
 
-const LENGTH_LEN: usize = 4;
-/// A filter, a share group, and what surrounds them in a frame.
-const ROUTE_LEN_MAX: usize = 2 * TOPIC_BYTES_MAX + 8;
-/// Owner, position, counts and flags beside the routes.
-const ROUTES_HEAD_LEN_MAX: usize = 64;
-const _: () =
-    assert!(HEADER_LEN + ROUTES_HEAD_LEN_MAX + DELTA_BYTES_MAX + ROUTE_LEN_MAX <= CONTROL_FRAME_LEN_MAX);
+pub(super) const LENGTH_LEN: usize = 4;
 const _: () = assert!(CONTROL_FRAME_LEN_MAX <= DATA_FRAME_LEN_MAX);
+
+/// Bytes of a session in one frame. Heartbeats and routes go between two of them.
+pub const PIECE_BYTES_MAX: usize = 64 * 1_024;
+
+/// A Client Identifier is a string of the protocol.
+pub(super) const CLIENT_ID_BYTES_MAX: usize = 65_535;
+
+/// The frames that one feature sends on the control stream.
+pub trait ControlFrame: Send + 'static {
+    /// Appends the frame.
+    ///
+    /// # Errors
+    /// The frame would be longer than its limit; `out` is then unchanged.
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError>;
+
+    /// Reads the body of a frame.
+    ///
+    /// # Errors
+    /// The kind belongs to another feature, or the body is malformed.
+    fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError>
+    where
+        Self: Sized;
+
+    /// Reads exactly one frame of the control stream.
+    ///
+    /// # Errors
+    /// The peer's fault, whatever it is: the link is to be closed.
+    fn from_bytes(frame: &[u8]) -> Result<Self, FrameError>
+    where
+        Self: Sized,
+    {
+        let (kind, body) = open(frame, CONTROL_FRAME_LEN_MAX)?;
+        Self::decode(kind, body)
+    }
+}
+
+/// A range of frame kinds that one feature owns.
+pub(super) struct Kinds {
+    pub(super) range: RangeInclusive<u8>,
+    /// True for the data stream, false for the control stream.
+    pub(super) is_data: bool,
+    /// The name in the error for a frame that arrives in the wrong place.
+    pub(super) name: &'static str,
+    /// The feature bits that a node must have announced to accept these frames.
+    pub(super) needs: u64,
+}
+
+impl Kinds {
+    pub(super) const fn control(range: RangeInclusive<u8>, name: &'static str) -> Self {
+        Self { range, is_data: false, name, needs: 0 }
+    }
+
+    pub(super) const fn data(range: RangeInclusive<u8>) -> Self {
+        Self { range, is_data: true, name: "publish", needs: 0 }
+    }
+
+    pub(super) const fn needing(self, needs: u64) -> Self {
+        Self { needs, ..self }
+    }
+}
 
 /// Why bytes are not a frame, or a value does not make one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -93,7 +121,7 @@ pub fn peek(bytes: &[u8], frame_len_max: usize) -> Result<Option<usize>, FrameEr
 }
 
 /// Splits exactly one frame into kind and body.
-fn open(frame: &[u8], frame_len_max: usize) -> Result<(u8, &[u8]), FrameError> {
+pub(super) fn open(frame: &[u8], frame_len_max: usize) -> Result<(u8, &[u8]), FrameError> {
     if peek(frame, frame_len_max)? != Some(frame.len()) {
         return Err(FrameError::Incomplete);
     }
@@ -105,7 +133,7 @@ fn open(frame: &[u8], frame_len_max: usize) -> Result<(u8, &[u8]), FrameError> {
 }
 
 /// Appends one frame whose body `write` appends. On an error `out` is as before.
-fn append(
+pub(super) fn append(
     out: &mut Vec<u8>,
     kind: u8,
     frame_len_max: usize,
@@ -126,4 +154,28 @@ fn append(
         out.truncate(start);
     }
     written
+}
+
+/// Appends a control frame with a postcard body.
+pub(super) fn put(out: &mut Vec<u8>, kind: u8, body: &impl Serialize) -> Result<(), FrameError> {
+    append(out, kind, CONTROL_FRAME_LEN_MAX, |out| write(out, body))
+}
+
+/// Appends a value in postcard's encoding.
+pub(super) fn write(out: &mut Vec<u8>, value: &impl Serialize) -> Result<(), FrameError> {
+    postcard::to_io(value, out).map_err(|_| FrameError::Body("not encodable"))?;
+    Ok(())
+}
+
+/// Reads a value that fills `body` exactly.
+pub(super) fn get<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, FrameError> {
+    match postcard::take_from_bytes(body) {
+        Ok((value, [])) => Ok(value),
+        Ok(_) => Err(FrameError::Body("followed by something")),
+        Err(_) => Err(FrameError::Body("not what its kind has")),
+    }
+}
+
+pub(super) fn client_id(text: &str) -> Result<ClientId, FrameError> {
+    ClientId::parse(text, CLIENT_ID_BYTES_MAX).map_err(|_| FrameError::Body("client identifier"))
 }

@@ -26,7 +26,7 @@ const AES_INFO: &[u8] = b"flockmq link AES-256-GCM";
 /// A record that no holder of the session keys can have written in this place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a record does not open: it was damaged, replayed or forged")]
-pub(super) struct RecordError;
+pub(in crate::cluster) struct RecordError;
 
 /// The cipher of a connection's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,13 +107,13 @@ impl Direction {
 }
 
 /// Turns plaintext into records, in one direction of one connection.
-pub(super) struct Sealer {
+pub(in crate::cluster) struct Sealer {
     /// `None` when the connection does without records.
     direction: Option<Direction>,
 }
 
 /// Turns records back into plaintext, in one direction of one connection.
-pub(super) struct Opener {
+pub(in crate::cluster) struct Opener {
     /// `None` when the connection does without records.
     direction: Option<Direction>,
 }

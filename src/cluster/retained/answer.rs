@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::super::stamp::Stamp;
 use super::replica::{Missing, Replica};
 use super::{Lookup, RetainedStore};
+use crate::cluster::stamp::Stamp;
 use crate::message::{Body, ReadAhead, Reading, StoredMessage, Wanted, next_wanted};
 use crate::topic::{TopicFilter, TopicName};
 

@@ -1,7 +1,7 @@
 //! What two maps compare: one hash for each of a fixed number of buckets, cheap to keep and without an order.
 
-use super::super::hash::{FNV_OFFSET, fnv, mix};
-use super::super::stamp::Stamp;
+use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
+use crate::cluster::stamp::Stamp;
 
 /// Parts that topics are spread over by their hash. Two maps exchange the parts that differ.
 pub const BUCKETS: usize = 256;

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::super::node_id::NodeId;
-use super::super::stamp::Stamp;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
 use crate::message::Message;
 use crate::topic::TopicName;
 

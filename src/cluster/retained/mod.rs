@@ -10,7 +10,9 @@
 
 mod answer;
 mod digest;
+pub mod driver;
 mod fetch;
+pub mod frame;
 mod repair;
 mod replica;
 #[cfg(test)]
@@ -18,15 +20,15 @@ pub(crate) mod tests;
 
 use std::sync::Arc;
 
+use super::stamp::Stamp;
+use crate::message::{Reading, StoredMessage, Wanted};
+use crate::topic::{TopicFilter, TopicName};
+
 pub use self::answer::{Answer, FetchAnswer, Found};
 pub use self::digest::{BUCKETS, Hashes, bucket_of};
 pub use self::fetch::{Fetch, NoRoom, Room};
 pub use self::repair::{Ask, Repair};
 pub use self::replica::{ABSENCE_MAX, Missing, News, Replica};
-
-use super::stamp::Stamp;
-use crate::message::{Reading, StoredMessage, Wanted};
-use crate::topic::{TopicFilter, TopicName};
 
 /// Finds the message behind an entry that is not a deletion.
 pub type Lookup<'a> = dyn Fn(&TopicName) -> Option<StoredMessage> + 'a;

@@ -6,11 +6,11 @@ mod rivals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use super::frame::{Applicant, SessionFrame};
 use super::{
     Action, Arrived, Claimed, DEPARTURE_MAX, Demand, FETCHES_MAX, Failure, Fetch, MoveId, OFFERS_MAX,
     OLD_MIN, Older, Search, Takeover, TakeoverRequest, Ticket,
 };
-use crate::cluster::frame::{Applicant, SessionFrame};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::{ClientId, Snapshot};
@@ -252,7 +252,7 @@ impl Claim {
         self.clean = clean || self.clean && !is_another;
         self.epoch = self.epoch.max(epoch);
         let highest = self.epoch;
-        for below in self.blocked.extract_if(.., |wish| wish.epoch < highest) {
+        for below in self.blocked.extract_if(.., |takeover_request| takeover_request.epoch < highest) {
             let MoveId { to, request } = below.id;
             out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: highest } });
         }
@@ -590,8 +590,8 @@ impl Takeover {
     fn release(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get_mut(&request) else { return };
         let client = claim.client.clone();
-        let is_stranded = !claim.is_attached && !claim.is_offered && !claim.arrivals.is_empty();
-        let is_to_be_told = is_stranded || claim.has_sent_away;
+        let is_late_messages = !claim.is_attached && !claim.is_offered && !claim.arrivals.is_empty();
+        let is_to_be_told = is_late_messages || claim.has_sent_away;
         // It may be released again, when the last of what it brought has come.
         let was_replaced = 0 < std::mem::take(&mut claim.attendants);
         let held = std::mem::take(&mut claim.held);

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use super::frame::{Applicant, SessionFrame};
 use super::{Action, DEPARTURE_MAX, MoveId, Takeover, TakeoverReply, TakeoverRequest};
-use crate::cluster::frame::{Applicant, SessionFrame};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::{ClientId, Snapshot};
@@ -59,10 +59,10 @@ impl Moved {
 /// A session on its way to another node.
 #[derive(Debug)]
 pub(super) struct Departure {
-    wish: TakeoverRequest,
+    takeover_request: TakeoverRequest,
     state: State,
     /// What is sent in place of a session: messages that one has left behind, and its epoch.
-    stranded: Option<(Stamp, Box<Snapshot>)>,
+    late_messages: Option<(Stamp, Box<Snapshot>)>,
     /// The broker gave the session out for an earlier question under this number, which nobody waits for any more.
     has_set_out: bool,
     /// The life of the new owner is over.
@@ -85,9 +85,22 @@ enum State {
 }
 
 impl Departure {
-    fn new(now: Instant, wish: TakeoverRequest, state: State, blocked: Vec<TakeoverRequest>) -> Self {
+    fn new(
+        now: Instant,
+        takeover_request: TakeoverRequest,
+        state: State,
+        blocked: Vec<TakeoverRequest>,
+    ) -> Self {
         let deadline = now + DEPARTURE_MAX;
-        Self { wish, state, stranded: None, has_set_out: false, is_orphaned: false, deadline, blocked }
+        Self {
+            takeover_request,
+            state,
+            late_messages: None,
+            has_set_out: false,
+            is_orphaned: false,
+            deadline,
+            blocked,
+        }
     }
 
     /// Whether the session is no longer here, only its tail is.
@@ -98,7 +111,7 @@ impl Departure {
     /// Says again what the new owner may not have heard.
     pub(super) fn repeat(&mut self, id: MoveId, out: &mut Vec<Action>) {
         match &self.state {
-            State::Sent => out.push(Action::Yield(self.wish.clone())),
+            State::Sent => out.push(Action::Yield(self.takeover_request.clone())),
             State::Asked | State::Withdrawing(_) => {}
             State::Tail(_, tail) => {
                 out.push(Action::SendSession { id, begin: None, snapshot: tail.clone() });
@@ -108,112 +121,122 @@ impl Departure {
 }
 
 impl Takeover {
-    pub(super) fn on_wish(&mut self, now: Instant, wish: TakeoverRequest, out: &mut Vec<Action>) {
-        let known = self.departures.get(&wish.id).map(|departure| &departure.state);
+    pub(super) fn on_takeover_request(
+        &mut self,
+        now: Instant,
+        takeover_request: TakeoverRequest,
+        out: &mut Vec<Action>,
+    ) {
+        let known = self.departures.get(&takeover_request.id).map(|departure| &departure.state);
         if matches!(known, Some(State::Withdrawing(_) | State::Tail(..))) {
             return; // The new owner has the session: this is an older copy of its question.
         }
-        if self.meet_claim(&wish, out) {
+        if self.meet_claim(&takeover_request, out) {
             return;
         }
-        let leaving = self.leaving.get(&wish.client).copied();
+        let leaving = self.leaving.get(&takeover_request.client).copied();
         if let Some(id) = leaving
             && let Some(departure) = self.departures.get_mut(&id)
         {
-            let known = &departure.wish;
-            let is_anothers = known.by.user().is_some() && known.by.is_another_than(&wish.by);
-            if id.to != wish.id.to || is_anothers {
+            let known = &departure.takeover_request;
+            let is_anothers = known.by.user().is_some() && known.by.is_another_than(&takeover_request.by);
+            if id.to != takeover_request.id.to || is_anothers {
                 let has_left = matches!(departure.state, State::Sent);
                 if has_left && is_anothers {
                     // It goes to its user. Were somebody else to wait for that, the user might be waiting for them in turn.
-                    let MoveId { to, request } = wish.id;
+                    let MoveId { to, request } = takeover_request.id;
                     out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } });
                     return;
                 }
-                departure.blocked.retain(|known| !known.is_replaced_by(&wish));
-                departure.blocked.push(wish);
+                departure.blocked.retain(|known| !known.is_replaced_by(&takeover_request));
+                departure.blocked.push(takeover_request);
                 return;
             }
             // The same node asks again for the same user: what it asked before is void.
             let blocked = std::mem::take(&mut departure.blocked);
             self.end_departure(now, id, out);
-            self.depart(now, wish, blocked, out);
+            self.depart(now, takeover_request, blocked, out);
             return;
         }
-        self.depart(now, wish, Vec::new(), out);
+        self.depart(now, takeover_request, Vec::new(), out);
     }
 
     fn depart(
         &mut self,
         now: Instant,
-        wish: TakeoverRequest,
+        takeover_request: TakeoverRequest,
         blocked: Vec<TakeoverRequest>,
         out: &mut Vec<Action>,
     ) {
-        let id = wish.id;
-        self.leaving.insert(wish.client.clone(), id);
-        out.push(Action::Yield(wish.clone()));
-        let departure = Departure::new(now, wish, State::Asked, blocked);
+        let id = takeover_request.id;
+        self.leaving.insert(takeover_request.client.clone(), id);
+        out.push(Action::Yield(takeover_request.clone()));
+        let departure = Departure::new(now, takeover_request, State::Asked, blocked);
         self.departures.insert(id, departure);
     }
 
     /// Whether the broker is still to be asked for the session by [`Action::Yield`]. A peer that asks again under the same number has
     /// another epoch by then, and only its last question is answered.
     #[must_use]
-    pub fn is_wanted(&self, wish: &TakeoverRequest) -> bool {
-        let departure = self.departures.get(&wish.id).filter(|it| it.wish == *wish);
+    pub fn is_wanted(&self, takeover_request: &TakeoverRequest) -> bool {
+        let departure =
+            self.departures.get(&takeover_request.id).filter(|it| it.takeover_request == *takeover_request);
         departure.is_some_and(|it| matches!(it.state, State::Asked | State::Sent))
     }
 
     /// The broker's answer to [`Action::Yield`].
-    pub fn on_yielded(
+    pub fn on_takeover_reply(
         &mut self,
         now: Instant,
-        wish: TakeoverRequest,
-        yielded: TakeoverReply,
+        takeover_request: TakeoverRequest,
+        reply: TakeoverReply,
         out: &mut Vec<Action>,
     ) {
-        let id = wish.id;
+        let id = takeover_request.id;
         let MoveId { to, request } = id;
-        let is_wanted = self.is_wanted(&wish);
+        let is_wanted = self.is_wanted(&takeover_request);
         if let Some(departure) = self.departures.get_mut(&id).filter(|_| !is_wanted) {
             // The peer has asked again since, and the broker answers that, too.
-            departure.has_set_out |= matches!(yielded, TakeoverReply::Session(..));
+            departure.has_set_out |= matches!(reply, TakeoverReply::Session(..));
             return;
         }
         let Some(departure) = self.departures.get_mut(&id) else {
             // Given up meanwhile.
-            if matches!(yielded, TakeoverReply::Session(..)) {
-                out.push(Action::Keep { client: wish.client, id });
+            if matches!(reply, TakeoverReply::Session(..)) {
+                out.push(Action::Keep { client: takeover_request.client, id });
             }
             return;
         };
-        match yielded {
+        match reply {
             TakeoverReply::Session(snapshot, epoch) => {
                 departure.state = State::Sent;
                 departure.deadline = now + DEPARTURE_MAX;
-                let stranded = departure.stranded.take();
+                let late_messages = departure.late_messages.take();
                 out.push(Action::SendSession { id, begin: Some(epoch), snapshot });
-                if let Some((epoch, messages)) = stranded {
-                    self.on_stranded(now, wish.client, epoch, *messages);
+                if let Some((epoch, messages)) = late_messages {
+                    self.on_late_messages(now, takeover_request.client, epoch, *messages);
                 }
                 return;
             }
             TakeoverReply::Nothing => {
-                let stranded = departure.stranded.take();
-                let stranded = stranded.or_else(|| {
-                    let is_for_them = wish.joins || wish.clean;
-                    if is_for_them { self.take_stranded(&wish.client, &wish.by) } else { None }
+                let late_messages = departure.late_messages.take();
+                let late_messages = late_messages.or_else(|| {
+                    let is_for_them = takeover_request.joins || takeover_request.clean;
+                    if is_for_them {
+                        self.take_late_messages(&takeover_request.client, &takeover_request.by)
+                    } else {
+                        None
+                    }
                 });
-                match stranded {
-                    Some((_, messages)) if wish.clean => out.push(Action::GiveUp(messages)),
+                match late_messages {
+                    Some((_, messages)) if takeover_request.clean => out.push(Action::GiveUp(messages)),
                     Some((epoch, messages)) => {
-                        self.send_stranded(now, id, epoch, messages, out);
+                        self.send_late_messages(now, id, epoch, messages, out);
                         return;
                     }
                     None => {}
                 }
-                let frame = match self.moved.owner(now, &wish.client) {
+                let frame = match self.moved.owner(now, &takeover_request.client) {
                     Some(owner) if owner != to => SessionFrame::Moved { request, to: owner },
                     _ => SessionFrame::Unknown { request },
                 };
@@ -222,13 +245,16 @@ impl Takeover {
             TakeoverReply::NotTheirs => {
                 out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } })
             }
-            TakeoverReply::Newer(epoch) if wish.joins => {
+            TakeoverReply::Newer(epoch) if takeover_request.joins => {
                 out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch } });
             }
             // The wish was under way for long and its client has come here since; or the clock there is behind, and its
             // client is still waiting. That node knows.
             TakeoverReply::Newer(epoch) => {
-                out.push(Action::Send { to, frame: SessionFrame::Held(vec![(wish.client.clone(), epoch)]) });
+                out.push(Action::Send {
+                    to,
+                    frame: SessionFrame::Held(vec![(takeover_request.client.clone(), epoch)]),
+                });
             }
         }
         if let Some(departure) = self.departures.get_mut(&id) {
@@ -238,7 +264,7 @@ impl Takeover {
         self.end_departure(now, id, out);
     }
 
-    fn send_stranded(
+    fn send_late_messages(
         &mut self,
         now: Instant,
         id: MoveId,
@@ -249,7 +275,7 @@ impl Takeover {
         if let Some(departure) = self.departures.get_mut(&id) {
             departure.state = State::Sent;
             departure.deadline = now + DEPARTURE_MAX;
-            departure.stranded = Some((epoch, messages.clone()));
+            departure.late_messages = Some((epoch, messages.clone()));
             out.push(Action::SendSession { id, begin: Some(epoch), snapshot: messages });
         }
     }
@@ -266,13 +292,14 @@ impl Takeover {
             // The departure was given up here, but not there. Whether the session is still what was sent then, the
             // broker knows by the epoch.
             let by = Applicant::Unsaid;
-            let wish = TakeoverRequest { id, client: client.clone(), clean: false, joins: false, epoch, by };
-            Departure::new(now, wish, State::Sent, Vec::new())
+            let takeover_request =
+                TakeoverRequest { id, client: client.clone(), clean: false, joins: false, epoch, by };
+            Departure::new(now, takeover_request, State::Sent, Vec::new())
         });
         match &departure.state {
             State::Asked | State::Sent => {
                 departure.state = State::Withdrawing(epoch);
-                departure.stranded = None;
+                departure.late_messages = None;
                 let blocked = std::mem::take(&mut departure.blocked);
                 if self.leaving.get(&client) == Some(&id) {
                     self.leaving.remove(&client);
@@ -309,7 +336,7 @@ impl Takeover {
         if let Some(id) = self.leaving.get(client).copied()
             && let Some(departure) = self.departures.get(&id)
             && matches!(departure.state, State::Sent)
-            && departure.wish.epoch < epoch
+            && departure.takeover_request.epoch < epoch
         {
             self.end_departure(now, id, out);
         }
@@ -317,8 +344,8 @@ impl Takeover {
 
     /// Deals with wishes that had to wait.
     pub(super) fn unblock(&mut self, now: Instant, wishes: Vec<TakeoverRequest>, out: &mut Vec<Action>) {
-        for wish in wishes {
-            self.on_wish(now, wish, out);
+        for takeover_request in wishes {
+            self.on_takeover_request(now, takeover_request, out);
         }
     }
 
@@ -337,10 +364,10 @@ impl Takeover {
     /// The new owner is gone or silent. It had said that it owns the session, or it has not; then the session stays.
     pub(super) fn end_departure(&mut self, now: Instant, id: MoveId, out: &mut Vec<Action>) {
         let Some(departure) = self.departures.get_mut(&id) else { return };
-        let client = departure.wish.client.clone();
-        let stranded = departure.stranded.take();
+        let client = departure.takeover_request.client.clone();
+        let late_messages = departure.late_messages.take();
         match &departure.state {
-            State::Sent if stranded.is_none() => out.push(Action::Keep { client: client.clone(), id }),
+            State::Sent if late_messages.is_none() => out.push(Action::Keep { client: client.clone(), id }),
             // The broker is at it and reports; nobody is told then.
             State::Withdrawing(_) => {
                 departure.deadline += DEPARTURE_MAX;
@@ -349,12 +376,13 @@ impl Takeover {
             State::Asked | State::Sent => {}
             // The new owner lives, perhaps: the session may be there, or further on.
             State::Tail(epoch, tail) => {
-                let (epoch, tail, of) = (*epoch, Snapshot::clone(tail), departure.wish.by.clone());
-                self.on_stranded_of(now, client.clone(), epoch, of, tail);
+                let (epoch, tail, of) =
+                    (*epoch, Snapshot::clone(tail), departure.takeover_request.by.clone());
+                self.on_late_messages_of(now, client.clone(), epoch, of, tail);
             }
         }
-        if let Some((epoch, messages)) = stranded {
-            self.on_stranded(now, client.clone(), epoch, *messages);
+        if let Some((epoch, messages)) = late_messages {
+            self.on_late_messages(now, client.clone(), epoch, *messages);
         }
         let departure = self.departures.remove(&id);
         if self.leaving.get(&client) == Some(&id) {

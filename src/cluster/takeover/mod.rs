@@ -9,19 +9,24 @@
 
 mod claim;
 mod departure;
-mod stranded;
-mod tails;
+pub mod driver;
+pub mod frame;
+pub(super) mod late_messages;
+pub mod publishers;
+mod pulse;
+pub mod session_registry;
+pub(super) mod sessions;
 #[cfg(test)]
-pub(in crate::cluster) mod tests;
+pub(super) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use self::claim::Claim;
 use self::departure::{Departure, Moved};
-use self::stranded::LateMessages;
-use self::tails::Tails;
-use super::frame::{Applicant, SessionFrame};
+use self::frame::{Applicant, SessionFrame};
+use self::late_messages::LateMessages;
+use self::late_messages::tails::Tails;
 use super::node_id::{NodeId, first_number};
 use super::stamp::Stamp;
 use crate::session::{ClientId, Snapshot};
@@ -145,7 +150,7 @@ pub enum Action {
         /// The content.
         snapshot: Box<Snapshot>,
     },
-    /// Ask the broker for the session and report with [`Takeover::on_yielded`].
+    /// Ask the broker for the session and report with [`Takeover::on_takeover_reply`].
     Yield(TakeoverRequest),
     /// The move is off: the session stays here.
     Keep {
@@ -155,7 +160,7 @@ pub enum Action {
         id: MoveId,
     },
     /// Withdraw the session's routes, wait until nothing comes any more, or not soon, then call
-    /// [`Takeover::on_withdrawn`] with what was added to it. What comes later is for [`Takeover::on_stranded`].
+    /// [`Takeover::on_withdrawn`] with what was added to it. What comes later is for [`Takeover::on_late_messages`].
     Withdraw {
         /// Whose.
         client: ClientId,
@@ -185,7 +190,7 @@ pub enum Action {
         request: u64,
     },
     /// Put these messages in front of those that came here directly since the session was installed. When it is not
-    /// here, call [`Takeover::on_tail_unwanted`], or [`Takeover::on_stranded`] when no giver is named.
+    /// here, call [`Takeover::on_tail_unwanted`], or [`Takeover::on_late_messages`] when no giver is named.
     AddTail {
         /// Whose.
         client: ClientId,
@@ -294,7 +299,7 @@ pub struct Takeover {
     /// Where sessions went that have left lately.
     moved: Moved,
     /// Messages that came too late for the sessions that they were for.
-    stranded: BTreeMap<ClientId, LateMessages>,
+    late_messages: BTreeMap<ClientId, LateMessages>,
     /// What has come behind sessions lately.
     tails: Tails,
 }
@@ -323,7 +328,7 @@ impl Takeover {
             fetches_waiting: VecDeque::new(),
             fetching: BTreeSet::new(),
             moved: Moved::default(),
-            stranded: BTreeMap::new(),
+            late_messages: BTreeMap::new(),
             tails: Tails::default(),
         }
     }
@@ -333,7 +338,7 @@ impl Takeover {
         match frame {
             SessionFrame::Req { request, client, clean, joins, epoch, by } => {
                 let id = MoveId { to: from, request };
-                self.on_wish(now, TakeoverRequest { id, client, clean, joins, epoch, by }, out);
+                self.on_takeover_request(now, TakeoverRequest { id, client, clean, joins, epoch, by }, out);
             }
             SessionFrame::NotTheirs { request } => self.on_not_theirs(now, from, request, out),
             SessionFrame::Unknown { request } => self.on_unknown(now, from, request, out),
@@ -379,10 +384,10 @@ impl Takeover {
             self.end_departure(now, id, out);
         }
         for departure in self.departures.values_mut() {
-            departure.blocked.retain(|wish| wish.id.to != peer);
+            departure.blocked.retain(|takeover_request| takeover_request.id.to != peer);
         }
         for claim in self.claims.values_mut() {
-            claim.blocked.retain(|wish| wish.id.to != peer);
+            claim.blocked.retain(|takeover_request| takeover_request.id.to != peer);
         }
     }
 
@@ -432,6 +437,6 @@ impl Takeover {
         self.claims.is_empty()
             && self.departures.is_empty()
             && self.fetches_waiting.is_empty()
-            && self.stranded.is_empty()
+            && self.late_messages.is_empty()
     }
 }

@@ -136,15 +136,20 @@ fn a_request_that_comes_again_does_not_cost_the_tail() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let epoch = Stamp { time: 1, node: node(1) };
     takeover.on_frame(now, node(1), request_of(epoch), &mut out);
-    let Some(Action::Yield(wish)) = out.pop() else { panic!("the session is not asked for") };
-    let id = wish.id;
-    takeover.on_yielded(now, wish, TakeoverReply::Session(Box::default(), epoch), &mut out);
+    let Some(Action::Yield(takeover_request)) = out.pop() else { panic!("the session is not asked for") };
+    let id = takeover_request.id;
+    takeover.on_takeover_reply(
+        now,
+        takeover_request,
+        TakeoverReply::Session(Box::default(), epoch),
+        &mut out,
+    );
     takeover.on_frame(now, node(1), SessionFrame::Done { request: 7, client: client(), epoch }, &mut out);
     out.clear();
     takeover.on_frame(now, node(1), request_of(epoch), &mut out);
     for action in std::mem::take(&mut out) {
-        if let Action::Yield(wish) = action {
-            takeover.on_yielded(now, wish, TakeoverReply::Nothing, &mut out);
+        if let Action::Yield(takeover_request) = action {
+            takeover.on_takeover_reply(now, takeover_request, TakeoverReply::Nothing, &mut out);
         }
     }
     takeover.on_withdrawn(now, id, Snapshot::of_queue([]), &mut out);
@@ -156,15 +161,15 @@ fn a_late_answer_to_a_question_does_not_end_the_next_one_of_the_same_number() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let mut ask = |takeover: &mut Takeover, time| {
         takeover.on_frame(now, node(1), request_of(Stamp { time, node: node(1) }), &mut out);
-        let Some(Action::Yield(wish)) = out.pop() else { panic!("the session is not asked for") };
-        wish
+        let Some(Action::Yield(takeover_request)) = out.pop() else { panic!("the session is not asked for") };
+        takeover_request
     };
     let (first, second) = (ask(&mut takeover, 1), ask(&mut takeover, 2));
     let mut out = Vec::new();
-    takeover.on_yielded(now, first, TakeoverReply::Nothing, &mut out);
+    takeover.on_takeover_reply(now, first, TakeoverReply::Nothing, &mut out);
     assert!(out.is_empty(), "{out:?}");
     let epoch = second.epoch;
-    takeover.on_yielded(now, second, TakeoverReply::Session(Box::default(), epoch), &mut out);
+    takeover.on_takeover_reply(now, second, TakeoverReply::Session(Box::default(), epoch), &mut out);
     assert!(matches!(out[..], [Action::SendSession { begin: Some(_), .. }]), "{out:?}");
 }
 
@@ -178,13 +183,15 @@ fn a_session_that_set_out_for_its_user_stays_when_the_next_one_is_another() {
     let epochs = [1, 2].map(|time| Stamp { time, node: node(1) });
     let wishes = epochs.map(|epoch| {
         takeover.on_frame(now, node(1), request_of(epoch), &mut out);
-        let asked = out.drain(..).find_map(|it| if let Action::Yield(wish) = it { Some(wish) } else { None });
+        let asked = out.drain(..).find_map(|it| {
+            if let Action::Yield(takeover_request) = it { Some(takeover_request) } else { None }
+        });
         asked.unwrap()
     });
     let [first, second] = wishes;
     // Both answers have waited for what the client had published.
-    takeover.on_yielded(now, first, TakeoverReply::Session(Box::default(), epochs[0]), &mut out);
-    takeover.on_yielded(now, second, TakeoverReply::NotTheirs, &mut out);
+    takeover.on_takeover_reply(now, first, TakeoverReply::Session(Box::default(), epochs[0]), &mut out);
+    takeover.on_takeover_reply(now, second, TakeoverReply::NotTheirs, &mut out);
     assert!(out.iter().any(|it| matches!(it, Action::Keep { .. })), "{out:?}");
     assert!(takeover.is_idle());
 }
@@ -234,9 +241,10 @@ fn a_session_that_arrives_for_its_user_is_not_nobodys() {
     let ann = takeover.claim(now, &client(), demand, Stamp { time: 9, node: node(1) }, search, &mut out);
     let mut answer_to_bob = |takeover: &mut Takeover, request| {
         let (epoch, by) = (Stamp { time: 5, node: node(3) }, Applicant::User("bob".into()));
-        let wish = SessionFrame::Req { request, client: client(), clean: false, joins: false, epoch, by };
+        let takeover_request =
+            SessionFrame::Req { request, client: client(), clean: false, joins: false, epoch, by };
         out.clear();
-        takeover.on_frame(now, node(3), wish, &mut out);
+        takeover.on_frame(now, node(3), takeover_request, &mut out);
         matches!(&out[..], [Action::Send { frame: SessionFrame::NotTheirs { .. }, .. }])
     };
     assert!(!answer_to_bob(&mut takeover, 1), "it may be his");
@@ -249,7 +257,7 @@ fn a_session_that_arrives_for_its_user_is_not_nobodys() {
 #[test]
 fn a_session_that_sets_out_for_its_user_is_not_held_up_by_another_at_the_same_node() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
-    let wish = |request, user: &str| SessionFrame::Req {
+    let takeover_request = |request, user: &str| SessionFrame::Req {
         request,
         client: client(),
         clean: false,
@@ -257,15 +265,15 @@ fn a_session_that_sets_out_for_its_user_is_not_held_up_by_another_at_the_same_no
         epoch: Stamp { time: request, node: node(1) },
         by: Applicant::User(user.into()),
     };
-    takeover.on_frame(now, node(1), wish(7, "ann"), &mut out);
+    takeover.on_frame(now, node(1), takeover_request(7, "ann"), &mut out);
     let Some(Action::Yield(anns)) = out.pop() else { panic!("the session is not asked for") };
-    takeover.on_frame(now, node(1), wish(8, "bob"), &mut out);
+    takeover.on_frame(now, node(1), takeover_request(8, "bob"), &mut out);
     assert!(out.is_empty(), "he waits: {out:?}");
     let epoch = anns.epoch;
-    takeover.on_yielded(now, anns, TakeoverReply::Session(Box::default(), epoch), &mut out);
+    takeover.on_takeover_reply(now, anns, TakeoverReply::Session(Box::default(), epoch), &mut out);
     assert!(matches!(out[..], [Action::SendSession { .. }]), "{out:?}");
     out.clear();
-    takeover.on_frame(now, node(1), wish(9, "bob"), &mut out);
+    takeover.on_frame(now, node(1), takeover_request(9, "bob"), &mut out);
     assert!(
         matches!(&out[..], [Action::Send { frame: SessionFrame::NotTheirs { request: 9 }, .. }]),
         "{out:?}"

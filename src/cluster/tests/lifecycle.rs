@@ -16,8 +16,8 @@ fn is_gone_at(node: &Node, id: crate::cluster::NodeId) -> bool {
     let page = node.metrics.encode().unwrap();
     status.nodes.iter().all(|seen| seen.id != id)
         && !page.contains(&format!("{{peer=\"{}\"}}", id.short()))
-        && node.cluster.route_inspector().route_views().owners.iter().all(|belief| belief.owner != id)
-        && !node.cluster.mesh.has_link(id)
+        && node.cluster.route_inspector().route_views().owners.iter().all(|view| view.owner != id)
+        && !node.cluster.context.links.contains(id)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,7 +48,7 @@ async fn a_forgotten_node_is_gone_everywhere_and_returns_only_in_a_new_life() {
     let newcomer = Setup { seeds: seeds.clone(), ..Setup::default() };
     nodes.push(Node::start(4, &newcomer).await);
     Node::converged(&nodes).await;
-    until("the newcomer knows", || nodes[2].cluster.mesh.refuses(id, 1)).await;
+    until("the newcomer knows", || nodes[2].cluster.membership.refuses(id, 1)).await;
     assert!(is_gone_at(&nodes[2], id));
 
     // The same life again, as from a copy of its disk.
@@ -120,7 +120,7 @@ async fn check_alone(node: &Node) {
     let reach = node.reachable("mine").await;
     assert_eq!((reach.peers, reach.acknowledged), (0, 0));
     let others = (1..5).map(super::node::id).filter(|id| *id != node.id);
-    assert!(others.into_iter().all(|other| !node.cluster.mesh.has_link(other)), "it dials nobody");
+    assert!(others.into_iter().all(|other| !node.cluster.context.links.contains(other)), "it dials nobody");
 }
 
 /// It was cut off, and messages wait for the others in its buffers.
@@ -224,7 +224,7 @@ async fn the_routes_of_a_node_that_leaves_are_dropped_at_once() {
     nodes[1].reachable("mine").await;
     let leaver = nodes.remove(1);
     let id = leaver.id;
-    leaver.cluster.mesh.start_leaving(true);
+    leaver.cluster.takeover.start_leaving(true);
     until("it has left", || nodes[0].state_of(id) == Some(PeerState::Left)).await;
     assert!(nodes[0].cluster.route_inspector().routes().is_empty());
     // It owes nothing, whatever it still said of its routes.
@@ -264,7 +264,7 @@ async fn a_node_that_starts_long_after_another_died_keeps_what_that_ones_session
     assert_eq!(nodes[1].forward(&publication), 1);
     until("it is down here too", || nodes[1].state_of(id) == Some(PeerState::Down)).await;
     assert_eq!(nodes[1].forward(&publication), 1);
-    assert_eq!(nodes[1].cluster.mesh.spool_size(id).0, 2);
+    assert_eq!(nodes[1].cluster.forwarding.spool_size(id).0, 2);
 
     nodes[1].cluster.membership().forget(&id.short(), false).unwrap();
     for node in &nodes {

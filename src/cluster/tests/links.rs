@@ -7,8 +7,7 @@ use tokio::time::timeout;
 use super::node::{Node, Setup, id, publish, route, until};
 use super::proxy::Proxy;
 use super::registry::Registry;
-use crate::cluster::Demand;
-use crate::cluster::{Claimed, PeerState};
+use crate::cluster::{Claimed, Demand, PeerState};
 use crate::metrics::DropReason;
 use crate::session::ClientId;
 

@@ -4,7 +4,8 @@
 use super::node::{Node, Setup, id, route, until};
 use super::registry::Registry;
 use crate::cluster::PeerState;
-use crate::cluster::link::{Release, Versions};
+use crate::cluster::link::handshake::Versions;
+use crate::cluster::link::release::Release;
 
 /// Three nodes, of which the second is of another release.
 async fn mixed_flock(other: Release) -> Vec<Node> {
@@ -70,7 +71,8 @@ async fn releases_without_a_common_protocol_stay_apart_and_say_why() {
     Node::kill_all(nodes);
 }
 
-/// Each feature that there is, missing at one of three nodes: that node is never sent its frames, and all else works.
+/// Each feature that there is, missing at one of three nodes: that node is never sent frames that it refuses, and all
+/// else works. Frames that every supported release knows in any configuration are never refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_feature_is_spared_its_frames_and_works_with_the_others() {
     let features = Release::THIS.features;
@@ -87,13 +89,15 @@ async fn a_node_without_a_feature_is_spared_its_frames_and_works_with_the_others
             until("it is down", || node.state_of(victim_id) == Some(PeerState::Down)).await;
         }
         nodes[0].cluster.membership().forget("node3", false).unwrap();
-        until("gossip says it to the other", || nodes[1].cluster.mesh.refuses(victim_id, 1)).await;
+        until("gossip says it to the other", || nodes[1].cluster.membership.refuses(victim_id, 1)).await;
         check_traffic(&nodes).await;
         // And one that is itself forgotten hears it by gossip, while its links are closed without a word.
         nodes[0].cluster.membership().forget("node2", true).unwrap();
         until("it knows", || nodes[1].cluster.membership().is_forgotten()).await;
-        until("it stops knocking", || nodes.iter().all(|node| !nodes[1].cluster.mesh.has_link(node.id)))
-            .await;
+        until("it stops knocking", || {
+            nodes.iter().all(|node| !nodes[1].cluster.context.links.contains(node.id))
+        })
+        .await;
         for node in &nodes {
             assert_eq!(node.rejected("mesh_frame"), 0, "feature {bit:#x}");
         }

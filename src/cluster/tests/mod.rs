@@ -1,13 +1,14 @@
 //! Several clusters in one process, over real sockets on loopback.
 
+mod frames;
 mod lifecycle;
 mod links;
 mod mixed;
 mod node;
 mod peers;
 mod proxy;
-mod questions;
 mod registry;
+mod remote_query;
 mod residue;
 mod retained;
 mod strangers;

@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use super::registry::Registry;
-use crate::cluster::link::Release;
+use crate::cluster::link::release::Release;
 use crate::cluster::retained::tests::map::{Map, retained};
 use crate::cluster::retained::{Lookup, Replica};
 use crate::cluster::{
@@ -210,16 +210,16 @@ impl Node {
     }
 
     /// Questions about retained messages so far.
-    pub(super) fn questions(&self) -> u64 {
+    pub(super) fn queries(&self) -> u64 {
         self.metrics.cluster_repairs.get_or_create(&crate::metrics::ReasonLabel { reason: "retained" }).get()
     }
 
     pub(super) fn state_of(&self, peer: NodeId) -> Option<PeerState> {
-        self.cluster.mesh.with_peers(|peers| peers.get(peer).map(|peer| peer.state()))
+        self.cluster.membership.with_peers(|peers| peers.get(peer).map(|peer| peer.state()))
     }
 
     pub(super) fn unacked(&self, peer: NodeId) -> u64 {
-        self.cluster.mesh.unacked(peer)
+        self.cluster.forwarding.unacked(peer)
     }
 
     /// Copies that were dropped for any reason.

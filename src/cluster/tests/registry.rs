@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use crate::cluster::NodeId;
-use crate::cluster::membership::{Advertised, Member, Membership};
+use crate::cluster::membership::gossip::{Advertised, Member, Membership};
 
 #[derive(Clone, Default)]
 pub(super) struct Registry(Arc<Mutex<Table>>);

@@ -10,7 +10,7 @@ const LOG_LEN_MAX: usize = 2_000;
 async fn many_pairs_of_advertise_and_withdraw_leave_no_residue_on_any_node() {
     let setup = Setup { route_log_max: LOG_LEN_MAX, ..Setup::default() };
     let nodes = Node::flock(3, &setup).await;
-    let before = nodes[0].cluster.mesh.held();
+    let before = nodes[0].cluster.routing.held();
     for n in 0..PAIRS {
         let key = route(&format!("site/{}/{n}/+", n % 7));
         nodes[0].cluster.routing().advertise(&key);
@@ -23,7 +23,7 @@ async fn many_pairs_of_advertise_and_withdraw_leave_no_residue_on_any_node() {
     }
     Node::converged(&nodes).await;
     for node in &nodes {
-        let held = || node.cluster.mesh.held();
+        let held = || node.cluster.routing.held();
         until("nothing waits", || {
             let held = held();
             (held.barriers, held.pulls, held.routes.taken) == (0, 0, 0)

@@ -1,6 +1,7 @@
 //! Retained messages are the same on all nodes: as they are written, after a cut, at a node that joins.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::node::{Node, Setup, id, until};
@@ -167,8 +168,8 @@ async fn a_node_without_room_says_so_and_does_not_ask_again_and_again() {
     assert_eq!((second.retained().len(), second.inbound.refused()), (10, 90));
     // Time enough for a dozen digests.
     tokio::time::sleep(Duration::from_secs(4)).await;
-    assert!(second.questions() <= 6, "{} questions", second.questions());
-    assert!(first.questions() <= 6, "{} questions", first.questions());
+    assert!(second.queries() <= 6, "{} questions", second.queries());
+    assert!(first.queries() <= 6, "{} questions", first.queries());
     assert_eq!(first.retained().len(), 100);
     let status = second.cluster.admin().status();
     assert_eq!(status.nodes[1].retained_agrees, Some(false));
@@ -188,9 +189,10 @@ async fn what_a_peer_asks_for_before_it_hears_the_goodbye_it_gets() {
     for n in 0..20 {
         leaving.retain_alone(&format!("t/{n}"), &vec![n; 1_000_000]);
     }
-    let link = leaving.cluster.mesh.link(staying.id);
+    let link = leaving.cluster.context.links.get_or_create(staying.id);
     let everything = (0..=u8::MAX).map(|bucket| (bucket, Vec::new())).collect();
-    registry.during_goodbye(leaving.id, move || link.start_answer(Answer::new(1, everything)));
+    let driver = Arc::clone(&leaving.cluster.retained);
+    registry.during_goodbye(leaving.id, move || driver.start_answer(&link, Answer::new(1, everything)));
     leaving.leave().await;
     until("what was taken is kept", || staying.retained().len() == 20).await;
     staying.kill();
@@ -201,7 +203,7 @@ async fn what_a_peer_asks_for_before_it_hears_the_goodbye_it_gets() {
 async fn a_peer_that_does_not_take_part_gets_what_its_routes_ask_for() {
     let nodes = Node::flock(2, &Setup::default()).await;
     nodes[1].reachable("a").await;
-    let link = nodes[0].cluster.mesh.link(nodes[1].id);
+    let link = nodes[0].cluster.context.links.get_or_create(nodes[1].id);
     assert!(!link.note_features(1), "what waits for it may be of a kind that it does not know any longer");
     assert_eq!((nodes[0].retain("a", b"1"), nodes[0].retain("b", b"1")), (1, 0));
     assert_eq!(nodes[0].metrics.messages_forwarded.get(), 1);
@@ -257,7 +259,7 @@ async fn where_nodes_keep_their_own_messages_a_question_brings_those_of_all_that
     until("it hears of the deletion", grave).await;
     assert!(newcomer.retained().is_empty());
     nodes.push(newcomer);
-    assert_eq!(nodes[0].questions(), 0, "nothing is compared");
+    assert_eq!(nodes[0].queries(), 0, "nothing is compared");
     Node::kill_all(nodes);
 }
 

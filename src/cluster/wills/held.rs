@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use super::frame::PublishVote;
 use super::{ANSWER_MAX, Action, RETRY_PAUSE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills};
-use crate::cluster::frame::PublishVote;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
@@ -88,7 +88,7 @@ impl Wills {
     pub(super) fn hold(&mut self, owner: NodeId, client: ClientId, mut held: Held, out: &mut Vec<Action>) {
         let spent = self.spent.get(&(owner, client.clone()));
         if spent.is_some_and(|spent| spent.is_sure && held.epoch <= spent.epoch) {
-            self.send_fire(owner, &(client, owner), held.epoch, PublishVote::Done, out);
+            self.send_vote(owner, &(client, owner), held.epoch, PublishVote::Done, out);
             return;
         }
         self.on_told(owner, &client, out);
@@ -98,7 +98,7 @@ impl Wills {
         if before.as_ref().is_some_and(is_void) {
             // The owner has it from its disk, and cannot know that the client was elsewhere since.
             self.note_spent(&key, held.epoch, None, true, out);
-            self.send_fire(owner, &key, held.epoch, PublishVote::Done, out);
+            self.send_vote(owner, &key, held.epoch, PublishVote::Done, out);
             return;
         }
         held.due = before.and_then(|before| before.due_before(&held));
@@ -182,7 +182,7 @@ impl Wills {
     pub(super) fn tell_spent(&self, owner: NodeId, out: &mut Vec<Action>) {
         let is_wanted = |node: NodeId, spent: &Spent| node == owner && spent.is_sure;
         for ((_, client), spent) in self.spent.iter().filter(|((node, _), spent)| is_wanted(*node, spent)) {
-            self.send_fire(owner, &(client.clone(), owner), spent.epoch, PublishVote::Done, out);
+            self.send_vote(owner, &(client.clone(), owner), spent.epoch, PublishVote::Done, out);
         }
     }
 
@@ -224,7 +224,7 @@ impl Wills {
                 *deadline = now + ANSWER_MAX;
                 let silent = waiting.clone();
                 for to in silent {
-                    self.send_fire(to, key, epoch, PublishVote::Ask, out);
+                    self.send_vote(to, key, epoch, PublishVote::Ask, out);
                 }
             }
             return;
@@ -247,7 +247,7 @@ impl Wills {
         }
         held.asked = Some((others.clone(), now + ANSWER_MAX));
         for to in others {
-            self.send_fire(to, key, epoch, PublishVote::Ask, out);
+            self.send_vote(to, key, epoch, PublishVote::Ask, out);
         }
     }
 
@@ -255,7 +255,7 @@ impl Wills {
         let Some(held) = self.drop_held(key) else { return };
         let others = held.holders.iter().copied().filter(|holder| *holder != self.me);
         for to in others.chain([key.1]).filter(|to| self.linked.contains(to)) {
-            self.send_fire(to, key, held.epoch, PublishVote::Done, out);
+            self.send_vote(to, key, held.epoch, PublishVote::Done, out);
         }
         out.push(Action::Publish { client: key.0.clone(), bytes: held.bytes });
         self.note_spent(key, held.epoch, Some(self.me), true, out);
@@ -326,7 +326,7 @@ impl Wills {
         }
     }
 
-    pub(super) fn on_fire(
+    pub(super) fn on_vote(
         &mut self,
         now: Instant,
         from: NodeId,
@@ -344,7 +344,7 @@ impl Wills {
         match step {
             PublishVote::Ask => {
                 let answer = self.answer(from, &key, epoch, out);
-                self.send_fire(from, &key, epoch, answer, out);
+                self.send_vote(from, &key, epoch, answer, out);
             }
             PublishVote::Yes => {
                 let Some((waiting, _)) = self.held.get_mut(&key).and_then(|held| held.asked.as_mut()) else {

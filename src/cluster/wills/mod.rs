@@ -9,6 +9,8 @@
 //! published twice by two nodes that hear each other. A node that was only cut off hears afterwards what was published
 //! for it.
 
+pub mod driver;
+pub mod frame;
 mod held;
 mod owned;
 #[cfg(test)]
@@ -17,14 +19,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use self::frame::{PublishVote, WillFrame};
 use self::held::Held;
 use self::owned::Owned;
-use super::frame::{PublishVote, WillFrame};
 use super::node_id::NodeId;
 use super::stamp::Stamp;
 use crate::session::ClientId;
 
-pub use super::frame::WILL_BYTES_MAX;
+pub use self::frame::WILL_BYTES_MAX;
 
 /// Holders of each Will.
 const HOLDERS: usize = 2;
@@ -64,7 +66,7 @@ pub enum Action {
         /// The frame.
         frame: WillFrame,
     },
-    /// Entrust these clients' Wills, as [`Wills::entrust`] has them when their turn comes, and then sweep.
+    /// Entrust these clients' Wills, as [`Wills::replica_frame`] has them when their turn comes, and then sweep.
     Place {
         /// To this peer.
         to: NodeId,
@@ -215,7 +217,7 @@ impl Wills {
                 self.drop_all(|owner, held| owner == from && !held.is_orphan && held.number < number);
             }
             WillFrame::Fire { owner, client, epoch, step } => {
-                self.on_fire(now, from, (client, owner), epoch, step, out);
+                self.on_vote(now, from, (client, owner), epoch, step, out);
             }
         }
     }
@@ -232,7 +234,7 @@ impl Wills {
         (self.held.len(), self.held_bytes)
     }
 
-    fn send_fire(
+    fn send_vote(
         &self,
         to: NodeId,
         (client, owner): &(ClientId, NodeId),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use super::frame::WillFrame;
 use super::{Action, HOLDERS, SETTLE_PAUSE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills};
-use crate::cluster::frame::WillFrame;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::rendezvous::first_nodes;
 use crate::cluster::stamp::Stamp;
@@ -37,17 +37,17 @@ impl Wills {
     }
 
     /// What a client of this node leaves behind from now on, if anything.
-    pub fn bequeath(&mut self, client: &ClientId, bequest: Option<WillReplica>, out: &mut Vec<Action>) {
-        let bequest = bequest.filter(|bequest| {
-            let fits = bequest.bytes.len() <= WILL_BYTES_MAX;
+    pub fn replicate(&mut self, client: &ClientId, replica: Option<WillReplica>, out: &mut Vec<Action>) {
+        let replica = replica.filter(|replica| {
+            let fits = replica.bytes.len() <= WILL_BYTES_MAX;
             if !fits {
                 out.push(Action::Count(WillOutcome::TooLong));
             }
             fits
         });
         let before = self.owned.remove(client);
-        let epoch = bequest.as_ref().map(|bequest| bequest.epoch);
-        let holders = match &bequest {
+        let epoch = replica.as_ref().map(|replica| replica.epoch);
+        let holders = match &replica {
             Some(_) => self.holders(client),
             None => Vec::new(),
         };
@@ -66,13 +66,13 @@ impl Wills {
         for to in informed.into_iter().filter(|holder| !holders.contains(holder)) {
             out.push(Action::Send { to, frame: WillFrame::Revoke { client: client.clone() } });
         }
-        let Some(bequest) = bequest else { return };
+        let Some(replica) = replica else { return };
         // A client that is connected here is known before it is away.
         let is_old =
-            if is_new { before.is_none() && bequest.is_away } else { before.is_some_and(|it| it.is_old) };
-        self.owned.insert(client.clone(), Owned { epoch: bequest.epoch, holders: holders.clone(), is_old });
+            if is_new { before.is_none() && replica.is_away } else { before.is_some_and(|it| it.is_old) };
+        self.owned.insert(client.clone(), Owned { epoch: replica.epoch, holders: holders.clone(), is_old });
         for to in holders {
-            let frame = self.entrust(to, client, bequest.clone());
+            let frame = self.replica_frame(to, client, replica.clone());
             out.extend(frame.map(|frame| Action::Send { to, frame }));
         }
     }
@@ -83,9 +83,9 @@ impl Wills {
 
     /// The frame that entrusts a Will to this peer. `None` when the client has none any more, or others hold it.
     #[must_use]
-    pub fn entrust(&self, to: NodeId, client: &ClientId, bequest: WillReplica) -> Option<WillFrame> {
+    pub fn replica_frame(&self, to: NodeId, client: &ClientId, replica: WillReplica) -> Option<WillFrame> {
         let Owned { holders, .. } = self.owned.get(client).filter(|owned| owned.holders.contains(&to))?;
-        let WillReplica { epoch, wait, is_away, bytes } = bequest;
+        let WillReplica { epoch, wait, is_away, bytes } = replica;
         Some(WillFrame::Entrust {
             number: self.number,
             client: client.clone(),

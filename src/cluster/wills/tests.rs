@@ -30,7 +30,7 @@ enum Transfer {
 struct Site {
     wills: Wills,
     /// What the client leaves behind here.
-    bequest: Option<WillReplica>,
+    replica: Option<WillReplica>,
     /// When this node publishes that itself: it is of an earlier life.
     due: Option<Instant>,
     /// Notes on its disk about other nodes' Wills.
@@ -41,7 +41,7 @@ struct Site {
 
 /// The disk of a node that was killed.
 struct Remains {
-    bequest: Option<WillReplica>,
+    replica: Option<WillReplica>,
     notes: BTreeMap<(NodeId, ClientId), Stamp>,
 }
 
@@ -72,7 +72,7 @@ impl World {
             fates: Vec::new(),
         };
         for id in (1..=nodes).map(node) {
-            world.start(id, Remains { bequest: None, notes: BTreeMap::new() });
+            world.start(id, Remains { replica: None, notes: BTreeMap::new() });
         }
         for (at, peer) in world.pairs() {
             world.act(at, |wills, now, out| wills.on_open(now, peer, out));
@@ -83,15 +83,15 @@ impl World {
     }
 
     /// A node starts with what its disk has.
-    fn start(&mut self, id: NodeId, Remains { bequest, notes }: Remains) {
+    fn start(&mut self, id: NodeId, Remains { replica, notes }: Remains) {
         self.lives += 1;
         let mut wills = Wills::new(id, 1 << 20, self.lives << 20);
         wills.recover_spent(notes.iter().map(|((owner, client), epoch)| (*owner, client.clone(), *epoch)));
-        let due = bequest.as_ref().map(|_| self.now + RESTART_PAUSE);
-        let bequest = bequest.map(|bequest| WillReplica { wait: RESTART_PAUSE, is_away: true, ..bequest });
-        let site = Site { wills, bequest: bequest.clone(), due, notes, down: BTreeSet::new() };
+        let due = replica.as_ref().map(|_| self.now + RESTART_PAUSE);
+        let replica = replica.map(|replica| WillReplica { wait: RESTART_PAUSE, is_away: true, ..replica });
+        let site = Site { wills, replica: replica.clone(), due, notes, down: BTreeSet::new() };
         self.sites.insert(id, site);
-        self.act(id, |wills, _, out| wills.bequeath(&client(), bequest, out));
+        self.act(id, |wills, _, out| wills.replicate(&client(), replica, out));
     }
 
     /// A node that was killed is back, and everybody is linked to it.
@@ -142,21 +142,21 @@ impl World {
         for (_, peer) in self.pairs().into_iter().filter(|(from, _)| *from == node(at)) {
             self.post(node(at), peer, Transfer::Claim(epoch));
         }
-        let bequest = wait.map(|wait| WillReplica { epoch, wait, is_away: false, bytes: b"will".to_vec() });
+        let replica = wait.map(|wait| WillReplica { epoch, wait, is_away: false, bytes: b"will".to_vec() });
         self.act(node(at), |wills, now, _| wills.on_claim(now, &client(), epoch, node(at)));
-        self.leave_behind(at, bequest);
+        self.leave_behind(at, replica);
     }
 
-    fn leave_behind(&mut self, at: u128, bequest: Option<WillReplica>) {
+    fn leave_behind(&mut self, at: u128, replica: Option<WillReplica>) {
         let site = self.site(at);
-        (site.due, site.bequest) = (None, bequest.clone());
-        self.act(node(at), |wills, _, out| wills.bequeath(&client(), bequest, out));
+        (site.due, site.replica) = (None, replica.clone());
+        self.act(node(at), |wills, _, out| wills.replicate(&client(), replica, out));
     }
 
-    fn post(&mut self, from: NodeId, to: NodeId, parcel: Transfer) {
+    fn post(&mut self, from: NodeId, to: NodeId, transfer: Transfer) {
         let is_linked = self.sites.get(&from).is_some_and(|site| site.wills.linked.contains(&to));
         if is_linked {
-            self.links.entry((from, to)).or_default().push_back(parcel);
+            self.links.entry((from, to)).or_default().push_back(transfer);
         }
     }
 
@@ -169,19 +169,19 @@ impl World {
             match action {
                 Action::Send { to, frame } => self.post(at, to, Transfer::Frame(frame)),
                 Action::Place { to, clients, sweep } => {
-                    let Site { wills, bequest, due, .. } = self.sites.get_mut(&at).unwrap();
-                    let mut bequest = bequest.clone().filter(|_| !clients.is_empty());
-                    if let (Some(bequest), Some(due)) = (&mut bequest, *due) {
-                        bequest.wait = due.saturating_duration_since(now);
+                    let Site { wills, replica, due, .. } = self.sites.get_mut(&at).unwrap();
+                    let mut replica = replica.clone().filter(|_| !clients.is_empty());
+                    if let (Some(replica), Some(due)) = (&mut replica, *due) {
+                        replica.wait = due.saturating_duration_since(now);
                     }
-                    let frame = bequest.and_then(|bequest| wills.entrust(to, &client(), bequest));
+                    let frame = replica.and_then(|replica| wills.replica_frame(to, &client(), replica));
                     frame.into_iter().for_each(|frame| self.post(at, to, Transfer::Frame(frame)));
                     let sweep = sweep.map(|number| WillFrame::Sweep { number });
                     sweep.into_iter().for_each(|frame| self.post(at, to, Transfer::Frame(frame)));
                 }
                 Action::Publish { .. } => self.published.push(at.as_u128()),
                 Action::Disarm { epoch, .. } => {
-                    if self.sites[&at].bequest.as_ref().is_some_and(|bequest| bequest.epoch == epoch) {
+                    if self.sites[&at].replica.as_ref().is_some_and(|replica| replica.epoch == epoch) {
                         self.leave_behind(at.as_u128(), None);
                     }
                 }
@@ -191,14 +191,14 @@ impl World {
                 Action::Told { owner, client } => {
                     self.site(at.as_u128()).notes.remove(&(owner, client));
                 }
-                Action::Count(fate) => self.fates.push(fate),
+                Action::Count(outcome) => self.fates.push(outcome),
             }
         }
     }
 
     /// Delivers the next parcel of some link; false when none is left.
     fn step_on(&mut self, choice: usize) -> bool {
-        self.links.retain(|_, parcels| !parcels.is_empty());
+        self.links.retain(|_, transfers| !transfers.is_empty());
         let busy: Vec<(NodeId, NodeId)> = self.links.keys().copied().collect();
         let Some((from, to)) = busy.get(choice % busy.len().max(1)).copied() else { return false };
         match self.links.get_mut(&(from, to)).and_then(VecDeque::pop_front) {
@@ -216,7 +216,7 @@ impl World {
 
     /// The client is elsewhere: its Will with a delay is none any more [MQTT5-3.1.4-3].
     fn yield_to(&mut self, at: u128, epoch: Stamp) {
-        if self.site(at).bequest.as_ref().is_some_and(|bequest| bequest.epoch < epoch) {
+        if self.site(at).replica.as_ref().is_some_and(|replica| replica.epoch < epoch) {
             self.leave_behind(at, None);
         }
     }
@@ -249,16 +249,16 @@ impl World {
 
     /// The node is gone, with what it had sent and nobody had read.
     fn kill(&mut self, dead: u128) {
-        if let Some(Site { bequest, notes, .. }) = self.sites.remove(&node(dead)) {
-            self.disks.insert(node(dead), Remains { bequest, notes });
+        if let Some(Site { replica, notes, .. }) = self.sites.remove(&node(dead)) {
+            self.disks.insert(node(dead), Remains { replica, notes });
         }
         self.links.retain(|(from, to), _| *from != node(dead) && *to != node(dead));
         for at in self.sites.keys().copied().collect::<Vec<_>>() {
             self.act(at, |wills, now, _| wills.on_close(now, node(dead)));
         }
-        let is_held = self.sites.values().any(|site| site.wills.held().0 == 1 || site.bequest.is_some());
+        let is_held = self.sites.values().any(|site| site.wills.held().0 == 1 || site.replica.is_some());
         let is_left =
-            is_held || self.disks.iter().any(|(id, disk)| *id != node(dead) && disk.bequest.is_some());
+            is_held || self.disks.iter().any(|(id, disk)| *id != node(dead) && disk.replica.is_some());
         self.unheard += usize::from(self.published.contains(&dead) && is_left);
     }
 
@@ -333,7 +333,7 @@ fn a_will_waits_for_its_delay_counted_from_the_last_sign_of_life() {
 #[test]
 fn the_delay_of_a_client_that_was_away_goes_on() {
     let mut world = World::armed(3, DELAY, 99);
-    let epoch = world.site(OWNER).bequest.clone().unwrap().epoch;
+    let epoch = world.site(OWNER).replica.clone().unwrap().epoch;
     let left = Duration::from_secs(4);
     world
         .leave_behind(OWNER, Some(WillReplica { epoch, wait: left, is_away: true, bytes: b"will".to_vec() }));
@@ -417,10 +417,10 @@ fn a_node_that_was_only_cut_off_does_not_publish_what_the_others_have() {
     world.cut_off(OWNER);
     world.settle();
     assert_eq!(world.published.len(), 1);
-    assert!(world.site(OWNER).bequest.is_some(), "it does not know");
+    assert!(world.site(OWNER).replica.is_some(), "it does not know");
     world.heal(OWNER);
     world.settle();
-    assert!(world.site(OWNER).bequest.is_none(), "it was told");
+    assert!(world.site(OWNER).replica.is_none(), "it was told");
     world.kill(OWNER);
     world.miss(OWNER);
     world.settle();
@@ -434,7 +434,7 @@ fn a_node_that_returns_before_the_delay_is_over_keeps_its_wills() {
     world.heal(OWNER);
     world.settle();
     assert_eq!(world.published, []);
-    assert!(world.site(OWNER).bequest.is_some());
+    assert!(world.site(OWNER).replica.is_some());
     world.kill(OWNER);
     world.miss(OWNER);
     world.settle();
@@ -573,7 +573,7 @@ fn what_finds_no_room_is_counted() {
     out.clear();
     let epoch = Stamp { time: 1, node: node(1) };
     let bytes = vec![0; WILL_BYTES_MAX + 1];
-    owner.bequeath(&client(), Some(WillReplica { epoch, wait: NO_DELAY, is_away: false, bytes }), &mut out);
+    owner.replicate(&client(), Some(WillReplica { epoch, wait: NO_DELAY, is_away: false, bytes }), &mut out);
     assert_eq!(out, [Action::Count(WillOutcome::TooLong)]);
 }
 

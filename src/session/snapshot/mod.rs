@@ -301,13 +301,6 @@ impl Snapshot {
         self.expiry != Expiry::AtClose
     }
 
-    /// Leaves out what a node of the first release of the protocol does not know: which messages the client has
-    /// acknowledged, and which retained ones are still to come.
-    pub fn reduce(&mut self) {
-        self.history = History::default();
-        self.outstanding = Vec::new();
-    }
-
     /// The next piece of the encoded form, of `bytes_max` bytes at most; `None` after the last. What was given is no
     /// longer in the snapshot.
     pub fn give_piece(&mut self, now: Instant, bytes_max: usize) -> Option<Vec<u8>> {

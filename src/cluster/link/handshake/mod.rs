@@ -14,73 +14,14 @@ use sha2::{Digest as _, Sha256};
 use snow::{Builder, HandshakeState};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-pub(in crate::cluster) use self::versions::Versions;
-
 use super::channel::{Cipher, Opener, Sealer, Secrets, acceptor_channel, dialer_channel};
+use crate::cluster::frame::feature_bits::FEATURE_AES;
 use crate::cluster::node_id::NodeId;
 
-/// The longest node name on the wire; a longer one is cut.
-pub(super) const NAME_BYTES_MAX: usize = 128;
+pub(in crate::cluster) use self::versions::Versions;
 
-/// The feature bit of whoever understands the control frame `Forgotten`.
-pub(super) const FEATURE_FORGOTTEN: u64 = 1;
-/// The feature bit of whoever moves sessions: the frames of kind 0x10 to 0x1b.
-pub(super) const FEATURE_SESSIONS: u64 = 1 << 1;
-/// The feature bit of whoever takes part in the flock's retained messages: the frames of kind 0x20, 0x21, 0x43 and 0x44.
-pub(super) const FEATURE_RETAINED: u64 = 1 << 2;
-/// The feature bit of whoever reads in a session which messages its client has acknowledged, and which retained ones it has
-/// not got yet.
-pub(super) const FEATURE_RECORDS: u64 = 1 << 3;
-/// The feature bit of whoever takes part in the directory of sessions: the frames of kind 0x30 to 0x35.
-pub(super) const FEATURE_DIRECTORY: u64 = 1 << 4;
-/// The feature bit of whoever holds Wills of other nodes' clients: the frames of kind 0x38 to 0x3b.
-pub(super) const FEATURE_WILLS: u64 = 1 << 5;
-/// The feature bit of whoever gives messages of shared subscriptions to members at other nodes: the frames of kind 0x22,
-/// 0x45 and 0x46.
-pub(super) const FEATURE_GROUPS: u64 = 1 << 6;
-/// The feature bit of whoever takes over the sessions of a node that is drained: the frames of kind 0x28 and 0x29, and
-/// delayed messages as publishes to their `$delayed/` topics.
-pub(super) const FEATURE_DRAIN: u64 = 1 << 7;
-/// The feature bit of whoever keeps only the retained messages that were published there, and asks the others for theirs:
-/// the frames of kind 0x2c and 0x4c.
-pub(super) const FEATURE_FETCH: u64 = 1 << 8;
-/// The feature bit of whoever answers questions that people ask another node: the frames of kind 0x3c and 0x3d.
-pub(super) const FEATURE_QUESTIONS: u64 = 1 << 9;
-/// The feature bit of whoever says what it keeps for persistent sessions: the frames of kind 0x47 and 0x48.
-pub(super) const FEATURE_ENTRUST: u64 = 1 << 10;
-/// The feature bit of whoever has its persistent sessions on a disk, so that they return with it.
-pub(super) const FEATURE_DISK: u64 = 1 << 11;
-/// The feature bit of whoever takes part in the flock's bans: the frame of kind 0x3e.
-pub(super) const FEATURE_BANS: u64 = 1 << 12;
-/// The feature bit of whoever takes what waited for its members of shared subscriptions: the frame of kind 0x49.
-pub(super) const FEATURE_GROUPS_KEPT: u64 = 1 << 13;
-/// The feature bit of whoever goes on with a snapshot that was cut off: the frame of kind 0x0e.
-pub(super) const FEATURE_RESUME: u64 = 1 << 14;
-/// The feature bit of whoever says what it remembers of a peer's earlier lives: the frame of kind 0x0f.
-pub(super) const FEATURE_PAST: u64 = 1 << 15;
-/// The feature bit of whoever seals records with AES-256-GCM, which takes a processor with instructions for it.
-pub(super) const FEATURE_AES: u64 = 1 << 16;
-/// Hears who wants a session, and keeps those that belong to somebody else.
-pub(super) const FEATURE_OWNERS: u64 = 1 << 17;
-/// What this node is able to do beyond the first release of the protocol.
-pub(super) const FEATURES: u64 = FEATURE_FORGOTTEN
-    | FEATURE_SESSIONS
-    | FEATURE_RETAINED
-    | FEATURE_RECORDS
-    | FEATURE_DIRECTORY
-    | FEATURE_WILLS
-    | FEATURE_GROUPS
-    | FEATURE_DRAIN
-    | FEATURE_FETCH
-    | FEATURE_QUESTIONS
-    | FEATURE_ENTRUST
-    | FEATURE_DISK
-    | FEATURE_BANS
-    | FEATURE_GROUPS_KEPT
-    | FEATURE_RESUME
-    | FEATURE_PAST
-    | FEATURE_AES
-    | FEATURE_OWNERS;
+/// The longest node name on the wire; a longer one is cut.
+pub(in crate::cluster) const NAME_BYTES_MAX: usize = 128;
 
 const MAGIC: [u8; 4] = *b"FLKM";
 const PREAMBLE_BYTES: usize = 16;
@@ -94,7 +35,7 @@ const RECORD_OVERHEAD_BYTES: usize = 18;
 
 /// What a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StreamKind {
+pub(in crate::cluster) enum StreamKind {
     /// Route changes, pings, pulls, and their answers.
     Control = 1,
     /// Publishes and their acknowledgements.
@@ -107,7 +48,7 @@ pub(in crate::cluster) struct Hello {
     pub(in crate::cluster) node: NodeId,
     pub(in crate::cluster) incarnation: u64,
     pub(in crate::cluster) name: String,
-    /// Optional abilities, one bit each; see [`super::features`].
+    /// Optional abilities, one bit each; see [`super::release`].
     pub(in crate::cluster) features: u64,
     /// The life that had written the data directory with which this one began; 0 when there was none, and in earlier releases.
     pub(in crate::cluster) data_of: u64,
@@ -140,7 +81,7 @@ impl Credentials {
     /// The same for one connection. Without a secret, one between two addresses of loopback may do without a cipher: who could
     /// listen there can read the memory of both processes as well. Something that passes a connection on makes two of one, which
     /// may lead to another machine. Then the two ends see different ports.
-    pub(super) fn on(&self, dialer: SocketAddr, acceptor: SocketAddr) -> Self {
+    pub(in crate::cluster) fn on(&self, dialer: SocketAddr, acceptor: SocketAddr) -> Self {
         let is_local = [dialer, acceptor].iter().all(|end| end.ip().to_canonical().is_loopback());
         let mut own = self.clone();
         if is_local && !self.has_secret {
@@ -151,20 +92,20 @@ impl Credentials {
 }
 
 /// A connection whose ends have proven themselves to each other.
-pub(super) struct Opened {
-    pub(super) kind: StreamKind,
+pub(in crate::cluster) struct Opened {
+    pub(in crate::cluster) kind: StreamKind,
     /// The protocol version that both ends speak on it.
-    pub(super) version: u8,
-    pub(super) peer: Hello,
+    pub(in crate::cluster) version: u8,
+    pub(in crate::cluster) peer: Hello,
     /// What the dialer said first; its meaning is the stream's.
-    pub(super) opening: Vec<u8>,
-    pub(super) sealer: Sealer,
-    pub(super) opener: Opener,
+    pub(in crate::cluster) opening: Vec<u8>,
+    pub(in crate::cluster) sealer: Sealer,
+    pub(in crate::cluster) opener: Opener,
 }
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum HandshakeError {
+pub(in crate::cluster) enum HandshakeError {
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),
@@ -206,7 +147,7 @@ pub(super) enum HandshakeError {
 
 impl HandshakeError {
     /// The word under which the failure is counted; `None` for an ordinary broken connection.
-    pub(super) fn reason(&self) -> Option<&'static str> {
+    pub(in crate::cluster) fn reason(&self) -> Option<&'static str> {
         match self {
             Self::Io(_) | Self::Refused | Self::ProofRefused | Self::OtherNode => None,
             Self::Preamble => Some("mesh_preamble"),
@@ -234,7 +175,7 @@ pub(in crate::cluster) fn cluster_hash(name: &str) -> [u8; 8] {
 ///
 /// # Errors
 /// Says what kept the two ends from each other. The caller sets the deadline.
-pub(super) async fn dial(
+pub(in crate::cluster) async fn dial(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     kind: StreamKind,
     own: &Credentials,
@@ -265,7 +206,7 @@ pub(super) async fn dial(
 ///
 /// # Errors
 /// Says what kept the two ends from each other. The caller sets the deadline.
-pub(super) async fn probe(
+pub(in crate::cluster) async fn probe(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
 ) -> Result<Hello, HandshakeError> {
@@ -311,7 +252,7 @@ fn closed_as(error: io::Error, meaning: HandshakeError) -> HandshakeError {
 ///
 /// # Errors
 /// Says what kept the two ends from each other. The caller sets the deadline.
-pub(super) async fn accept(
+pub(in crate::cluster) async fn accept(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
 ) -> Result<Opened, HandshakeError> {

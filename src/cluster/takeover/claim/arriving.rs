@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use super::{Arrival, Claim, Phase, Stage};
-use crate::cluster::frame::SessionFrame;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
+use crate::cluster::takeover::frame::SessionFrame;
 use crate::cluster::takeover::{Action, Failure, SESSION_BYTES_MAX, Takeover};
 use crate::session::Snapshot;
 

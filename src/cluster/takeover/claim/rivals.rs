@@ -1,7 +1,7 @@
 //! Several clients that want a session of one name at the same time.
 
 use super::Claim;
-use crate::cluster::frame::{Applicant, SessionFrame};
+use crate::cluster::takeover::frame::{Applicant, SessionFrame};
 use crate::cluster::takeover::{Action, MoveId, Takeover, TakeoverRequest};
 use crate::session::ClientId;
 
@@ -21,19 +21,21 @@ impl Takeover {
     /// Another node wants a session that this node is claiming. True when that is all that there is to it now.
     pub(in crate::cluster::takeover) fn meet_claim(
         &mut self,
-        wish: &TakeoverRequest,
+        takeover_request: &TakeoverRequest,
         out: &mut Vec<Action>,
     ) -> bool {
-        let request = self.connecting.get(&wish.client).copied();
+        let request = self.connecting.get(&takeover_request.client).copied();
         let Some((request, claim)) = request.and_then(|id| Some((id, self.claims.get_mut(&id)?))) else {
             return false;
         };
-        if claim.by.is_another_than(&wish.by) {
+        if claim.by.is_another_than(&takeover_request.by) {
             // Of two users the first one is not disturbed by the second, whoever of them the session belongs to.
-            let MoveId { to, request } = wish.id;
+            let MoveId { to, request } = takeover_request.id;
             claim.has_sent_away = true;
             // Unless the session is on its way here for the first one already, nobody knows whose it is.
-            if wish.epoch < claim.epoch && (claim.by.user().is_none() || claim.arrivals.is_empty()) {
+            if takeover_request.epoch < claim.epoch
+                && (claim.by.user().is_none() || claim.arrivals.is_empty())
+            {
                 out.push(Action::Send { to, frame: SessionFrame::Unknown { request } });
                 return true;
             }
@@ -43,13 +45,13 @@ impl Takeover {
             }
         }
         // Where no client waits, one that waits elsewhere goes first.
-        if wish.epoch < claim.epoch && !claim.is_offered {
-            let MoveId { to, request } = wish.id;
+        if takeover_request.epoch < claim.epoch && !claim.is_offered {
+            let MoveId { to, request } = takeover_request.id;
             out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: claim.epoch } });
         } else {
             claim.lose(request, out);
-            claim.blocked.retain(|known| !known.is_replaced_by(wish));
-            claim.blocked.push(wish.clone());
+            claim.blocked.retain(|known| !known.is_replaced_by(takeover_request));
+            claim.blocked.push(takeover_request.clone());
         }
         true
     }

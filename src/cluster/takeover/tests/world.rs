@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::directory::{self, Directory, Located};
-use crate::cluster::frame::{RegistryFrame, SessionFrame};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
+use crate::cluster::takeover::frame::SessionFrame;
+use crate::cluster::takeover::session_registry::frame::RegistryFrame;
+use crate::cluster::takeover::session_registry::{Located, SessionRegistry};
 use crate::cluster::takeover::{
     Action, Claimed, DEPARTURE_MAX, Failure, MoveId, Older, Search, Takeover, TakeoverReply, TakeoverRequest,
-    Ticket,
+    Ticket, session_registry,
 };
 use crate::cluster::{Applicant, Demand};
 use crate::message::{Message, Publication, Qos};
@@ -45,8 +46,8 @@ pub(in crate::cluster) struct Held {
 /// One node: its state machine, its session, and how its claims ended.
 pub(in crate::cluster) struct Site {
     pub(in crate::cluster) takeover: Takeover,
-    pub(in crate::cluster) directory: Directory,
-    pub(in crate::cluster) fallbacks: Vec<directory::Fallback>,
+    pub(in crate::cluster) registry: SessionRegistry,
+    pub(in crate::cluster) fallbacks: Vec<session_registry::Fallback>,
     pub(in crate::cluster) held: Option<Held>,
     pub(in crate::cluster) told: Vec<Claimed>,
     pub(in crate::cluster) tickets: Vec<Ticket>,
@@ -58,7 +59,7 @@ pub(in crate::cluster) struct Site {
 }
 
 /// What travels on one link, in order.
-pub(in crate::cluster) enum Transfer {
+pub(in crate::cluster) enum Parcel {
     Frame(SessionFrame),
     Directory(RegistryFrame),
     Session(MoveId, Option<Stamp>, Box<Snapshot>),
@@ -67,7 +68,7 @@ pub(in crate::cluster) enum Transfer {
 pub(in crate::cluster) struct World {
     pub(in crate::cluster) now: Instant,
     pub(in crate::cluster) sites: BTreeMap<NodeId, Site>,
-    pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Transfer>>,
+    pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Parcel>>,
     /// Links on which everything waits.
     pub(in crate::cluster) blocked: BTreeSet<(NodeId, NodeId)>,
     pub(in crate::cluster) time: u64,
@@ -82,11 +83,11 @@ pub(in crate::cluster) struct World {
 impl World {
     /// So many nodes that ask everybody.
     pub(in crate::cluster) fn new(nodes: u128) -> Self {
-        Self::with_directory(nodes, usize::MAX)
+        Self::with_registry(nodes, usize::MAX)
     }
 
     /// So many nodes that use a directory when `nodes_min` are linked, before anything was said.
-    pub(in crate::cluster) fn with_directory(nodes: u128, nodes_min: usize) -> Self {
+    pub(in crate::cluster) fn with_registry(nodes: u128, nodes_min: usize) -> Self {
         let mut world = Self {
             now: clock::now(),
             sites: BTreeMap::new(),
@@ -107,7 +108,7 @@ impl World {
         let first_number = u64::try_from(self.steps).unwrap();
         let site = Site {
             takeover: Takeover::new(TIMEOUT, 1),
-            directory: Directory::new(node(id), self.nodes_min, TIMEOUT / 4, first_number),
+            registry: SessionRegistry::new(node(id), self.nodes_min, TIMEOUT / 4, first_number),
             fallbacks: Vec::new(),
             held: None,
             told: Vec::new(),
@@ -119,8 +120,8 @@ impl World {
         let others: Vec<NodeId> = self.sites.keys().copied().collect();
         self.sites.insert(node(id), site);
         for other in others {
-            self.direct(node(id), |directory, now, out| directory.on_open(now, other, true, out));
-            self.direct(other, |directory, now, out| directory.on_open(now, node(id), true, out));
+            self.direct(node(id), |registry, now, out| registry.on_open(now, other, true, out));
+            self.direct(other, |registry, now, out| registry.on_open(now, node(id), true, out));
         }
     }
 
@@ -128,7 +129,7 @@ impl World {
     pub(in crate::cluster) fn settled(mut self) -> Self {
         self.pass(Duration::from_secs(1));
         self.run();
-        assert!(self.sites.values().all(|site| site.directory.is_settled()));
+        assert!(self.sites.values().all(|site| site.registry.is_settled()));
         self.steps = 0;
         self
     }
@@ -139,12 +140,12 @@ impl World {
         for at in self.sites.keys().copied().collect::<Vec<_>>() {
             let now = self.now;
             let Some(site) = self.sites.get_mut(&at) else { continue };
-            if let Some(number) = site.directory.begin_telling(now) {
+            if let Some(number) = site.registry.begin_telling(now) {
                 let epoch = site.held.as_ref().and_then(|held| held.epoch);
                 let sessions: Vec<_> = epoch.map(|epoch| (client(), epoch)).into_iter().collect();
-                self.direct(at, |directory, _, out| directory.tell(number, sessions, out));
+                self.direct(at, |registry, _, out| registry.tell(number, sessions, out));
             }
-            self.direct(at, |directory, now, out| directory.on_timeout(now, out));
+            self.direct(at, |registry, now, out| registry.on_timeout(now, out));
             self.act(at, |takeover, now, out| takeover.on_timeout(now, out));
         }
     }
@@ -172,9 +173,9 @@ impl World {
         let (mut out, mut asked) = (Vec::new(), Vec::new());
         let mut holders = self.holding(node(at));
         let searches = &mut self.searches;
-        let Site { takeover, directory, tickets, is_hasty, .. } = self.sites.get_mut(&node(at)).unwrap();
+        let Site { takeover, registry, tickets, is_hasty, .. } = self.sites.get_mut(&node(at)).unwrap();
         let search = |request| {
-            let start = directory.ask(now, request, &client(), epoch, &mut asked);
+            let start = registry.ask(now, request, &client(), epoch, &mut asked);
             let peers = if start.asks_everybody { peers } else { Vec::new() };
             if !start.asks_everybody {
                 searches.insert((node(at), request), std::mem::take(&mut holders));
@@ -186,7 +187,7 @@ impl World {
         takeover.note_claimant(now, ticket, *is_hasty, None);
         tickets.push(ticket);
         self.perform(node(at), out);
-        self.perform_of_directory(node(at), asked);
+        self.perform_of_registry(node(at), asked);
     }
 
     /// Who but this node has the session.
@@ -205,25 +206,29 @@ impl World {
         }
     }
 
-    fn direct(&mut self, at: NodeId, act: impl FnOnce(&mut Directory, Instant, &mut Vec<directory::Action>)) {
+    fn direct(
+        &mut self,
+        at: NodeId,
+        act: impl FnOnce(&mut SessionRegistry, Instant, &mut Vec<session_registry::Action>),
+    ) {
         let now = self.now;
         let mut out = Vec::new();
         if let Some(site) = self.sites.get_mut(&at) {
-            act(&mut site.directory, now, &mut out);
-            self.perform_of_directory(at, out);
+            act(&mut site.registry, now, &mut out);
+            self.perform_of_registry(at, out);
         }
     }
 
-    fn perform_of_directory(&mut self, at: NodeId, actions: Vec<directory::Action>) {
+    fn perform_of_registry(&mut self, at: NodeId, actions: Vec<session_registry::Action>) {
         for action in actions {
             match action {
-                directory::Action::Send { to, frame } => self.post(at, to, Transfer::Directory(frame)),
-                directory::Action::Tell { to, number, view, sessions } => {
+                session_registry::Action::Send { to, frame } => self.post(at, to, Parcel::Directory(frame)),
+                session_registry::Action::Tell { to, number, view, sessions } => {
                     for frame in RegistryFrame::telling(number, view, sessions) {
-                        self.post(at, to, Transfer::Directory(frame));
+                        self.post(at, to, Parcel::Directory(frame));
                     }
                 }
-                directory::Action::Located { request, at: place, is_done } => {
+                session_registry::Action::Located { request, at: place, is_done } => {
                     self.check_search(at, request, &place);
                     let peers = match place {
                         Located::Everywhere => self.sites.keys().copied().filter(|id| *id != at).collect(),
@@ -233,7 +238,7 @@ impl World {
                         takeover.on_located(now, request, peers, is_done, out);
                     });
                 }
-                directory::Action::Fallback(reason) => {
+                session_registry::Action::Fallback(reason) => {
                     self.sites.get_mut(&at).unwrap().fallbacks.push(reason);
                 }
             }
@@ -287,19 +292,21 @@ impl World {
     pub(in crate::cluster) fn perform_one(&mut self, at: NodeId, action: Action) {
         let Some(site) = self.sites.get_mut(&at) else { return };
         match action {
-            Action::Send { to, frame } => self.post(at, to, Transfer::Frame(frame)),
+            Action::Send { to, frame } => self.post(at, to, Parcel::Frame(frame)),
             Action::SendSession { id, begin, snapshot } => {
-                self.post(at, id.to, Transfer::Session(id, begin, snapshot));
+                self.post(at, id.to, Parcel::Session(id, begin, snapshot));
             }
-            Action::Yield(wish) => {
+            Action::Yield(takeover_request) => {
                 let had = site.held.as_ref().and_then(|held| held.epoch);
-                let yielded = site.give(&wish);
+                let reply = site.give(&takeover_request);
                 if site.held.is_none()
                     && let Some(epoch) = had
                 {
-                    self.direct(at, |directory, _, out| directory.forget(&client(), epoch, out));
+                    self.direct(at, |registry, _, out| registry.forget(&client(), epoch, out));
                 }
-                self.act(at, |takeover, now, out| takeover.on_yielded(now, wish, yielded, out));
+                self.act(at, |takeover, now, out| {
+                    takeover.on_takeover_reply(now, takeover_request, reply, out)
+                });
             }
             Action::Keep { id, .. } => {
                 if let Some(held) = &mut site.held {
@@ -314,7 +321,7 @@ impl World {
                     held.messages.into_iter().skip(held.leaving.map_or(0, |(_, since)| since)).collect()
                 });
                 let tail = snapshot(&tail);
-                self.direct(at, |directory, _, out| directory.forget(&client(), epoch, out));
+                self.direct(at, |registry, _, out| registry.forget(&client(), epoch, out));
                 self.act(at, |takeover, now, out| takeover.on_withdrawn(now, id, tail, out));
             }
             Action::Install { request, epoch, arrived, .. } => {
@@ -336,7 +343,7 @@ impl World {
                     is_higher
                 });
                 if is_new || is_renewed {
-                    self.direct(at, |directory, _, out| directory.note(&client(), epoch, out));
+                    self.direct(at, |registry, _, out| registry.note(&client(), epoch, out));
                 }
                 self.act(at, |takeover, now, out| takeover.on_installed(now, request, false, out));
             }
@@ -352,7 +359,7 @@ impl World {
                     Some((from, request)) if is_here => takeover.on_tail_kept(from, request, out),
                     Some((from, request)) => takeover.on_tail_unwanted(from, request, out),
                     None if is_here => {}
-                    None => takeover.on_stranded(now, client, epoch, *tail),
+                    None => takeover.on_late_messages(now, client, epoch, *tail),
                 });
             }
             Action::EndArrival { .. } => {}
@@ -366,7 +373,7 @@ impl World {
                 }
                 for to in self.sites.keys().copied().filter(|id| *id != at).collect::<Vec<_>>() {
                     let held = SessionFrame::Held(vec![(client.clone(), epoch)]);
-                    self.post(at, to, Transfer::Frame(held));
+                    self.post(at, to, Parcel::Frame(held));
                 }
             }
             Action::Tell { ticket, claimed } => {
@@ -379,7 +386,7 @@ impl World {
                     let held = site.held.get_or_insert_default();
                     (held.epoch, held.is_connected, held.leaving) = (Some(epoch), true, None);
                     if is_new {
-                        self.direct(at, |directory, _, out| directory.note(&client(), epoch, out));
+                        self.direct(at, |registry, _, out| registry.note(&client(), epoch, out));
                     }
                     self.act(at, |takeover, now, out| takeover.on_connected(now, &client(), epoch, out));
                 }
@@ -394,7 +401,7 @@ impl World {
                     .and_then(|held| held.epoch);
                 if let Some(ours) = own.filter(|ours| sessions.iter().any(|(_, theirs)| ours < theirs)) {
                     let frame = SessionFrame::Held(vec![(client(), ours)]);
-                    self.post(at, other, Transfer::Frame(frame));
+                    self.post(at, other, Parcel::Frame(frame));
                 }
                 let newer = sessions.into_iter().filter_map(|(client, theirs)| {
                     let epoch = own.filter(|own| theirs < *own)?;
@@ -412,18 +419,18 @@ impl World {
                 for to in self.sites.keys().copied().filter(|id| *id != at).collect::<Vec<_>>() {
                     let held = epoch.map(|epoch| vec![(client(), epoch)]);
                     held.into_iter()
-                        .for_each(|held| self.post(at, to, Transfer::Frame(SessionFrame::Held(held))));
+                        .for_each(|held| self.post(at, to, Parcel::Frame(SessionFrame::Held(held))));
                 }
             }
             Action::Released { request, client } => {
                 let is_here = site.held.is_some();
-                self.direct(at, |directory, _, out| directory.close(request, &client, is_here, out));
+                self.direct(at, |registry, _, out| registry.close(request, &client, is_here, out));
             }
             Action::Failed(failure) => site.failures.push(failure),
         }
     }
 
-    pub(in crate::cluster) fn post(&mut self, from: NodeId, to: NodeId, parcel: Transfer) {
+    pub(in crate::cluster) fn post(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
         self.links.entry((from, to)).or_default().push_back(parcel);
     }
 
@@ -435,24 +442,24 @@ impl World {
     /// The same, with a choice of the link.
     pub(in crate::cluster) fn step_on(&mut self, choice: usize) -> bool {
         self.steps += 1;
-        let is_busy = |(link, parcels): &(&(NodeId, NodeId), &VecDeque<Transfer>)| {
-            !parcels.is_empty() && !self.blocked.contains(link)
+        let is_busy = |(link, transfers): &(&(NodeId, NodeId), &VecDeque<Parcel>)| {
+            !transfers.is_empty() && !self.blocked.contains(link)
         };
         let busy: Vec<(NodeId, NodeId)> = self.links.iter().filter(is_busy).map(|(link, _)| *link).collect();
         let Some((from, to)) = busy.get(choice % busy.len().max(1)).copied() else { return false };
         match self.links.get_mut(&(from, to)).and_then(VecDeque::pop_front) {
-            Some(Transfer::Frame(SessionFrame::Offer(sessions))) => {
+            Some(Parcel::Frame(SessionFrame::Offer(sessions))) => {
                 let epoch = self.stamp(to.as_u128());
                 let clients = sessions.into_iter().map(|(client, _)| client);
                 self.act(to, |takeover, now, out| takeover.on_offered(now, from, epoch, clients, out));
             }
-            Some(Transfer::Frame(frame)) => {
+            Some(Parcel::Frame(frame)) => {
                 self.act(to, |takeover, now, out| takeover.on_frame(now, from, frame, out));
             }
-            Some(Transfer::Directory(frame)) => {
-                self.direct(to, |directory, _, out| directory.on_frame(from, frame, out));
+            Some(Parcel::Directory(frame)) => {
+                self.direct(to, |registry, _, out| registry.on_frame(from, frame, out));
             }
-            Some(Transfer::Session(id, begin, snapshot)) => self.hand_over(from, id, begin, snapshot, true),
+            Some(Parcel::Session(id, begin, snapshot)) => self.hand_over(from, id, begin, snapshot, true),
             None => {}
         }
         true
@@ -481,9 +488,9 @@ impl World {
 
     /// The link breaks before the end of the session, or of the tail of one, that comes next on it. False when none does.
     pub(in crate::cluster) fn break_within(&mut self, from: u128, to: u128) -> bool {
-        let parcels = self.links.remove(&(node(from), node(to)));
-        let next = parcels.and_then(|mut parcels| parcels.pop_front());
-        let Some(Transfer::Session(id, begin, snapshot)) = next else { return false };
+        let transfers = self.links.remove(&(node(from), node(to)));
+        let next = transfers.and_then(|mut transfers| transfers.pop_front());
+        let Some(Parcel::Session(id, begin, snapshot)) = next else { return false };
         self.hand_over(node(from), id, begin, snapshot, false);
         true
     }
@@ -509,8 +516,8 @@ impl World {
         self.sites.remove(&node(dead));
         self.links.retain(|(from, to), _| *from != node(dead) && *to != node(dead));
         for at in self.sites.keys().copied().collect::<Vec<_>>() {
-            self.direct(at, |directory, now, out| directory.on_close(now, node(dead), out));
-            self.sites.get_mut(&at).unwrap().directory.on_gone(node(dead));
+            self.direct(at, |registry, now, out| registry.on_close(now, node(dead), out));
+            self.sites.get_mut(&at).unwrap().registry.on_gone(node(dead));
             self.act(at, |takeover, now, out| takeover.on_gone(now, node(dead), true, out));
         }
     }
@@ -521,8 +528,8 @@ impl World {
             self.links.remove(&(node(from), node(to)));
         }
         for (at, peer) in [(one, other), (other, one)] {
-            self.direct(node(at), |directory, now, out| directory.on_close(now, node(peer), out));
-            self.direct(node(at), |directory, now, out| directory.on_open(now, node(peer), true, out));
+            self.direct(node(at), |registry, now, out| registry.on_close(now, node(peer), out));
+            self.direct(node(at), |registry, now, out| registry.on_open(now, node(peer), true, out));
             self.act(node(at), |takeover, _, out| takeover.on_link(node(peer), out));
         }
     }
@@ -534,7 +541,7 @@ impl World {
             let held = self.site(at).held.as_ref().filter(|held| held.leaving.is_none() || held.is_off);
             if let Some(epoch) = held.and_then(|held| held.epoch) {
                 let frame = SessionFrame::Held(vec![(client(), epoch)]);
-                self.post(node(at), node(peer), Transfer::Frame(frame));
+                self.post(node(at), node(peer), Parcel::Frame(frame));
             }
         }
     }
@@ -557,19 +564,19 @@ impl World {
 }
 
 impl Site {
-    fn give(&mut self, wish: &TakeoverRequest) -> TakeoverReply {
+    fn give(&mut self, takeover_request: &TakeoverRequest) -> TakeoverReply {
         let Some(held) = &mut self.held else { return TakeoverReply::Nothing };
         let epoch = held.epoch.unwrap();
-        if wish.epoch <= epoch {
+        if takeover_request.epoch <= epoch {
             return TakeoverReply::Newer(epoch);
         }
         (held.is_connected, held.is_off) = (false, false);
-        if wish.clean {
+        if takeover_request.clean {
             self.held = None;
             return TakeoverReply::Nothing;
         }
-        let known = held.leaving.filter(|(id, _)| *id == wish.id);
-        let (_, since) = *held.leaving.insert(known.unwrap_or((wish.id, held.messages.len())));
+        let known = held.leaving.filter(|(id, _)| *id == takeover_request.id);
+        let (_, since) = *held.leaving.insert(known.unwrap_or((takeover_request.id, held.messages.len())));
         TakeoverReply::Session(Box::new(session(&held.messages[..since])), epoch)
     }
 }

@@ -1,0 +1,106 @@
+//! Drives the questions to peers, and answers theirs.
+
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+use super::frame::QueryFrame;
+use super::{Answer, OpenQueries, QueryHandler, RemoteQuery};
+use crate::cluster::context::Context;
+use crate::cluster::feature::Feature;
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::node_id::{NodeId, first_number};
+
+/// Sends queries to peers, and hands theirs to the [`QueryHandler`].
+pub struct QueryDriver {
+    context: Arc<Context>,
+    /// Held alone.
+    queries: Mutex<OpenQueries>,
+    /// Answers those of peers.
+    handler: OnceLock<Arc<dyn QueryHandler>>,
+}
+
+impl QueryDriver {
+    pub(in crate::cluster) fn new(context: &Arc<Context>) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            queries: Mutex::new(OpenQueries::new(first_number(context.identity.incarnation))),
+            handler: OnceLock::default(),
+        })
+    }
+
+    /// Questions of peers go here from now on. Only the first call counts.
+    pub fn set_handler(&self, handler: Arc<dyn QueryHandler>) {
+        let _: Result<(), Arc<dyn QueryHandler>> = self.handler.set(handler);
+    }
+
+    /// Whether a peer can be asked over its link: it may be without sessions.
+    #[must_use]
+    pub fn can_ask(&self, peer: NodeId) -> bool {
+        self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open())
+    }
+
+    /// Asks a peer over its link; how long to wait is the caller's to bound. `None` when there will be no answer.
+    pub async fn ask(&self, to: NodeId, query: RemoteQuery) -> Option<Answer> {
+        let link = self.context.links.get(to)?;
+        let (number, answer) = self.queries.lock().open(to)?;
+        let _waiting = Waiting { driver: self, number };
+        if !link.session_sender.send(QueryFrame::Ask { number, query }) {
+            return None;
+        }
+        link.wake_control();
+        answer.await.ok()
+    }
+
+    fn on_frame(&self, from: NodeId, frame: QueryFrame) {
+        match frame {
+            QueryFrame::Ask { number, query } => {
+                let context = Arc::clone(&self.context);
+                let reply = move |answer| send_answer(&context, from, number, answer);
+                match self.handler.get() {
+                    Some(handler) => handler.answer(query, Box::new(reply)),
+                    None => reply(Answer { status: 503, body: b"null".to_vec() }),
+                }
+            }
+            QueryFrame::Answer { number, status, is_last, bytes } => {
+                self.queries.lock().on_piece(from, number, status, is_last, &bytes);
+            }
+        }
+    }
+}
+
+impl Feature for QueryDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        self.on_frame(link.peer, QueryFrame::decode(kind, body)?);
+        Ok(())
+    }
+
+    fn on_sessions_closed(&self, peer: NodeId) {
+        self.queries.lock().on_gone(peer);
+    }
+}
+
+/// Closes a question that nobody waits for any longer.
+struct Waiting<'a> {
+    driver: &'a QueryDriver,
+    number: u64,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.driver.queries.lock().close(self.number);
+    }
+}
+
+fn send_answer(context: &Context, to: NodeId, number: u64, answer: Answer) {
+    if let Some(link) = context.links.get(to) {
+        link.session_sender.send_list(QueryFrame::pieces(number, answer));
+        link.wake_control();
+    }
+}

@@ -1,0 +1,144 @@
+//! Questions of this node to single peers, asked over their links for people who ask this node. Whoever asks over HTTP
+//! reaches one node; the HTTP interfaces of the others may be reachable from their own machines only.
+
+pub mod driver;
+pub mod frame;
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot;
+
+use crate::cluster::node_id::NodeId;
+
+/// Questions that are open at the same time.
+const OPEN_MAX: usize = 1_024;
+/// Far above a page with the longest names, escaped.
+const ANSWER_BYTES_MAX: usize = 32 << 20;
+
+/// What a peer is asked, as over HTTP.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteQuery {
+    /// DELETE, not GET.
+    pub removes: bool,
+    /// Whoever asks may change something, and see payloads, at the node that asks on.
+    pub may_change: bool,
+    /// The path, with its query.
+    pub path: String,
+}
+
+/// What it answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// As in HTTP.
+    pub status: u16,
+    /// JSON.
+    pub body: Vec<u8>,
+}
+
+/// Answers the questions of peers.
+pub trait QueryHandler: Send + Sync + 'static {
+    /// Must not wait; `reply` may be called later.
+    fn answer(&self, query: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>);
+}
+
+/// Questions that wait for their answers.
+#[derive(Debug)]
+pub(in crate::cluster) struct OpenQueries {
+    last: u64,
+    open: BTreeMap<u64, Open>,
+}
+
+#[derive(Debug)]
+struct Open {
+    to: NodeId,
+    body: Vec<u8>,
+    done: oneshot::Sender<Answer>,
+}
+
+impl OpenQueries {
+    /// Numbers them up from `first`.
+    pub(in crate::cluster) fn new(first: u64) -> Self {
+        Self { last: first, open: BTreeMap::new() }
+    }
+
+    /// `None` when too many are open. The receiver fails when there will be no answer.
+    pub(in crate::cluster) fn open(&mut self, to: NodeId) -> Option<(u64, oneshot::Receiver<Answer>)> {
+        if OPEN_MAX <= self.open.len() {
+            return None;
+        }
+        self.last += 1;
+        let (done, answer) = oneshot::channel();
+        self.open.insert(self.last, Open { to, body: Vec::new(), done });
+        Some((self.last, answer))
+    }
+
+    /// Nobody waits for it any longer, or it could not be sent.
+    pub(in crate::cluster) fn close(&mut self, number: u64) {
+        self.open.remove(&number);
+    }
+
+    /// There is no way to the peer, and none for its answers.
+    pub(in crate::cluster) fn on_gone(&mut self, peer: NodeId) {
+        self.open.retain(|_, open| open.to != peer);
+    }
+
+    /// A piece of an answer; of a question that is not open, or that another node was asked, it is passed over.
+    pub(in crate::cluster) fn on_piece(
+        &mut self,
+        from: NodeId,
+        number: u64,
+        status: u16,
+        is_last: bool,
+        bytes: &[u8],
+    ) {
+        let Some(open) = self.open.get_mut(&number).filter(|open| open.to == from) else { return };
+        if ANSWER_BYTES_MAX < open.body.len() + bytes.len() {
+            self.open.remove(&number);
+            return;
+        }
+        open.body.extend_from_slice(bytes);
+        if is_last && let Some(Open { body, done, .. }) = self.open.remove(&number) {
+            // Whoever asked may have given up.
+            let _: Result<(), Answer> = done.send(Answer { status, body });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_taken_from_whom_was_asked_and_whole() {
+        let (asked, other) = (NodeId::new(1), NodeId::new(2));
+        let mut queries = OpenQueries::new(100);
+        let (number, mut answer) = queries.open(asked).unwrap();
+        queries.on_piece(other, number, 200, true, b"no");
+        queries.on_piece(asked, number + 1, 200, true, b"no");
+        queries.on_piece(asked, number, 200, false, b"ye");
+        assert!(answer.try_recv().is_err());
+        queries.on_piece(asked, number, 200, true, b"s");
+        assert_eq!(answer.try_recv(), Ok(Answer { status: 200, body: b"yes".to_vec() }));
+        assert!(queries.open.is_empty());
+    }
+
+    #[test]
+    fn what_will_not_be_answered_is_told_and_takes_no_memory() {
+        let asked = NodeId::new(1);
+        let mut queries = OpenQueries::new(0);
+        let (_, mut answer) = queries.open(asked).unwrap();
+        queries.on_gone(NodeId::new(2));
+        assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        queries.on_gone(asked);
+        assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        let (number, mut answer) = queries.open(asked).unwrap();
+        for _ in 0..=ANSWER_BYTES_MAX / (1 << 20) {
+            queries.on_piece(asked, number, 200, false, &vec![0; 1 << 20]);
+        }
+        assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        let open: Vec<_> = std::iter::from_fn(|| queries.open(asked)).collect();
+        assert_eq!(open.len(), OPEN_MAX);
+        open.iter().for_each(|(number, _)| queries.close(*number));
+        assert!(queries.open(asked).is_some());
+    }
+}

@@ -1,0 +1,348 @@
+//! What the node tells people about the cluster: peers, lag, digests, routes.
+
+use std::borrow::Cow;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::Admin;
+use crate::cluster::frame::FRAME_VERSION;
+use crate::cluster::membership::peers::{Disagreement, Peer, PeerState};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::summary::{agrees, positions, summary};
+use crate::cluster::routing::table::{Digest, Routes};
+use crate::cluster::settings::{SECRET_BYTES_ENOUGH, Settings};
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+
+/// The state of the node that answers, once the others have had it forgotten.
+const FORGOTTEN: &str = "forgotten";
+/// What that is, and what mends it. A node with a data directory does so by itself.
+pub const FORGOTTEN_ADVICE: &str = "the cluster has forgotten this node: restart it, and it comes back as a new one, without the \
+                                    sessions that are only in its memory";
+/// What is wrong with a peer whose identity another process has.
+pub(in crate::cluster) const TWIN_OF_PEER_ADVICE: &str =
+    "another process has the identity of this node and is not let in: is it a copy of its data directory?";
+
+/// The cluster as this node sees it.
+#[derive(Clone, Debug, Serialize)]
+pub struct Status {
+    /// The cluster's name.
+    pub cluster: String,
+    /// This node.
+    pub id: NodeId,
+    /// This node's label.
+    pub name: String,
+    /// Whether it has caught up and takes clients.
+    pub ready: bool,
+    /// Whether every live node has all routes of every live node, and no contents differ.
+    pub converged: bool,
+    /// Whether a node is missing that did not say goodbye. From one side a partition cannot be told from a crash.
+    pub partition_suspected: bool,
+    /// Names that more than one node has. People and commands then need the ids.
+    pub shared_names: Vec<String>,
+    /// This node first, then its peers by id.
+    pub nodes: Vec<NodeStatus>,
+}
+
+/// One node as this node sees it.
+#[derive(Clone, Debug, Serialize)]
+pub struct NodeStatus {
+    /// Its id.
+    pub id: NodeId,
+    /// Its label.
+    pub name: String,
+    /// `host:port` of its mesh port.
+    pub address: String,
+    /// `host:port` of its HTTP interface, as it says itself; empty when that is not known.
+    pub http: String,
+    /// Whether it is the node that answers.
+    #[serde(rename = "self")]
+    pub is_self: bool,
+    /// Its life.
+    pub incarnation: u64,
+    /// `live`, `joining`, `suspect`, `down` or `left`; of the node that answers also `forgotten`, when the others have had
+    /// this life of it forgotten.
+    pub state: &'static str,
+    /// How long it has been in that state, to within a gossip round.
+    pub state_for_ms: u64,
+    /// `up`, `down` or `self`.
+    pub link: &'static str,
+    /// The protocol version that is spoken on its link, for this node itself the newest that it speaks; `None` when it
+    /// was never linked to.
+    pub protocol: Option<u8>,
+    /// Routes that it owns, as far as they are known here.
+    pub routes: usize,
+    /// Changes of its routes that exist and are not applied here.
+    pub lag: u64,
+    /// The set hash of its routes here, 16 hex digits.
+    pub digest: String,
+    /// Whether that is what the node itself says.
+    pub digest_agrees: bool,
+    /// Whether it had the same retained messages as this node when it last said what it has; `None` before that, and of
+    /// nodes that keep none.
+    pub retained_agrees: Option<bool>,
+    /// How long ago anything was heard of it.
+    pub seen_ms_ago: u64,
+    /// Messages to it that it has not acknowledged.
+    pub unacked: u64,
+    /// Why it is not live; empty when it is.
+    pub reason: String,
+    /// What gossip and its link have told differently for long, and what mends that; empty when they agree.
+    pub alarm: Cow<'static, str>,
+}
+
+/// A node that is missing, or of which gossip and link disagree.
+#[derive(Clone, Debug, Serialize)]
+pub struct Concern {
+    /// Its id.
+    pub id: NodeId,
+    /// Its label.
+    pub name: String,
+    /// As in [`NodeStatus`].
+    pub state: &'static str,
+    /// As in [`NodeStatus`].
+    pub state_for_ms: u64,
+    /// As in [`NodeStatus`].
+    pub reason: String,
+    /// As in [`NodeStatus`].
+    pub alarm: Cow<'static, str>,
+}
+
+impl Admin {
+    /// The cluster as this node sees it.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.status_with(self.rounds.address(), &self.rounds.http(), self.rounds.is_caught_up())
+    }
+
+    pub(super) fn status_with(&self, address: &str, http: &str, ready: bool) -> Status {
+        let own = self.routing.own_digest();
+        let is_forgotten = self.membership.is_forgotten();
+        let mut nodes = vec![NodeStatus {
+            id: self.context.me(),
+            name: self.context.identity.name.clone(),
+            address: address.to_owned(),
+            http: http.to_owned(),
+            is_self: true,
+            incarnation: self.context.identity.incarnation,
+            state: match () {
+                () if self.membership.is_leaving() => PeerState::Left.as_str(),
+                () if is_forgotten => FORGOTTEN,
+                () => PeerState::Live.as_str(),
+            },
+            state_for_ms: millis(self.context.age()),
+            link: "self",
+            protocol: Some(FRAME_VERSION),
+            routes: usize::try_from(own.count).unwrap_or(usize::MAX),
+            lag: 0,
+            digest: hex(own),
+            digest_agrees: true,
+            retained_agrees: Some(true),
+            seen_ms_ago: 0,
+            unacked: 0,
+            reason: if is_forgotten { FORGOTTEN_ADVICE.to_owned() } else { String::new() },
+            alarm: Some(self.twins.twin_advice())
+                .filter(|it| !it.is_empty())
+                .unwrap_or_else(|| self.secret_advice())
+                .into(),
+        }];
+        let peers: Vec<(NodeId, Peer)> =
+            self.membership.with_peers(|peers| peers.iter().map(|(id, peer)| (id, peer.clone())).collect());
+        let converged = {
+            let routes = self.routing.table();
+            nodes.extend(peers.iter().map(|(id, peer)| peer_status(*id, peer, &routes)));
+            is_converged(self.context.me(), own.position, &peers, &routes)
+        };
+        for node in &mut nodes[1..] {
+            node.unacked = self.forwarding.unacked(node.id);
+            node.protocol = self.protocol(node.id);
+            node.retained_agrees = self.retained.retained_agrees(node.id);
+            let is_there = node.state != PeerState::Left.as_str();
+            for advice in [self.context.clock_advice(node.id), self.retained.retained_mode_advice(node.id)] {
+                if node.alarm.is_empty() && is_there {
+                    node.alarm = advice.into();
+                }
+            }
+        }
+        Status {
+            cluster: self.context.settings.name.clone(),
+            id: self.context.me(),
+            name: self.context.identity.name.clone(),
+            ready,
+            converged: converged && !is_forgotten,
+            shared_names: self
+                .membership
+                .with_peers(|peers| peers.shared_names(&self.context.identity.name))
+                .into_iter()
+                .collect(),
+            partition_suspected: peers.iter().any(|(_, peer)| peer.is_missing()),
+            nodes,
+        }
+    }
+
+    /// The protocol version that is spoken with a peer, once there was a connection.
+    fn protocol(&self, peer: NodeId) -> Option<u8> {
+        self.context.links.get(peer)?.version()
+    }
+
+    /// What people are told of a secret that can be guessed; empty when it cannot, or nobody can try.
+    pub(in crate::cluster) fn secret_advice(&self) -> String {
+        let Settings { listen, secret, .. } = &self.context.settings;
+        let Some(secret) = secret.as_ref().filter(|_| !listen.ip().is_loopback()) else {
+            return String::new();
+        };
+        let fault = if secret.is_example() {
+            "is the one of the example files, which everybody knows".to_owned()
+        } else if secret.is_short() {
+            format!("has fewer than {SECRET_BYTES_ENOUGH} bytes and can be guessed")
+        } else {
+            return String::new();
+        };
+        let random: u128 = rand::random();
+        format!("cluster.secret {fault}: give all nodes the same other one, such as {random:032x}")
+    }
+}
+
+fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
+    let state = peer.state();
+    // Who said goodbye owes nothing: its routes are to be gone.
+    let has_left = state == PeerState::Left;
+    let digest = routes.digest(id);
+    let have = digest.map_or(LogPosition::NONE, |digest| digest.position);
+    let now = now();
+    NodeStatus {
+        id,
+        name: peer.name.clone(),
+        address: peer.address.clone(),
+        http: peer.http.clone(),
+        is_self: false,
+        incarnation: peer.incarnation,
+        state: state.as_str(),
+        state_for_ms: millis(peer.time_in_state(now)),
+        link: if peer.link_up { "up" } else { "down" },
+        protocol: None,
+        routes: routes.routes_of(id),
+        lag: peer.claim.filter(|_| !has_left).map_or(0, |claim| lag(claim.position, have)),
+        digest: digest.map(hex).unwrap_or_default(),
+        digest_agrees: has_left || peer.claim.is_some_and(|claim| agrees(digest, claim)),
+        retained_agrees: None,
+        seen_ms_ago: millis(now.saturating_duration_since(peer.last_sign)),
+        unacked: 0,
+        alarm: match peer.twin_address(now) {
+            Some(address) => format!("{TWIN_OF_PEER_ADVICE} ({address})").into(),
+            None => peer.disagreement.map_or("", Disagreement::advice).into(),
+        },
+        reason: match state {
+            PeerState::Live => String::new(),
+            PeerState::Joining if peer.link_up => "routes are not in step yet".to_owned(),
+            PeerState::Down => "silent".to_owned(),
+            PeerState::Left => "said goodbye".to_owned(),
+            PeerState::Joining | PeerState::Suspect => {
+                format!("link: {}", peer.link_error.as_deref().unwrap_or("not up yet"))
+            }
+        },
+    }
+}
+
+impl Status {
+    /// The nodes that somebody may have to look after.
+    #[must_use]
+    pub fn concerns(&self) -> Vec<Concern> {
+        let missing = [PeerState::Suspect.as_str(), PeerState::Down.as_str()];
+        let concerning = |node: &&NodeStatus| missing.contains(&node.state) || !node.alarm.is_empty();
+        self.nodes
+            .iter()
+            .filter(concerning)
+            .map(|node| Concern {
+                id: node.id,
+                name: node.name.clone(),
+                state: node.state,
+                state_for_ms: node.state_for_ms,
+                reason: node.reason.clone(),
+                alarm: node.alarm.clone(),
+            })
+            .collect()
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Where others reach an HTTP interface: one that listens on every address is where the links are.
+pub(in crate::cluster) fn reachable(http: SocketAddr, mesh_address: &str) -> String {
+    match mesh_address.rsplit_once(':') {
+        Some((host, _)) if http.ip().is_unspecified() => format!("{host}:{}", http.port()),
+        _ => http.to_string(),
+    }
+}
+
+fn lag(claimed: LogPosition, have: LogPosition) -> u64 {
+    if claimed.incarnation == have.incarnation {
+        claimed.seq.saturating_sub(have.seq)
+    } else if have < claimed {
+        claimed.seq.max(1)
+    } else {
+        0
+    }
+}
+
+/// Every live node, this one included, has of every live node's log exactly what its owner claims.
+fn is_converged(me: NodeId, own: LogPosition, peers: &[(NodeId, Peer)], routes: &Routes) -> bool {
+    let live: Vec<&(NodeId, Peer)> = peers.iter().filter(|(_, peer)| !peer.state().is_gone()).collect();
+    let all_live = live.iter().all(|(_, peer)| peer.state() == PeerState::Live);
+    let here =
+        live.iter().all(|(id, peer)| peer.claim.is_some_and(|claim| agrees(routes.digest(*id), claim)));
+    // Claims are as old as the last gossip round; what was applied here since then is news of the owner too.
+    let positions = positions(me, own, live.iter().map(|(id, _)| *id), routes);
+    let summary = summary(&positions);
+    let there = live.iter().all(|(id, peer)| {
+        // Of many nodes gossip tells the single positions by and by only.
+        peer.summary == Some(summary)
+            || positions.iter().filter(|(owner, _)| owner != id).all(|(owner, position)| {
+                let have = if *owner == me { peer.acked.max(told(peer, me)) } else { told(peer, *owner) };
+                have == *position
+            })
+    });
+    all_live && here && there
+}
+
+fn told(peer: &Peer, owner: NodeId) -> LogPosition {
+    peer.have.get(&owner).copied().unwrap_or(LogPosition::NONE)
+}
+
+fn hex(digest: Digest) -> String {
+    format!("{:016x}", digest.hash)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_depends_on_every_position_and_not_on_their_order() {
+        let at = |node, incarnation, seq| (NodeId::new(node), LogPosition { incarnation, seq });
+        let all = [at(1, 1, 7), at(2, 3, 0), at(3, 1, 7)];
+        assert_eq!(summary(&all), summary(&[all[2], all[0], all[1]]));
+        assert_eq!(summary(&all), 0xb421_64b6_306d_906a, "part of the protocol");
+        for (place, other) in [(0, at(1, 1, 8)), (1, at(2, 4, 0)), (2, at(4, 1, 7))] {
+            let mut different = all;
+            different[place] = other;
+            assert_ne!(summary(&all), summary(&different), "{other:?}");
+        }
+        assert_ne!(summary(&all), summary(&all[..2]));
+    }
+
+    #[test]
+    fn an_http_interface_on_every_address_is_where_the_links_are() {
+        let check = |http: &str, this: &str, expected: &str| {
+            assert_eq!(reachable(http.parse().unwrap(), this), expected);
+        };
+        check("0.0.0.0:8080", "10.0.0.5:7946", "10.0.0.5:8080");
+        check("[::]:8080", "[fd00::5]:7946", "[fd00::5]:8080");
+        check("0.0.0.0:8080", "node1.example:7946", "node1.example:8080");
+        check("127.0.0.1:8081", "10.0.0.5:7946", "127.0.0.1:8081");
+    }
+}

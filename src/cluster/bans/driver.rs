@@ -1,0 +1,77 @@
+//! Tells peers who may not connect, and hears it from them. Whoever has a link is told everything once, and then what is new,
+//! from whomever that came: so all hear of it that anybody reaches.
+
+use std::sync::Arc;
+
+use super::frame::BanFrame;
+use super::{BANS_PER_FRAME_MAX, Ban};
+use crate::cluster::context::Context;
+use crate::cluster::feature::{ControlWriter, Feature};
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::node_id::NodeId;
+use crate::net::clock::now;
+
+/// Replicates bans to all peers.
+pub struct BanDriver {
+    context: Arc<Context>,
+}
+
+impl BanDriver {
+    pub(in crate::cluster) fn new(context: &Arc<Context>) -> Arc<Self> {
+        Arc::new(Self { context: Arc::clone(context) })
+    }
+
+    /// This node has new bans: the others are to hear of them.
+    pub fn tell_bans(&self) {
+        self.context.links.wake_control();
+    }
+
+    /// What a peer that was told up to `told` is to be told next, and up to where that is.
+    fn bans_since(&self, told: u64) -> (Vec<Ban>, u64) {
+        let bans = self.context.inbound().and_then(|inbound| inbound.bans());
+        bans.map_or((Vec::new(), told), |bans| bans.since(now(), told, BANS_PER_FRAME_MAX))
+    }
+
+    /// A peer has told these.
+    fn on_bans(&self, from: NodeId, mut told: Vec<Ban>) {
+        told.retain(|ban| self.context.observe(from, ban.stamp));
+        if let Some(bans) = self.context.inbound().and_then(|inbound| inbound.bans()) {
+            bans.take(now(), told);
+        }
+    }
+}
+
+impl Feature for BanDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        let BanFrame::Bans(bans) = BanFrame::decode(kind, body)?;
+        self.on_bans(link.peer, bans);
+        Ok(())
+    }
+
+    fn control_writer<'a>(&'a self, _: &'a Link, _: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {
+        Some(Box::new(BanWriter { driver: self, told: 0 }))
+    }
+}
+
+/// Sends one connection the bans that it has not carried yet.
+struct BanWriter<'a> {
+    driver: &'a BanDriver,
+    told: u64,
+}
+
+impl ControlWriter for BanWriter<'_> {
+    fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
+        let (bans, through) = self.driver.bans_since(self.told);
+        if !bans.is_empty() {
+            BanFrame::Bans(bans).encode(out)?;
+        }
+        self.told = through;
+        Ok(())
+    }
+}

@@ -1,0 +1,176 @@
+//! The mesh port: accepts connections, lets nobody in without the proof, and runs what peers dialed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use super::{Connections, control, data, dial};
+use crate::cluster::link::handshake::{HandshakeError, Opened, StreamKind, accept};
+use crate::cluster::link::stream::{Reader, Writer};
+use crate::cluster::link::{HANDSHAKE_MAX, Link};
+use crate::net::clock::now;
+use crate::net::mesh::{TcpListener, TcpStream};
+use crate::net::places::{Newcomer, Place, Places, Source};
+
+/// Connections that may be proving themselves at a time. Who makes room for a further one says [`Places`]: so a crowd that only holds
+/// places keeps no peer out, however far away that is.
+const UNPROVEN_MAX: usize = 256;
+/// Sources of peers that are remembered.
+const PROVEN_MAX: usize = 1_024;
+/// The pause after an error of the listener itself, such as too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Accepts until the cluster stops.
+pub(in crate::cluster) async fn run_listener(connections: Arc<Connections>, listener: TcpListener) {
+    let places = Places::new(UNPROVEN_MAX);
+    let proven = Arc::<Proven>::default();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = connections.context.stop.cancelled() => return,
+        };
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!(%error, "cannot accept mesh connections");
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let source = Source::of(from.ip());
+        let newcomer = Newcomer { is_known: proven.has(source), ..Newcomer::from(from.ip()) };
+        let put_out = CancellationToken::new();
+        let taken = places.take(now(), newcomer, put_out.clone());
+        if taken.as_ref().is_none_or(|(_, displaced)| displaced.is_some()) {
+            connections.context.count_rejected("mesh_busy");
+        }
+        let Some((place, displaced)) = taken else { continue };
+        displaced.inspect(CancellationToken::cancel);
+        debug!(%from, "mesh connection");
+        let stranger = Stranger { _place: place, put_out, source, proven: Arc::clone(&proven) };
+        let connections = Arc::clone(&connections);
+        connections.context.tasks.clone().spawn("mesh-accepted", async move {
+            let stop = connections.context.stop.clone();
+            tokio::select! {
+                () = run(&connections, stream, stranger) => {}
+                () = stop.cancelled() => {}
+            }
+        });
+    }
+}
+
+/// From where peers have come. Their connections go first.
+#[derive(Default)]
+struct Proven(Mutex<BTreeSet<Source>>);
+
+impl Proven {
+    fn note(&self, source: Source) {
+        let mut sources = self.0.lock();
+        if PROVEN_MAX <= sources.len() && !sources.contains(&source) {
+            sources.pop_first();
+        }
+        sources.insert(source);
+    }
+
+    fn has(&self, source: Source) -> bool {
+        self.0.lock().contains(&source)
+    }
+}
+
+/// A connection that has not proven itself yet.
+struct Stranger {
+    _place: Place<CancellationToken>,
+    /// Cancelled when its place has gone to another one.
+    put_out: CancellationToken,
+    source: Source,
+    proven: Arc<Proven>,
+}
+
+async fn run(connections: &Connections, mut stream: TcpStream, stranger: Stranger) {
+    let proven = tokio::select! {
+        proven = prove(connections, &mut stream) => proven,
+        () = stranger.put_out.cancelled() => None,
+    };
+    let Some(opened) = proven else { return };
+    stranger.proven.note(stranger.source);
+    drop(stranger);
+    if !connections.on_hello(&opened.peer) {
+        if connections.membership.refuses(opened.peer.node, opened.peer.incarnation) {
+            connections.context.count_rejected("mesh_forgotten");
+            if opened.kind == StreamKind::Control {
+                let (read_half, write_half) = stream.into_split();
+                let mut reader = Reader::new(read_half, opened.opener);
+                let mut writer = Writer::new(write_half, opened.sealer);
+                control::send_away(&opened.peer, &mut reader, &mut writer).await;
+            }
+        } else if !connections.membership.is_forgotten() {
+            connections.context.count_rejected("mesh_stale");
+        }
+        return;
+    }
+    let link = connections.context.links.get_or_create(opened.peer.node);
+    link.agreed_on(opened.version);
+    let place = link.take_place(opened.kind);
+    tokio::select! {
+        () = run_proven(connections, &link, opened, stream) => {}
+        () = place.cancelled() => {}
+    }
+}
+
+/// `None` when the connection did not prove itself; why is counted and logged, and not told to it.
+async fn prove(connections: &Connections, stream: &mut TcpStream) -> Option<Opened> {
+    let from = stream.peer_addr().ok();
+    let own = stream
+        .set_nodelay(true)
+        .and_then(|()| Ok(connections.context.credentials.on(stream.peer_addr()?, stream.local_addr()?)));
+    let result = match own {
+        Ok(own) => timeout(HANDSHAKE_MAX, accept(stream, &own)).await,
+        Err(error) => Ok(Err(HandshakeError::Io(error))),
+    };
+    match result {
+        Ok(Ok(opened)) => Some(opened),
+        Ok(Err(error)) => {
+            // What an operator can mend is worth a warning, though not one for each attempt.
+            let is_mendable = matches!(
+                error,
+                HandshakeError::Cluster | HandshakeError::Proof | HandshakeError::Version { .. }
+            );
+            if is_mendable && connections.context.may_warn() {
+                warn!(?from, %error, "mesh connection refused");
+            } else {
+                debug!(?from, %error, "mesh connection refused");
+            }
+            if let Some(reason) = error.reason() {
+                connections.context.count_rejected(reason);
+            }
+            None
+        }
+        Err(_) => {
+            debug!(?from, "mesh connection too slow");
+            connections.context.count_rejected("mesh_timeout");
+            None
+        }
+    }
+}
+
+async fn run_proven(connections: &Connections, link: &Arc<Link>, opened: Opened, stream: TcpStream) {
+    let (read_half, write_half) = stream.into_split();
+    let Opened { kind, peer, opening, sealer, opener, version: _ } = opened;
+    let mut reader = Reader::new(read_half, opener);
+    let mut writer = Writer::new(write_half, sealer);
+    let error = match kind {
+        StreamKind::Control => {
+            control::run_accepted(connections, link, &peer, &mut reader, &mut writer).await
+        }
+        StreamKind::Data => {
+            data::run_accepted(connections, link, &peer, &opening, &mut reader, &mut writer).await
+        }
+    };
+    let error = dial::report(connections, &error);
+    debug!(peer = %link.peer.short(), ?kind, %error, "accepted link ended");
+}

@@ -1,0 +1,402 @@
+//! The control stream: route changes, pings and pulls from its dialer; acknowledgements, pongs and what was
+//! pulled from the other end.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
+use tokio::time::{sleep_until, timeout};
+
+use super::Connections;
+use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
+use crate::cluster::frame::heartbeat::Heartbeat;
+use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, heartbeat, open, peek};
+use crate::cluster::link::handshake::{Hello, StreamKind};
+use crate::cluster::link::stream::{Reader, Writer};
+use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
+use crate::cluster::membership::driver::announcer::Announcer;
+use crate::cluster::membership::frame::MemberFrame;
+use crate::cluster::routing;
+use crate::cluster::routing::driver::stream::{Push, RouteReceiver, RouteResponder, on_route_answer};
+use crate::cluster::routing::frame::RouteFrame;
+use crate::cluster::routing::snapshot::SnapshotResume;
+use crate::cluster::routing::table::{Digest, Snapshot};
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+
+/// Runs a control connection that this node dialed to a peer with these features, to its end.
+pub(super) async fn run_dialed(
+    connections: &Connections,
+    link: &Arc<Link>,
+    peer: &Hello,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> LinkError {
+    let Greeting { own, have, resume } =
+        match timeout(HANDSHAKE_MAX, greet(connections, reader, writer)).await {
+            Err(_) => return LinkError::Silent,
+            Ok(Err(error)) => return error,
+            Ok(Ok(greeting)) => greeting,
+        };
+    connections.on_link_up(link.peer, own);
+    let moves_sessions = connections.context.settings.sessions && peer.features & FEATURE_SESSIONS != 0;
+    let _session_sender = moves_sessions.then(|| OpenSessionSender::new(connections, link));
+
+    let push = Push::new(&connections.routing, link, have, resume);
+    connections.routing.on_route_ack(link.peer, push.position());
+    tokio::select! {
+        Err(error) = read_answers(connections, link, reader) => error,
+        Err(error) = write_dialed(connections, link, push, peer, writer) => error,
+    }
+}
+
+/// As long as it lives, sessions can be moved to the peer.
+struct OpenSessionSender<'a> {
+    connections: &'a Connections,
+    link: &'a Link,
+}
+
+impl<'a> OpenSessionSender<'a> {
+    fn new(connections: &'a Connections, link: &'a Link) -> Self {
+        link.session_sender.open();
+        connections.features.iter().for_each(|feature| feature.on_sessions_open(link.peer));
+        Self { connections, link }
+    }
+}
+
+impl Drop for OpenSessionSender<'_> {
+    fn drop(&mut self) {
+        self.link.session_sender.close();
+        self.connections.features.iter().for_each(|feature| feature.on_sessions_closed(self.link.peer));
+    }
+}
+
+/// What the other end has.
+struct Greeting {
+    /// The digest of its own routes.
+    own: Digest,
+    /// What it has of this node's.
+    have: Option<Digest>,
+    /// A part of a snapshot of them, which is to go on.
+    resume: Option<SnapshotResume>,
+}
+
+/// Exchanges what each end has.
+async fn greet(
+    connections: &Connections,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> Result<Greeting, LinkError> {
+    let mut resume = None;
+    send(writer, RouteFrame::Hello { own: connections.routing.own_digest() }).await?;
+    let on_other = |kind, body: &[u8]| match MemberFrame::decode(kind, body) {
+        // In place of the reply, before it closes: it will not talk to this node any longer.
+        Ok(MemberFrame::Forgotten(floors)) => {
+            connections.membership.on_forgotten(&floors);
+            Ok(())
+        }
+        Ok(_) | Err(FrameError::Kind(_)) => Err(connections.features.misplaced(StreamKind::Control, kind)),
+        Err(error) => Err(error.into()),
+    };
+    loop {
+        match next_frame(reader, on_other)? {
+            Some(Incoming::Routes(RouteFrame::SnapshotResume(standing))) => resume = Some(standing),
+            Some(Incoming::Routes(RouteFrame::HelloReply { own, have })) => {
+                return Ok(Greeting { own, have, resume });
+            }
+            Some(other) => return Err(other.misplaced()),
+            None => reader.fill().await?,
+        }
+    }
+}
+
+/// What the peer answers on a connection that this node dialed.
+async fn read_answers(
+    connections: &Connections,
+    link: &Link,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+) -> Result<Infallible, LinkError> {
+    let mut assembly = None;
+    loop {
+        while let Some(frame) =
+            next_frame(reader, |kind, _| Err(connections.features.misplaced(StreamKind::Control, kind)))?
+        {
+            match frame {
+                Incoming::Heartbeat(Heartbeat::Pong(_)) => {}
+                Incoming::Heartbeat(_) => return Err(frame.misplaced()),
+                Incoming::Routes(frame) => {
+                    if let Some(snapshot) = on_route_answer(&connections.routing, link, &mut assembly, frame)?
+                    {
+                        connections.routing.on_snapshot(snapshot).await;
+                    }
+                }
+            }
+        }
+        fill(connections, link, reader).await?;
+    }
+}
+
+async fn write_dialed(
+    connections: &Connections,
+    link: &Link,
+    mut push: Push<'_>,
+    peer: &Hello,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> Result<Infallible, LinkError> {
+    let mut announcer = Announcer::new(&connections.membership, link);
+    let mut features: Vec<_> =
+        connections.features.iter().filter_map(|feature| feature.control_writer(link, peer)).collect();
+    let mut out = Vec::new();
+    let mut ping_at = now();
+    let mut pings = 0;
+    if let Some(frame) = announcer.opening(peer) {
+        send(writer, frame).await?;
+    }
+    loop {
+        out.clear();
+        announcer.write_first(&mut out)?;
+        push.encode_pulls(&mut out)?;
+        let is_ping_due = ping_at <= now();
+        if is_ping_due {
+            pings += 1;
+            Heartbeat::Ping(pings).encode(&mut out)?;
+            ping_at = now() + connections.context.settings.heartbeat_interval;
+        }
+        for feature in &mut features {
+            feature.write_before_routes(is_ping_due.then_some(pings), &mut out)?;
+        }
+        push.encode_next(&connections.routing, &mut out)?;
+        for feature in &mut features {
+            feature.write(&mut out)?;
+        }
+        announcer.write_last(&mut out)?;
+        if out.is_empty() && push.is_busy() {
+            tokio::task::yield_now().await;
+            continue;
+        }
+        if out.is_empty() {
+            tokio::select! {
+                () = link.control_woken() => {}
+                () = sleep_until(ping_at.into()) => {}
+            }
+            continue;
+        }
+        writer.send(&out).await?;
+        announcer.on_sent();
+    }
+}
+
+/// Tells a node that was forgotten so.
+pub(super) async fn send_away(
+    peer: &Hello,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) {
+    let told = async {
+        // Closing with something unread would take back what was written.
+        reader.fill().await?;
+        send(writer, MemberFrame::Forgotten(vec![(peer.node, peer.incarnation)])).await
+    };
+    // When it fails, gossip still says it.
+    let _: Result<Result<(), LinkError>, _> = timeout(HANDSHAKE_MAX, told).await;
+}
+
+/// Runs a control connection that the peer dialed in this life, to its end.
+pub(super) async fn run_accepted(
+    connections: &Connections,
+    link: &Arc<Link>,
+    peer: &Hello,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> LinkError {
+    let requests = Mutex::default();
+    let mut routes = RouteReceiver::new(&connections.routing, link, &requests).await;
+    let acked = match timeout(HANDSHAKE_MAX, greet_back(connections, &mut routes, reader, writer)).await {
+        Err(_) => return LinkError::Silent,
+        Ok(Err(error)) => return error,
+        Ok(Ok(acked)) => acked,
+    };
+    let responder = RouteResponder::new(&routes, acked);
+    let (pong, wake) = (Mutex::default(), Notify::new());
+    tokio::select! {
+        Err(error) = read_dialer(connections, link, &mut routes, peer, &pong, &wake, reader) => error,
+        Err(error) = write_answers(responder, &pong, &wake, writer) => error,
+    }
+}
+
+async fn greet_back(
+    connections: &Connections,
+    routes: &mut RouteReceiver<'_>,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> Result<LogPosition, LinkError> {
+    loop {
+        match next_frame(reader, |kind, _| Err(connections.features.misplaced(StreamKind::Control, kind)))? {
+            Some(Incoming::Routes(RouteFrame::Hello { own })) => {
+                let (have, resume) = routes.on_greeting(own);
+                if let Some(standing) = resume {
+                    send(writer, RouteFrame::SnapshotResume(standing)).await?;
+                }
+                send(writer, RouteFrame::HelloReply { own: connections.routing.own_digest(), have }).await?;
+                return Ok(have.map_or(LogPosition::NONE, |have| have.position));
+            }
+            Some(other) => return Err(other.misplaced()),
+            None => reader.fill().await?,
+        }
+    }
+}
+
+/// What the dialer of an accepted connection has to say.
+async fn read_dialer(
+    connections: &Connections,
+    link: &Link,
+    routes: &mut RouteReceiver<'_>,
+    peer: &Hello,
+    pong: &Mutex<Option<u64>>,
+    wake: &Notify,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+) -> Result<Infallible, LinkError> {
+    // Only when the dialer speaks has it read the greeting: its answers to what is said again now would be lost before.
+    if reader.bytes().is_empty() {
+        fill(connections, link, reader).await?;
+    }
+    connections.features.iter().for_each(|feature| feature.on_control_accepted(link.peer));
+    let on_other = |kind, body: &[u8]| {
+        connections.features.owner(StreamKind::Control, kind)?.on_control(link, peer, kind, body)
+    };
+    loop {
+        while let Some(frame) = next_frame(reader, on_other)? {
+            match frame {
+                Incoming::Heartbeat(Heartbeat::Ping(number)) => *pong.lock() = Some(number),
+                Incoming::Heartbeat(_) => return Err(frame.misplaced()),
+                Incoming::Routes(frame) => {
+                    if let Some(snapshot) = routes.on_frame(frame)? {
+                        take(connections, snapshot, pong, wake).await;
+                        routes.repeat_ack();
+                    }
+                }
+            }
+        }
+        wake.notify_one();
+        fill(connections, link, reader).await?;
+    }
+}
+
+/// Takes a table and tells the dialer meanwhile that this end lives, since its pings are not read.
+async fn take(connections: &Connections, snapshot: Snapshot, pong: &Mutex<Option<u64>>, wake: &Notify) {
+    let taking = connections.routing.on_snapshot(snapshot);
+    tokio::pin!(taking);
+    loop {
+        tokio::select! {
+            () = &mut taking => return,
+            () = tokio::time::sleep(connections.context.settings.heartbeat_interval) => {
+                pong.lock().get_or_insert(0);
+                wake.notify_one();
+            }
+        }
+    }
+}
+
+async fn write_answers(
+    mut routes: RouteResponder<'_>,
+    pong: &Mutex<Option<u64>>,
+    wake: &Notify,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> Result<Infallible, LinkError> {
+    let mut out = Vec::new();
+    loop {
+        out.clear();
+        let number = pong.lock().take();
+        if let Some(number) = number {
+            Heartbeat::Pong(number).encode(&mut out)?;
+        }
+        routes.encode_next(&mut out)?;
+        if !out.is_empty() {
+            writer.send(&out).await?;
+            continue;
+        }
+        if routes.is_busy() {
+            tokio::task::yield_now().await;
+            continue;
+        }
+        tokio::select! {
+            () = wake.notified() => {}
+            () = routes.woken() => {}
+        }
+    }
+}
+
+/// Takes the next complete frame out of what was read.
+///
+/// Frames other than heartbeats and routes go to `on_other` on the way.
+fn next_frame(
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    on_other: impl Fn(u8, &[u8]) -> Result<(), LinkError>,
+) -> Result<Option<Incoming>, LinkError> {
+    loop {
+        let bytes = reader.bytes();
+        let Some(len) = peek(bytes, CONTROL_FRAME_LEN_MAX)? else { return Ok(None) };
+        let Some(frame) = bytes.get(..len) else { return Ok(None) };
+        let (kind, body) = open(frame, CONTROL_FRAME_LEN_MAX)?;
+        let incoming = Incoming::decode(kind, body)?;
+        if incoming.is_none() {
+            on_other(kind, body)?;
+        }
+        reader.consume(len);
+        if incoming.is_some() {
+            return Ok(incoming);
+        }
+    }
+}
+
+/// The frames that travel in both directions of a control connection.
+enum Incoming {
+    Heartbeat(Heartbeat),
+    Routes(RouteFrame),
+}
+
+impl Incoming {
+    /// Returns `None` for a frame of another kind.
+    fn decode(kind: u8, body: &[u8]) -> Result<Option<Self>, FrameError> {
+        let is_among = |all: &[Kinds]| all.iter().any(|kinds| kinds.range.contains(&kind));
+        Ok(if is_among(heartbeat::KINDS) {
+            Some(Self::Heartbeat(Heartbeat::decode(kind, body)?))
+        } else if is_among(routing::frame::KINDS) {
+            Some(Self::Routes(RouteFrame::decode(kind, body)?))
+        } else {
+            None
+        })
+    }
+
+    fn misplaced(&self) -> LinkError {
+        LinkError::Misplaced(match self {
+            Self::Heartbeat(Heartbeat::Ping(_)) => "ping",
+            Self::Heartbeat(Heartbeat::Pong(_)) => "pong",
+            Self::Routes(frame) => frame.name(),
+        })
+    }
+}
+
+/// Reads more. Both ends of a control stream hear of each other at every heartbeat, so silence is a fault.
+async fn fill(
+    connections: &Connections,
+    link: &Link,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+) -> Result<(), LinkError> {
+    timeout(connections.context.settings.dead_after, reader.fill())
+        .await
+        .map_err(|_| LinkError::Silent)??;
+    connections.membership.on_sign(link.peer);
+    Ok(())
+}
+
+async fn send(
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+    frame: impl ControlFrame,
+) -> Result<(), LinkError> {
+    let mut out = Vec::new();
+    frame.encode(&mut out)?;
+    Ok(writer.send(&out).await?)
+}

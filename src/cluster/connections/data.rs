@@ -1,0 +1,276 @@
+//! The data stream: publishes from its dialer, cumulative acknowledgements from the other end.
+//!
+//! The dialer's outbox numbers the publishes; the opening of a connection says which number comes first, and
+//! from there both ends count. The other end remembers the last number that it took, skips what it has, and
+//! so nothing is lost or taken twice when a connection breaks and its successor starts a little earlier.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
+
+use super::Connections;
+use crate::cluster::feature::Feature;
+use crate::cluster::forwarding::frame::{ForwardData, Kept, encode_data_ack};
+use crate::cluster::forwarding::peer_queue::PeerQueue;
+use crate::cluster::frame::publish::PUBLISH;
+use crate::cluster::frame::{DATA_FRAME_LEN_MAX, FrameError, open, peek};
+use crate::cluster::intake::Intake;
+use crate::cluster::link::handshake::{Hello, StreamKind};
+use crate::cluster::link::stream::{Reader, Writer};
+use crate::cluster::link::{Link, LinkError};
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+
+const OPENING_BYTES: usize = 16;
+/// How often a node with a full disk looks whether the peer can send again what had to wait.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
+/// How often a node whose disk is slower than its peers looks whether it may read on.
+const SLOW_DISK_PAUSE: Duration = Duration::from_millis(5);
+
+/// What a dialed data connection says first: the numbering of the outbox, and the number of the first frame.
+pub(super) fn opening(link: &Link) -> Vec<u8> {
+    if seeded_bugs::has(Bug::NoResend) {
+        link.outbox.with(|buffer| buffer.clear());
+    }
+    let first = link.outbox.with(|buffer| buffer.rewind());
+    let mut opening = Vec::with_capacity(OPENING_BYTES);
+    opening.extend_from_slice(&link.numbering().to_be_bytes());
+    opening.extend_from_slice(&first.to_be_bytes());
+    opening
+}
+
+/// Runs a data connection that this node dialed, to its end.
+pub(super) async fn run_dialed(
+    connections: &Connections,
+    link: &Arc<Link>,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> LinkError {
+    tokio::select! {
+        Err(error) = read_acks(connections, link, reader) => error,
+        Err(error) = write_publishes(connections, link, writer) => error,
+    }
+}
+
+async fn write_publishes(
+    connections: &Connections,
+    link: &Link,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> Result<Infallible, LinkError> {
+    loop {
+        let chunk = link.outbox.with(|buffer| buffer.take());
+        if let Some(chunk) = &chunk {
+            writer.send(chunk).await?;
+        }
+        if link.outbox.with(|buffer| buffer.is_cut()) {
+            return Err(LinkError::Cut);
+        }
+        // After each chunk: there may be no end of publishes.
+        let has_answered =
+            connections.features.iter().fold(false, |any, feature| feature.write_data(link) | any);
+        match (chunk, has_answered) {
+            (Some(_), false) => {}
+            (_, true) => tokio::task::yield_now().await, // Others have their turn in between.
+            (None, false) => link.outbox.woken().await,
+        }
+    }
+}
+
+async fn read_acks(
+    connections: &Connections,
+    link: &Link,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+) -> Result<Infallible, LinkError> {
+    let mut is_greeted = false;
+    loop {
+        while let Some(len) = complete_frame(reader)? {
+            let (kind, body) = open(&reader.bytes()[..len], DATA_FRAME_LEN_MAX)?;
+            let through = match ForwardData::decode(kind, body) {
+                Ok(ForwardData::Ack(through)) => through,
+                Ok(ForwardData::Kept(kept)) => {
+                    reader.consume(len);
+                    connections.forwarding.on_kept(link, kept, !std::mem::replace(&mut is_greeted, true));
+                    continue;
+                }
+                Ok(_) | Err(FrameError::Kind(_)) => {
+                    return Err(connections.features.misplaced(StreamKind::Data, kind));
+                }
+                Err(error) => return Err(error.into()),
+            };
+            reader.consume(len);
+            let gone = link.outbox.with(|buffer| buffer.on_ack(through).map(|()| buffer.gone()))?;
+            link.arrived.reach(gone);
+            connections.features.iter().for_each(|feature| feature.on_data_acked());
+            link.outbox.congestion.on_sign();
+            connections.forwarding.relieve(link);
+            if connections.features.iter().any(|feature| feature.has_data(link)) {
+                link.outbox.wake(); // There may be room for more of it.
+            }
+        }
+        let (waiting_for, first_bytes) =
+            link.outbox.with(|buffer| (buffer.awaits_ack().then(|| buffer.gone()), buffer.first_bytes()));
+        // The connection may be stuck while the control stream is not; what waits is then better off on a new one.
+        let patience = connections.forwarding.patience(first_bytes);
+        tokio::select! {
+            filled = reader.fill() => {
+                filled?;
+                connections.membership.on_sign(link.peer);
+            }
+            () = tokio::time::sleep(patience) => {
+                let still = link.outbox.with(|buffer| buffer.awaits_ack().then(|| buffer.gone()));
+                // Nothing is sent before the peer has said how far it has got.
+                if !is_greeted || still.is_some() && still == waiting_for {
+                    return Err(LinkError::Silent);
+                }
+            }
+        }
+    }
+}
+
+/// Runs a data connection that the peer dialed, to its end.
+pub(super) async fn run_accepted(
+    connections: &Connections,
+    link: &Arc<Link>,
+    peer: &Hello,
+    opening: &[u8],
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> LinkError {
+    let Some((numbering, first)) = parse_opening(opening) else { return LinkError::Misplaced("opening") };
+    let Some(inbound) = connections.context.inbound() else { return LinkError::Silent };
+    let mut received = link.take_received(numbering).await;
+    // What is before the first was taken, or dropped over there.
+    link.set_taken(numbering, received.through.max(first - 1));
+    let intake =
+        Intake::new(&connections.context, link, inbound.as_ref(), peer, &mut received.through, first);
+    let (taken, wake) = (Progress::default(), Notify::new());
+    tokio::select! {
+        Err(error) = read_publishes(connections, intake, numbering, &taken, &wake, reader) => error,
+        Err(error) = write_acks(&taken, &wake, &link.queue, writer) => error,
+    }
+}
+
+fn parse_opening(opening: &[u8]) -> Option<(u64, u64)> {
+    let (numbering, first) = opening.split_first_chunk::<8>()?;
+    let first = u64::from_be_bytes(first.try_into().ok()?);
+    (0 < first).then(|| (u64::from_be_bytes(*numbering), first))
+}
+
+/// What a connection has brought.
+#[derive(Default)]
+struct Progress {
+    /// The number of the last frame that was taken.
+    through: AtomicU64,
+    /// A long frame is on its way, and the other end is to hear that this one lives.
+    is_arriving: AtomicBool,
+}
+
+async fn read_publishes(
+    connections: &Connections,
+    mut intake: Intake<'_>,
+    numbering: u64,
+    taken: &Progress,
+    wake: &Notify,
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+) -> Result<Infallible, LinkError> {
+    let pause = connections.context.settings.heartbeat_interval;
+    let mut said_at = now();
+    loop {
+        let before = intake.number();
+        while let Some(len) = complete_frame(reader)? {
+            let (kind, body) = open(&reader.bytes()[..len], DATA_FRAME_LEN_MAX)?;
+            match kind {
+                // The hot path is a direct call.
+                PUBLISH => connections.forwarding.on_data(&mut intake, kind, body)?,
+                _ => connections.features.owner(StreamKind::Data, kind)?.on_data(&mut intake, kind, body)?,
+            }
+            reader.consume(len);
+        }
+        if before < intake.number() {
+            intake.end_burst();
+            intake.link.set_taken(numbering, intake.through());
+            connections.features.iter().for_each(|feature| feature.on_data_taken());
+            taken.through.store(intake.number(), Ordering::Release);
+            wake.notify_one();
+            said_at = now();
+        } else if !reader.bytes().is_empty() && said_at + pause <= now() {
+            taken.say_arriving(wake);
+            said_at = now();
+            connections
+                .features
+                .iter()
+                .for_each(|feature| feature.on_data_arriving(said_at, intake.from.node));
+        }
+        let is_behind = intake.inbound.is_behind();
+        tokio::select! {
+            filled = reader.fill(), if !is_behind => {
+                filled?;
+            }
+            () = tokio::time::sleep(SLOW_DISK_PAUSE), if is_behind => {
+                if said_at + pause <= now() {
+                    taken.say_arriving(wake);
+                    said_at = now();
+                }
+                continue;
+            }
+            () = tokio::time::sleep(FULL_DISK_PAUSE), if intake.has_refused() => {
+                if !intake.is_disk_full() {
+                    return Err(LinkError::Refused);
+                }
+                continue;
+            }
+        }
+        connections.membership.on_sign(intake.from.node);
+    }
+}
+
+async fn write_acks(
+    taken: &Progress,
+    wake: &Notify,
+    queue: &PeerQueue,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+) -> Result<Infallible, LinkError> {
+    let (mut acked, mut told) = (0, None);
+    let mut out = Vec::new();
+    loop {
+        out.clear();
+        let through = taken.through.load(Ordering::Acquire);
+        if acked < through || taken.is_arriving.swap(false, Ordering::AcqRel) {
+            acked = through;
+            encode_data_ack(through, &mut out);
+        }
+        // First of all, too: the other end begins from there.
+
+        let (taken, kept) = queue.standing();
+        if told != Some(kept) {
+            told = Some(kept);
+            Kept { taken, kept }.encode(&mut out);
+        }
+        if !out.is_empty() {
+            writer.send(&out).await?;
+        }
+
+        tokio::select! {
+            () = wake.notified() => {}
+            () = queue.bell.notified() => {}
+        }
+    }
+}
+
+/// The length of the frame that was read completely.
+fn complete_frame(reader: &Reader<impl AsyncRead + Unpin>) -> Result<Option<usize>, LinkError> {
+    let bytes = reader.bytes();
+    Ok(peek(bytes, DATA_FRAME_LEN_MAX)?.filter(|len| *len <= bytes.len()))
+}
+
+impl Progress {
+    /// Lets the other end hear that this one lives, though there is nothing to acknowledge.
+    fn say_arriving(&self, wake: &Notify) {
+        self.is_arriving.store(true, Ordering::Release);
+        wake.notify_one();
+    }
+}

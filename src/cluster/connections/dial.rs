@@ -1,0 +1,158 @@
+//! Keeps one dialed connection to a peer up: dial, prove, run, and again after a pause.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tracing::{debug, info};
+
+use super::{Connections, control, data};
+use crate::cluster::link::handshake::{Opened, StreamKind, dial};
+use crate::cluster::link::probe::DialError;
+use crate::cluster::link::stream::{Reader, Writer};
+use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
+use crate::net::backoff::Backoff;
+use crate::net::clock::now;
+use crate::net::mesh::{TcpStream, shows_nobody};
+use crate::net::names;
+
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// A connection that lasted so long was a success. One that the peer closes at once, because it does not want this node,
+/// is none: what follows it is like what follows an attempt that failed.
+const SUCCESS_MIN: Duration = Duration::from_secs(1);
+
+/// Runs until the link stops.
+pub(super) async fn run(connections: Arc<Connections>, link: Arc<Link>, kind: StreamKind) {
+    tokio::select! {
+        () = keep_up(&connections, &link, kind) => {}
+        () = link.stopped() => {}
+    }
+}
+
+async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) {
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, rand::random());
+    let mut address = link.watch_address();
+    let mut last_error = String::new();
+    let mut was_wanted = false;
+    loop {
+        let is_over = was_wanted && address.borrow_and_update().is_none();
+        if kind == StreamKind::Data && is_over {
+            // The peer left, and what it took until its connection ended is all that it will take.
+            connections.give_up_outbox(link.peer);
+            connections.forwarding.on_life_over(link);
+        }
+        // The sender lives in the link itself, so it cannot be gone.
+        let Ok(wanted) = address.wait_for(Option::is_some).await.map(|wanted| wanted.clone()) else { return };
+        let Some(wanted) = wanted else { continue };
+        address.mark_unchanged();
+        was_wanted = true;
+        let mut is_nobody_there = false;
+        let error = match connect(connections, link, kind, &wanted).await {
+            Ok((opened, stream)) => {
+                let began = now();
+                let error = run_connection(connections, link, opened, stream).await;
+                if kind == StreamKind::Data {
+                    connections.forwarding.close_spool(link);
+                }
+                debug!(peer = %link.peer.short(), ?kind, %error, "link ended");
+                if SUCCESS_MIN <= now().saturating_duration_since(began) {
+                    backoff.reset();
+                    last_error.clear();
+                }
+                error
+            }
+            Err(error) => {
+                is_nobody_there = matches!(&error, DialError::Connect(error) if shows_nobody(error));
+                error.to_string()
+            }
+        };
+        if kind == StreamKind::Control {
+            connections.on_link_down(link.peer, error.clone(), is_nobody_there);
+        }
+        if error != last_error {
+            info!(peer = %link.peer.short(), address = %wanted, ?kind, %error, "no link");
+            last_error = error;
+        }
+        let hurried = async {
+            match kind {
+                StreamKind::Control => link.hurried().await,
+                StreamKind::Data => std::future::pending().await,
+            }
+            tokio::time::sleep(PAUSE_MIN).await;
+        };
+        tokio::select! {
+            () = tokio::time::sleep(backoff.next_pause()) => {}
+            () = hurried => {}
+            _ = address.changed() => backoff.reset(),
+        }
+    }
+}
+
+async fn connect(
+    connections: &Connections,
+    link: &Link,
+    kind: StreamKind,
+    address: &str,
+) -> Result<(Opened, TcpStream), DialError> {
+    let result = timeout(HANDSHAKE_MAX, async {
+        let mut stream = names::connect(address, TcpStream::connect).await?;
+        stream.set_nodelay(true)?;
+        let opening = match kind {
+            StreamKind::Control => Vec::new(),
+            StreamKind::Data => data::opening(link),
+        };
+        let own = connections.context.credentials.on(stream.local_addr()?, stream.peer_addr()?);
+        let opened = dial(&mut stream, kind, &own, link.peer, &opening).await?;
+        Ok::<_, DialError>((opened, stream))
+    });
+    let (opened, stream) = match result.await {
+        Err(_) => Err(DialError::Timeout),
+        Ok(result) => result,
+    }
+    .inspect_err(|error| {
+        if let DialError::Handshake(error) = error
+            && let Some(reason) = error.reason()
+        {
+            connections.context.count_rejected(reason);
+        }
+    })?;
+    if !connections.on_hello(&opened.peer) {
+        return Err(DialError::OlderLife);
+    }
+    link.agreed_on(opened.version);
+    Ok((opened, stream))
+}
+
+async fn run_connection(
+    connections: &Connections,
+    link: &Arc<Link>,
+    opened: Opened,
+    stream: TcpStream,
+) -> String {
+    let life = link.life();
+    let (read_half, write_half) = stream.into_split();
+    let mut reader = Reader::new(read_half, opened.opener);
+    let mut writer = Writer::new(write_half, opened.sealer);
+    let ended = async {
+        match opened.kind {
+            StreamKind::Control => {
+                control::run_dialed(connections, link, &opened.peer, &mut reader, &mut writer).await
+            }
+            StreamKind::Data => data::run_dialed(connections, link, &mut reader, &mut writer).await,
+        }
+    };
+    let error = tokio::select! {
+        error = ended => error,
+        () = life.cancelled() => return "the peer's life ended".to_owned(),
+    };
+    report(connections, &error)
+}
+
+/// Counts what was the peer's fault.
+pub(super) fn report(connections: &Connections, error: &LinkError) -> String {
+    if let Some(reason) = error.reason() {
+        connections.context.count_rejected(reason);
+    }
+    error.to_string()
+}

@@ -1,0 +1,124 @@
+//! The tasks that dial, accept and run the connections of links.
+//!
+//! Membership, routing and forwarding shape the two streams, and are called directly. Every other feature is known here only as an
+//! entry of the list of features.
+
+pub(super) mod accept;
+mod control;
+mod data;
+mod dial;
+
+use std::sync::Arc;
+
+use tracing::warn;
+
+use super::context::Context;
+use super::feature::{Feature, Features};
+use super::forwarding::driver::ForwardingDriver;
+use super::link::Link;
+use super::link::handshake::{Hello, StreamKind};
+use super::membership::driver::MembershipDriver;
+use super::node_id::NodeId;
+use super::routing::driver::RoutingDriver;
+use super::routing::table::Digest;
+use crate::metrics::DropReason;
+use crate::net::clock::now;
+
+/// The features that the connections of all links serve.
+pub(super) struct Connections {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    routing: Arc<RoutingDriver>,
+    forwarding: Arc<ForwardingDriver>,
+    features: Features,
+}
+
+impl Connections {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        routing: &Arc<RoutingDriver>,
+        forwarding: &Arc<ForwardingDriver>,
+        features: Vec<Arc<dyn Feature>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            routing: Arc::clone(routing),
+            forwarding: Arc::clone(forwarding),
+            features: Features::new(features, context.credentials.hello.features),
+        })
+    }
+
+    /// Starts the two tasks that keep the dialed connections up.
+    pub(super) fn connect(self: &Arc<Self>, link: &Arc<Link>) {
+        for (name, kind) in [("mesh-control", StreamKind::Control), ("mesh-data", StreamKind::Data)] {
+            self.context.tasks.spawn(name, dial::run(Arc::clone(self), Arc::clone(link), kind));
+        }
+    }
+
+    /// Drops what waits for a peer that is not coming back soon.
+    pub(super) fn give_up_outbox(&self, peer: NodeId) {
+        if let Some(link) = self.context.links.get(peer) {
+            self.drop_buffered(&link);
+        }
+    }
+
+    pub(super) fn drop_buffered(&self, link: &Link) {
+        let (had_frames, dropped) = link.outbox.with(|buffer| (0 < buffer.unacked(), buffer.give_up()));
+        link.arrived.reach(link.outbox.with(|buffer| buffer.gone()));
+        link.outbox.wake();
+        self.forwarding.relieve(link);
+        if had_frames {
+            self.features.iter().for_each(|feature| feature.on_data_lost(link));
+            self.forwarding.on_spooled_lost(link);
+        }
+        if 0 < dropped {
+            warn!(peer = %link.peer.short(), messages = dropped, "unacknowledged messages given up");
+            self.context.metrics.dropped(DropReason::PeerDown).inc_by(dropped);
+        }
+    }
+
+    /// A node proved itself. False when it is not to be talked to.
+    fn on_hello(&self, hello: &Hello) -> bool {
+        let is_welcome = self.membership.change_peers(|peers, events| {
+            peers.on_hello(now(), hello.node, hello.incarnation, &hello.name, events)
+        });
+        if is_welcome && !self.context.links.get_or_create(hello.node).note_features(hello.features) {
+            // Its new life is of an older version, which would not take them.
+            self.give_up_outbox(hello.node);
+        }
+        if is_welcome {
+            self.features.iter().for_each(|feature| feature.on_handshake(hello.node));
+        }
+        is_welcome
+    }
+
+    /// The dialed control stream is up, and the peer says this of its own routes.
+    fn on_link_up(&self, peer: NodeId, claim: Digest) {
+        let ours = self.routing.own_digest().position;
+        self.membership.change_peers(|peers, _| peers.on_link_up(peer, ours));
+        self.routing.on_peer_linked(peer);
+        self.features.iter().for_each(|feature| feature.on_control_up(peer));
+        self.routing.on_claim(peer, claim);
+    }
+
+    /// The dialed control stream ended, or could not be made; when `is_nobody_there`, because no process listens where
+    /// the peer was.
+    fn on_link_down(&self, peer: NodeId, error: String, is_nobody_there: bool) {
+        self.membership.change_peers(|peers, _| {
+            peers.on_link_down(now(), peer, error);
+            peers.on_dialed(peer, is_nobody_there);
+        });
+        if is_nobody_there {
+            self.features.iter().for_each(|feature| feature.on_nobody_there(peer));
+        }
+        self.features.iter().for_each(|feature| feature.on_control_down(peer));
+        self.routing.on_peer_unlinked(peer);
+    }
+
+    #[cfg(test)]
+    pub(super) fn features(&self) -> &Features {
+        &self.features
+    }
+}

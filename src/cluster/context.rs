@@ -1,0 +1,231 @@
+//! The context of all features: identity, settings, metrics, tasks, the clock of stamps, and the links. It calls no feature.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::forwarding::peer_queue::SpoolStore;
+use super::forwarding::peer_queues::PeerQueues;
+use super::inbound::Inbound;
+use super::link::handshake::Credentials;
+use super::link::table::{Connect, Links};
+use super::node_id::NodeId;
+use super::settings::{Identity, Settings};
+use super::stamp::{Stamp, StampClock, TooFarAhead};
+use super::takeover::sessions::Sessions;
+use crate::message::MessageId;
+use crate::metrics::{Metrics, ReasonLabel};
+use crate::net::clock::{now, unix_ms};
+use crate::tasks::Tasks;
+
+/// The pause between two warnings about strangers.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long after its start a node may wait for the retained messages before it is ready without all of them.
+const JOIN_MAX: Duration = Duration::from_secs(30);
+
+/// From here on the log says that a node's clock is ahead.
+const SKEW_MAX: Duration = Duration::from_secs(60);
+/// What is wrong with a peer that sends times which are not kept.
+const AHEAD_ADVICE: &str = "times that it sends are more than a year ahead, and what has them is not taken: set its clock, then restart \
+                            it";
+
+/// The parts of a node that every feature of the cluster uses.
+pub struct Context {
+    pub(super) settings: Settings,
+    pub(super) identity: Identity,
+    pub(super) credentials: Credentials,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) tasks: Tasks,
+    /// Cancelled when this cluster stops, also without the rest of the node.
+    pub(super) stop: CancellationToken,
+    pub(super) links: Links,
+    pub(super) queues: Arc<PeerQueues>,
+    inbound: OnceLock<Arc<dyn Inbound>>,
+    /// Orders what this node writes among what it has heard of.
+    stamps: StampClock,
+    message_seq: AtomicU64,
+    warned_at: Mutex<Option<Instant>>,
+    started_at: OnceLock<Instant>,
+}
+
+impl Context {
+    pub(super) fn new(
+        settings: Settings,
+        identity: Identity,
+        credentials: Credentials,
+        tasks: Tasks,
+        metrics: Arc<Metrics>,
+        connect: Connect,
+    ) -> Arc<Self> {
+        let stop = tasks.stopping().child_token();
+        let queues =
+            Arc::new(PeerQueues::new(identity.incarnation, settings.spool_bytes_max, Arc::clone(&metrics)));
+        let links = Links::new(
+            Arc::clone(&queues),
+            settings.link_buffer_bytes,
+            Arc::clone(&metrics),
+            stop.clone(),
+            connect,
+        );
+        Arc::new(Self {
+            stamps: StampClock::new(identity.id),
+            settings,
+            identity,
+            credentials,
+            metrics,
+            tasks,
+            stop,
+            links,
+            queues,
+            inbound: OnceLock::new(),
+            message_seq: AtomicU64::new(0),
+            warned_at: Mutex::default(),
+            started_at: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn me(&self) -> NodeId {
+        self.identity.id
+    }
+
+    /// Begins to join the others. Whatever the node did before, such as reading its store, takes nothing off the time for
+    /// that.
+    pub(super) fn start_joining(&self, inbound: Arc<dyn Inbound>) {
+        self.started_at.get_or_init(now);
+        // Nobody else sets it, and this runs once.
+        let _ = self.inbound.set(inbound);
+    }
+
+    /// For how long this node has been there for the others.
+    pub(super) fn age(&self) -> Duration {
+        self.started_at.get().map_or(Duration::ZERO, |at| now().saturating_duration_since(*at))
+    }
+
+    /// Whether seeds have had their time to answer.
+    pub(super) fn is_grace_over(&self) -> bool {
+        self.settings.join_grace <= self.age()
+    }
+
+    /// Whether the time is over that a node that joins may wait for the retained messages.
+    pub(super) fn is_join_over(&self) -> bool {
+        JOIN_MAX <= self.age()
+    }
+
+    /// The broker, once the cluster has started.
+    pub(super) fn inbound(&self) -> Option<&Arc<dyn Inbound>> {
+        self.inbound.get()
+    }
+
+    pub(super) fn spool_store(&self) -> Option<&dyn SpoolStore> {
+        self.inbound.get().and_then(|inbound| inbound.spool_store())
+    }
+
+    pub(super) fn with_sessions<T>(&self, act: impl FnOnce(&dyn Sessions) -> T) -> Option<T> {
+        self.inbound.get().and_then(|inbound| inbound.sessions()).map(act)
+    }
+
+    /// Counts something that was refused.
+    pub(super) fn count_rejected(&self, reason: &'static str) {
+        self.metrics.cluster_rejected.get_or_create(&ReasonLabel { reason }).inc();
+    }
+
+    /// Whether it is time for another warning about strangers; they decide how often they come.
+    pub(super) fn may_warn(&self) -> bool {
+        let now = now();
+        let mut warned_at = self.warned_at.lock();
+        let may = warned_at.is_none_or(|last| WARNING_PAUSE <= now.saturating_duration_since(last));
+        if may {
+            *warned_at = Some(now);
+        }
+        may
+    }
+
+    /// The name of the next message that a client of this node publishes.
+    #[must_use]
+    pub fn name_message(&self) -> MessageId {
+        let Identity { id, incarnation, .. } = &self.identity;
+        MessageId { node: id.as_u128(), incarnation: *incarnation, seq: self.next_message_seq() }
+    }
+
+    pub(super) fn next_message_seq(&self) -> u64 {
+        self.message_seq.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// The number of messages that have got an id in this life.
+    pub(super) fn messages_named(&self) -> u64 {
+        self.message_seq.load(Ordering::Relaxed)
+    }
+
+    /// A stamp above every one that this node has given or seen.
+    #[must_use]
+    pub fn stamp(&self) -> Stamp {
+        self.stamps.stamp(unix_ms())
+    }
+
+    /// A stamp for an event that happened `ago` before now.
+    pub(super) fn stamp_from(&self, ago: Duration) -> Stamp {
+        self.stamps.stamp_from(unix_ms(), ago)
+    }
+
+    /// What this node writes from now on is above this stamp, which a peer has sent. False when it comes from a broken clock: whatever
+    /// has it is not to be kept.
+    pub(super) fn observe(&self, from: NodeId, stamp: Stamp) -> bool {
+        match self.stamps.observe(stamp, unix_ms()) {
+            Ok(ahead) => {
+                if SKEW_MAX < ahead && self.may_warn() {
+                    warn!(node = %from.short(), ?ahead, "the clock of a node is far ahead of this one's");
+                }
+                true
+            }
+            Err(TooFarAhead) => {
+                self.count_rejected("stamp");
+                if let Some(link) = self.links.get(from) {
+                    link.note_ahead();
+                }
+                if self.may_warn() {
+                    let written_by = stamp.node.short();
+                    warn!(node = %from.short(), %written_by, unix_ms = stamp.unix_ms(), "a node {AHEAD_ADVICE}");
+                }
+                false
+            }
+        }
+    }
+
+    /// A stamp of this node's earlier life, corrected if a broken clock has written it. Stamps are above it from now on.
+    ///
+    /// A stamp that this node's data directory has. One that is too far ahead was taken by an earlier release, or written while the
+    /// clock was wrong. When that was nobody knows, so it is older than everything else from now on.
+    #[must_use]
+    pub fn recover_stamp(&self, stamp: Stamp) -> Stamp {
+        match self.stamps.observe(stamp, unix_ms()) {
+            Ok(_) => stamp,
+            Err(TooFarAhead) => {
+                if self.may_warn() {
+                    let unix_ms = stamp.unix_ms();
+                    warn!(
+                        unix_ms,
+                        "times in the data directory are more than a year ahead: they are corrected"
+                    );
+                }
+                Stamp { time: 1, ..stamp }
+            }
+        }
+    }
+
+    /// Why times of a peer are not taken; empty when they are.
+    pub(super) fn clock_advice(&self, peer: NodeId) -> &'static str {
+        if self.links.get(peer).is_some_and(|link| link.is_ahead()) { AHEAD_ADVICE } else { "" }
+    }
+}
+
+/// Asks again and again until it is so.
+pub(super) async fn come_true(is_so: impl Fn() -> bool) {
+    while !is_so() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}

@@ -1,0 +1,214 @@
+//! The events that concern several features, and the order in which the features hear of them: a peer's change of state, a
+//! gossip round, a tick.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use super::Cluster;
+use super::admin::status::TWIN_OF_PEER_ADVICE;
+use super::membership::driver::PeerObserver;
+use super::membership::gossip::Member;
+use super::membership::peers::{Peer, PeerEvent, PeerState};
+use super::node_id::NodeId;
+use super::stamp::Stamp;
+use super::takeover::session_registry::driver::RegistryListener;
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+use crate::session::ClientId;
+
+/// How often what is due is looked for.
+const TICK: Duration = Duration::from_millis(20);
+
+/// How often it is looked for what is still on its way to sessions that have left.
+const FLUSH_MARKERS_PAUSE: Duration = Duration::from_millis(200);
+
+impl PeerObserver for Cluster {
+    fn on_peer(&self, event: PeerEvent) {
+        match event {
+            PeerEvent::Dial { peer, address } => self.context.links.get_or_create(peer).dial(address),
+            PeerEvent::Restarted { peer, incarnation } => {
+                info!(peer = %peer.short(), incarnation, "peer known");
+                self.context.links.get_or_create(peer).restart_connections();
+                self.takeover.on_peer_gone(peer, true);
+                self.shared.on_peer_restarted(peer);
+                self.forwarding.on_life_over(&self.context.links.get_or_create(peer));
+                self.context.links.get_or_create(peer).queue.spool().on_restarted();
+                self.wills.on_peer_ended(peer);
+                self.retained.on_peer_restarted(peer);
+                self.routing.on_peer_restarted(peer, incarnation);
+            }
+            PeerEvent::Counts { .. } => {} // The barriers know already.
+            PeerEvent::Live { peer } => {
+                info!(peer = %peer.short(), "peer live");
+                self.routing.set_live(peer, true);
+                self.routing.drop_offline_interest(peer);
+                if !self.context.links.get_or_create(peer).keeps_sessions() {
+                    self.routing.forget_wanted(peer, LogPosition::MAX);
+                }
+            }
+            PeerEvent::Back { peer } => {
+                info!(peer = %peer.short(), "peer back");
+                self.routing.set_live(peer, true);
+                self.wills.on_peer_back(peer);
+            }
+            PeerEvent::Down { peer } => {
+                warn!(peer = %peer.short(), "peer down");
+                self.routing.set_live(peer, false);
+                self.takeover.on_peer_gone(peer, false);
+                self.shared.on_peer_gone(peer);
+                self.wills.on_peer_down(peer);
+                self.connections.give_up_outbox(peer);
+                self.forwarding.on_peer_down(&self.context.links.get_or_create(peer));
+                self.context.links.get_or_create(peer).restart_connections();
+            }
+            PeerEvent::Left { peer } => {
+                info!(peer = %peer.short(), "peer left");
+                self.takeover.on_peer_gone(peer, true);
+                self.shared.on_peer_gone(peer);
+                self.wills.on_peer_left(peer);
+                self.routing.keep_offline_interest(peer);
+                self.routing.drop_routes(peer);
+                self.context.links.get_or_create(peer).hang_up();
+            }
+            PeerEvent::Replaced { peer } => {
+                info!(peer = %peer.short(), "peer replaced at its address");
+                self.on_ended(peer);
+                self.routing.drop_routes(peer);
+            }
+            PeerEvent::Expired { peer } => {
+                info!(peer = %peer.short(), "peer gone for so long that it is cleaned away");
+                self.on_ended(peer);
+                self.routing.drop_routes(peer);
+            }
+            PeerEvent::Parted { peer } => {
+                info!(peer = %peer.short(), "parted from a peer");
+                self.forwarding.on_parted(peer);
+                self.takeover.on_peer_gone(peer, true);
+                self.shared.on_peer_gone(peer);
+                self.wills.on_peer_left(peer);
+                self.remove_link(peer);
+                self.routing.forget_wanted(peer, LogPosition::MAX);
+                self.routing.drop_routes(peer);
+            }
+            PeerEvent::Disagrees { peer, kind } => {
+                warn!(peer = %peer.short(), kind = kind.as_str(), "gossip and link disagree: {}", kind.advice());
+            }
+            PeerEvent::Agrees { peer } => info!(peer = %peer.short(), "gossip and link agree again"),
+            PeerEvent::Twin { peer, address } => {
+                warn!(peer = %peer.short(), other = address, "{TWIN_OF_PEER_ADVICE}");
+            }
+            PeerEvent::Forgotten { peer, floor } => {
+                warn!(peer = %peer.short(), incarnation = floor, "node forgotten");
+                // Else a later life of it is here, and what that one does goes on.
+                if self.membership.with_peers(|peers| peers.get(peer).is_none()) {
+                    self.on_ended(peer);
+                }
+                self.routing.forget_lives(peer, floor);
+            }
+        }
+    }
+}
+
+impl RegistryListener for Cluster {
+    fn on_claim_seen(&self, client: &ClientId, epoch: Stamp, from: NodeId) {
+        self.wills.on_claim(client, epoch, from);
+    }
+
+    fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool) {
+        self.takeover.on_located(request, peers, is_done);
+    }
+}
+
+impl Cluster {
+    /// One look at everything, each gossip round.
+    pub(super) fn on_round(&self, members: &[Member]) {
+        let now = now();
+        let members = self.membership.on_members(now, members, || self.routing.returning());
+        self.routing.on_round(now, &members);
+        self.update_links();
+        self.retained.on_round(now);
+        self.membership.look_for_shared_names();
+        self.forwarding.show_queues();
+        self.routing.update_metrics();
+    }
+
+    /// Does what is due, until the cluster stops.
+    pub(super) async fn run_session_timer(&self) {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut looked_at = now();
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = self.publish_order.changed() => {
+                    self.publish_order.look_at_awaited_publishes();
+                    continue;
+                }
+                () = self.context.stop.cancelled() => return,
+            }
+            self.takeover.beat();
+            self.session_registry.on_tick();
+            self.wills.on_tick();
+            self.takeover.on_tick();
+            let is_time = looked_at + FLUSH_MARKERS_PAUSE <= now();
+            if is_time {
+                looked_at = now();
+                self.late_messages.hear_out();
+                self.publish_order.keep_checkpoints();
+            }
+            self.publish_order.look_at_awaited_publishes();
+            self.late_messages.on_tick(is_time);
+        }
+    }
+
+    /// This life of the peer is over for good, and what it did not say any more is lost with it.
+    pub(super) fn on_ended(&self, peer: NodeId) {
+        self.takeover.on_peer_gone(peer, true);
+        self.context.with_sessions(|sessions| sessions.on_heard_out(peer));
+        self.shared.on_peer_gone(peer);
+        self.wills.on_peer_ended(peer);
+        self.remove_link(peer);
+        self.forwarding.forget_queue(peer);
+        self.routing.drop_offline_interest(peer);
+        self.routing.forget_wanted(peer, LogPosition::MAX);
+    }
+
+    /// Events keep links and peers in step; this makes sure of it, whatever crossed whatever.
+    fn update_links(&self) {
+        // A link is made after its peer is known, so whoever is missing in this order is gone.
+        let linked: Vec<NodeId> = self.context.links.peers_where(|_| true);
+        let wanted: BTreeMap<NodeId, Option<String>> = self.membership.with_peers(|peers| {
+            let address = |peer: &Peer| {
+                let is_wanted = peer.state() != PeerState::Left && !peer.address.is_empty();
+                is_wanted.then(|| peer.address.clone())
+            };
+            peers.iter().map(|(id, peer)| (id, address(peer))).collect()
+        });
+        let offline = self.routing.offline_interest();
+        for stray in linked.into_iter().filter(|id| !wanted.contains_key(id) && !offline.contains(*id)) {
+            self.remove_link(stray);
+        }
+        for (peer, address) in wanted {
+            if let Some(address) = address {
+                self.context.links.get_or_create(peer).dial(address);
+            }
+        }
+    }
+
+    fn remove_link(&self, peer: NodeId) {
+        let link = self.context.links.remove(peer);
+        let index = self.routing.table().index(peer);
+        if let Some(index) = index {
+            self.context.links.place(index, None);
+        }
+        if let Some(link) = link {
+            link.stop();
+            link.outbox.with(|buffer| buffer.close());
+            self.connections.drop_buffered(&link);
+        }
+        self.retained.on_link_gone(peer);
+        self.routing.on_link_gone(peer);
+    }
+}

@@ -1,0 +1,359 @@
+//! Forwarding: one copy of a publish for each peer that has a matching route.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::ForwardingDriver;
+use crate::cluster::forwarding::outbox::Claim;
+use crate::cluster::forwarding::spool::Purpose;
+use crate::cluster::frame::FrameError;
+use crate::cluster::frame::publish::Publish;
+use crate::cluster::link::Link;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::retained::frame::{Retain, RetainMoved};
+use crate::cluster::routing::table::NodeSet;
+use crate::cluster::shared::RemoteGroup;
+use crate::cluster::stamp::Stamp;
+use crate::message::{DurabilityWait, MessageId, Publication, Qos};
+use crate::metrics::{DropReason, Metrics};
+use crate::net::clock::now;
+use crate::topic::TopicRef;
+
+/// Topics of this level belong to one node and are never forwarded.
+pub(in crate::cluster) const SYS_PREFIX: &str = "$SYS/";
+
+/// The links that got something since the last flush, and memory that forwarding uses again and again.
+#[derive(Default)]
+pub struct Touched {
+    links: SmallVec<[Arc<Link>; 4]>,
+    /// Copies since then.
+    copies: u64,
+    /// The groups with members elsewhere that the last forwarded message matches.
+    groups: Vec<RemoteGroup>,
+    nodes: NodeSet,
+    /// Those where persistent sessions want it, live or not.
+    durable: NodeSet,
+    /// Those that have left, and want it for persistent sessions when they are back.
+    offline: SmallVec<[NodeId; 2]>,
+    /// What has to be safe elsewhere before the message is acknowledged.
+    durability_wait: DurabilityWait,
+    /// Every live node, whatever its routes.
+    live: NodeSet,
+    /// How much room there is for its messages.
+    pub(in crate::cluster) claim: Claim,
+    frame: Vec<u8>,
+    retain_frame: Vec<u8>,
+    moved_frame: Vec<u8>,
+}
+
+/// A frame buffer that grew beyond this for one large message is given back.
+const FRAME_BYTES_KEPT_MAX: usize = 64 * 1_024;
+
+impl Touched {
+    /// Nothing is touched yet.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Counts the copies, and lets each link send.
+    pub(in crate::cluster) fn flush(&mut self, metrics: &Metrics) {
+        if 0 < self.copies {
+            metrics.messages_forwarded.inc_by(std::mem::take(&mut self.copies));
+        }
+        for link in self.links.drain(..) {
+            link.outbox.wake();
+        }
+    }
+
+    pub(in crate::cluster) fn touch(&mut self, link: &Arc<Link>) {
+        if !self.links.iter().any(|known| Arc::ptr_eq(known, link)) {
+            self.links.push(Arc::clone(link));
+        }
+    }
+
+    /// From now on room is made for each message: its publisher has waited while a link was too full, or it takes this node's
+    /// memory already.
+    pub fn promise_room(&mut self) {
+        self.claim = Claim::Promised;
+    }
+
+    /// What has to be safe before the message that was forwarded last is acknowledged.
+    pub(in crate::cluster) fn durability_wait(&mut self) -> &mut DurabilityWait {
+        &mut self.durability_wait
+    }
+
+    fn give_back_memory(&mut self) {
+        for frame in [&mut self.frame, &mut self.retain_frame] {
+            if FRAME_BYTES_KEPT_MAX < frame.capacity() {
+                *frame = Vec::new();
+            }
+        }
+    }
+
+    /// The groups that match the message that was forwarded last and have members at other nodes. They were not given
+    /// anything.
+    #[must_use]
+    pub fn take_groups(&mut self) -> Vec<RemoteGroup> {
+        std::mem::take(&mut self.groups)
+    }
+
+    /// What has to be safe at other nodes before the message that was forwarded last is acknowledged.
+    #[must_use]
+    pub fn take_durability_wait(&mut self) -> DurabilityWait {
+        std::mem::take(&mut self.durability_wait)
+    }
+
+    /// Whether [`ForwardingDriver::flush`] has nothing to do.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.links.is_empty() && self.copies == 0
+    }
+}
+
+impl ForwardingDriver {
+    /// Buffers one copy for each live peer with a matching route and remembers whom it touched. Returns the
+    /// number of copies. `$SYS` is never forwarded.
+    pub fn forward(&self, id: MessageId, publication: &Publication<'_>, touched: &mut Touched) -> usize {
+        if publication.topic.as_str().starts_with(SYS_PREFIX) {
+            return 0;
+        }
+        self.look_up(publication, touched);
+        touched.live.clear();
+        if touched.nodes.is_empty() && touched.durable.is_empty() && touched.offline.is_empty() {
+            return 0;
+        }
+        // An expired message is not forwarded, and nobody misses it [MQTT5-3.3.2-5].
+        let Ok(frame) = Publish::new(id.seq, publication, now) else { return 0 };
+        touched.frame.clear();
+        let links = self.context.links.by_index();
+        let (mut copies, _) = self.spool_all(id, publication, &Purpose::Deliver, &links, touched);
+        let mut dropped = 0;
+        let nodes = std::mem::take(&mut touched.nodes);
+        for node in nodes.iter() {
+            let Some(Some(link)) = links.get(node.index()) else { continue };
+            if touched.frame.is_empty() {
+                // What cannot be encoded stays empty, and counts as too long for every link.
+                let _: Result<(), FrameError> = frame.encode(&mut touched.frame);
+            }
+            if touched.frame.is_empty() || link.outbox.push(&touched.frame, touched.claim).is_err() {
+                link.outbox.congestion.on_dropped();
+                dropped += 1;
+                continue;
+            }
+            copies += 1;
+            touched.touch(link);
+        }
+        touched.nodes = nodes;
+        touched.give_back_memory();
+        self.count_forwarded(copies, dropped, touched);
+        copies
+    }
+
+    /// Finds the nodes that want a message, and those among them where persistent sessions do, even if they are away. What
+    /// has QoS 0 is kept for nobody.
+    fn look_up(&self, publication: &Publication<'_>, touched: &mut Touched) {
+        touched.nodes.clear();
+        touched.durable.clear();
+        touched.offline.clear();
+        touched.durability_wait = DurabilityWait::default();
+        let is_shared =
+            self.routing.table().nodes(publication.topic, &mut touched.nodes, &mut touched.durable);
+        let may_wait = || publication.qos != Qos::AtMostOnce && self.routing.offline_interest().has_groups();
+        touched.groups = match is_shared || may_wait() {
+            true => self.routing.remote_groups(publication.topic, publication.qos),
+            false => Vec::new(),
+        };
+        if publication.qos == Qos::AtMostOnce {
+            touched.durable.clear();
+            return;
+        }
+        let offline = self.routing.offline_interest();
+        if offline.is_empty() {
+            return;
+        }
+        for peer in offline.peers(publication.topic) {
+            // It may be just back, with a part of its routes.
+            match self.routing.table().index(peer) {
+                Some(node) if touched.nodes.contains(node) => _ = touched.durable.insert(node),
+                Some(node) if touched.durable.contains(node) => {}
+                _ => touched.offline.push(peer),
+            }
+        }
+    }
+
+    /// Sees to the nodes that have to keep the message, and takes them out of those that are to be sent it: those that want it,
+    /// and the live ones, which keep what is retained. Returns how many copies were made, and how many of them are wanted.
+    fn spool_all(
+        &self,
+        id: MessageId,
+        publication: &Publication<'_>,
+        purpose: &Purpose,
+        links: &[Option<Arc<Link>>],
+        touched: &mut Touched,
+    ) -> (usize, usize) {
+        // Where each node keeps its own, the others only hear of it.
+        let keeping = touched.live.iter().filter(|_| !self.context.settings.retained_fetch);
+        for node in touched.nodes.iter().chain(keeping) {
+            // What follows messages that wait has to stay behind them, whoever wants it, and whatever its QoS.
+            let link = links.get(node.index()).and_then(Option::as_ref);
+            if link.is_some_and(|link| link.queue.is_behind()) {
+                touched.durable.insert(node);
+            }
+        }
+        let (mut copies, mut wanted, mut message) = (0, 0, None);
+        let durable = std::mem::take(&mut touched.durable);
+        for node in durable.iter() {
+            let Some(Some(link)) = links.get(node.index()) else { continue };
+            let is_wanted = touched.nodes.contains(node);
+            let is_live = is_wanted || touched.live.contains(node);
+
+            touched.nodes.remove(node);
+            let message = message.get_or_insert_with(|| publication.to_message());
+            let claim = is_live.then_some(touched.claim);
+            if self.spool(link, id, purpose.clone(), message, claim, &mut touched.durability_wait) {
+                copies += 1;
+                wanted += usize::from(is_wanted || !is_live);
+                touched.touch(link);
+            } else if is_wanted && !link.queue.is_behind() {
+                // The peer has all of them and cannot keep them, perhaps because of its disk: its clients get this one, too.
+                touched.nodes.insert(node);
+            } else {
+                link.queue.congestion.on_dropped();
+                self.context.metrics.dropped(DropReason::SpoolFull).inc();
+            }
+        }
+        touched.durable = durable;
+        for peer in std::mem::take(&mut touched.offline) {
+            let link = self.context.links.get_or_create(peer);
+            let message = message.get_or_insert_with(|| publication.to_message());
+            if self.spool(&link, id, purpose.clone(), message, None, &mut touched.durability_wait) {
+                (copies, wanted) = (copies + 1, wanted + 1);
+            } else {
+                link.queue.congestion.on_dropped();
+                self.context.metrics.dropped(DropReason::SpoolFull).inc();
+            }
+        }
+        (copies, wanted)
+    }
+
+    /// Whether this node's disk has to keep a message of this topic for persistent sessions at peers: because they are away, or at
+    /// QoS 2 in any case.
+    #[must_use]
+    pub fn needs_disk(&self, topic: TopicRef<'_>, qos: Qos) -> bool {
+        let (mut live, mut durable) = (NodeSet::new(), NodeSet::new());
+        self.routing.table().nodes(topic, &mut live, &mut durable);
+        let is_for_disk = |node| qos == Qos::ExactlyOnce || !live.contains(node);
+        durable.iter().any(is_for_disk)
+            || !self.routing.offline_interest().peers(topic).is_empty()
+            || self.routing.remote_groups(topic, qos).iter().any(|group| group.away.is_some())
+    }
+
+    /// The same for a message that this node has retained, or whose deletion it has noted, with this stamp: every live
+    /// peer gets it, whatever its routes. Returns the number of copies that routes ask for.
+    ///
+    /// A peer that has no route and cannot be sent it misses no message, and asks for it later. Where each node keeps its own
+    /// messages, those without a route only hear that what they keep for the topic is out of date.
+    pub fn forward_retained(
+        &self,
+        id: MessageId,
+        publication: &Publication<'_>,
+        stamp: Stamp,
+        touched: &mut Touched,
+    ) -> usize {
+        self.look_up(publication, touched);
+        touched.live.clear();
+        self.routing.table().live_nodes(&mut touched.live);
+        if touched.live.is_empty() && touched.durable.is_empty() && touched.offline.is_empty() {
+            return 0;
+        }
+        let Ok(publish) = Publish::new(id.seq, publication, now) else { return 0 };
+        let (mut plain, mut kept) =
+            (std::mem::take(&mut touched.frame), std::mem::take(&mut touched.retain_frame));
+        plain.clear();
+        kept.clear();
+        let retain = Retain { stamp, ask: None, publish };
+        touched.moved_frame.clear();
+        if !publication.payload.is_empty() {
+            // A topic that was parsed can be encoded.
+            let moved = RetainMoved { stamp, topic: publication.topic };
+            let _: Result<(), FrameError> = moved.encode(&mut touched.moved_frame);
+        }
+        let links = self.context.links.by_index();
+        let (mut copies, mut wanted) =
+            self.spool_all(id, publication, &Purpose::Retain(stamp), &links, touched);
+        let mut dropped = 0;
+        for node in touched.durable.iter().filter(|node| !touched.nodes.contains(*node)) {
+            touched.live.remove(node);
+        }
+        let (live, nodes) = (std::mem::take(&mut touched.live), std::mem::take(&mut touched.nodes));
+        for node in live.iter() {
+            let Some(Some(link)) = links.get(node.index()) else { continue };
+            let is_wanted = nodes.contains(node);
+            let keeps_own = self.context.settings.retained_fetch && link.keeps_own_retained();
+            if keeps_own && !is_wanted && !publication.payload.is_empty() {
+                // Nobody misses it: an older message there counts less wherever it is asked for.
+                if link.outbox.push_filler(&touched.moved_frame, Claim::Rest).is_ok() {
+                    touched.touch(link);
+                }
+                continue;
+            }
+            // What cannot be encoded stays empty, and counts as too long for every link.
+            let frame = match link.knows_retained() {
+                true => {
+                    if kept.is_empty() {
+                        let _: Result<(), FrameError> = retain.encode(&mut kept);
+                    }
+                    &kept
+                }
+                false if is_wanted => {
+                    if plain.is_empty() {
+                        let _: Result<(), FrameError> = retain.publish.encode(&mut plain);
+                    }
+                    &plain
+                }
+                false => continue,
+            };
+            if frame.is_empty() || link.outbox.push(frame, touched.claim).is_err() {
+                if is_wanted {
+                    link.outbox.congestion.on_dropped();
+                    dropped += 1;
+                }
+                continue;
+            }
+            copies += 1;
+            wanted += usize::from(is_wanted);
+            touched.touch(link);
+        }
+        (touched.live, touched.nodes, touched.frame, touched.retain_frame) = (live, nodes, plain, kept);
+        touched.give_back_memory();
+        self.count_forwarded(copies, dropped, touched);
+        wanted
+    }
+
+    fn count_forwarded(&self, copies: usize, dropped: u64, touched: &mut Touched) {
+        touched.copies += copies as u64;
+        if 0 < dropped {
+            self.context.metrics.dropped(DropReason::LinkFull).inc_by(dropped);
+        }
+    }
+
+    /// Lets each touched link send.
+    pub fn flush(&self, touched: &mut Touched) {
+        touched.flush(&self.context.metrics);
+    }
+
+    /// Sends a message to this peer, and to it only. False when there is no room for it now.
+    #[must_use]
+    pub fn hand_over(&self, to: NodeId, publication: &Publication<'_>) -> bool {
+        let seq = self.context.next_message_seq();
+        let Some(link) = self.context.links.get(to) else { return false };
+        let mut frame = Vec::new();
+        // An expired message needs nobody.
+        let Ok(publish) = Publish::new(seq, publication, now) else { return true };
+        let is_sent = publish.encode(&mut frame).is_ok() && link.outbox.push(&frame, Claim::Rest).is_ok();
+        link.outbox.wake();
+        is_sent
+    }
+}

@@ -1,0 +1,52 @@
+//! Hands the messages that a peer has forwarded to the broker.
+
+use std::sync::Arc;
+
+use crate::cluster::forwarding::frame::{Entrust, EntrustShared};
+use crate::cluster::frame::publish::Publish;
+use crate::cluster::intake::Intake;
+use crate::cluster::retained::Arrival;
+use crate::message::MessageId;
+use crate::topic::SubscriptionFilter;
+
+pub(super) fn take(intake: &mut Intake<'_>, publish: &Publish<'_>) {
+    if !intake.counts() {
+        return;
+    }
+    intake.count_message();
+    let (id, from) = (intake.id(publish.seq), intake.from.node);
+    intake.hand_over(|now, burst| burst.on_publish(now, from, id, &publish.publication(now)));
+}
+
+pub(super) fn take_spooled(intake: &mut Intake<'_>, entrust: &Entrust<'_>) {
+    let Entrust { mark, before, is_late, stamp, publish } = entrust;
+    if !intake.takes(*mark, *before) {
+        return;
+    }
+    let from = intake.from.node;
+    let id = MessageId { node: from.as_u128(), incarnation: mark.incarnation, seq: publish.seq };
+    let stamp = stamp.filter(|stamp| intake.context.observe(from, *stamp));
+    intake.hand_over(|now, burst| {
+        burst.on_spooled(from, *mark, *is_late);
+        match stamp {
+            Some(stamp) => {
+                burst.on_retain(now, from, id, Arrival::Live, stamp, &publish.publication(now));
+            }
+            None => burst.on_publish(now, from, id, &publish.publication(now)),
+        }
+    });
+}
+
+pub(super) fn take_spooled_for_group(intake: &mut Intake<'_>, entrust: &EntrustShared<'_>) {
+    let EntrustShared { mark, before, share, filter, publish } = entrust;
+    if !intake.takes(*mark, *before) {
+        return;
+    }
+    let from = intake.from.node;
+    let id = MessageId { node: from.as_u128(), incarnation: mark.incarnation, seq: publish.seq };
+    let share = Arc::new(SubscriptionFilter::new(Some(share.clone()), filter.clone()));
+    intake.hand_over(|now, burst| {
+        burst.on_spooled(from, *mark, false);
+        burst.on_spooled_for_group(now, id, &share, &publish.publication(now));
+    });
+}

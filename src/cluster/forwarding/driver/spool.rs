@@ -1,0 +1,413 @@
+//! Drives the messages that peers have to keep for persistent sessions: into the row of each peer, onto its link as there is
+//! room, and onto this node's disk when the peer does not keep them in time.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tracing::{info, warn};
+
+use super::ForwardingDriver;
+use crate::cluster::forwarding::frame::{Entrust, EntrustShared, Kept};
+use crate::cluster::forwarding::outbox::{Claim, Share};
+use crate::cluster::forwarding::peer_queue::{PeerQueue, SpoolStore};
+use crate::cluster::forwarding::spool::{Gone, Next, Purpose, Spool, SpooledMessage};
+use crate::cluster::frame::publish::Publish;
+use crate::cluster::link::Link;
+use crate::cluster::node_id::NodeId;
+use crate::log_position::LogPosition;
+use crate::message::{DurabilityWait, Keep, Message, MessageId, Qos};
+use crate::metrics::{Arrival, Departure, DropReason, PeerLabel};
+use crate::net::clock::now;
+
+/// Such messages have their own share of a link's buffer: others do not wait long behind them, nor they for a pause between those.
+const LASTING: Claim = Claim::Share(Share::Lasting);
+/// How many looks a message that is not kept in time has within that time.
+const LOOKS_PER_TIMEOUT: u32 = 5;
+/// The shortest pause between two looks.
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// How long a part of a table waits for the connection with the rest.
+const PART_KEPT: Duration = Duration::from_secs(60);
+/// How often it is looked for messages that are too old.
+const SWEEP_PAUSE: Duration = Duration::from_secs(5);
+
+impl ForwardingDriver {
+    /// Whether what is acknowledged has to outlive this node.
+    pub(in crate::cluster) fn awaits_disk(&self) -> bool {
+        self.context.spool_store().is_some_and(|spool_store| spool_store.is_waited_for())
+    }
+
+    /// Puts a message into a peer's row. With a disk, what the acknowledgement to the publisher has to wait for is either
+    /// written in this turn, or added to `durability_wait`. `claim` is `None` for a peer that is away. False when there is no room.
+    pub(in crate::cluster) fn spool(
+        &self,
+        link: &Link,
+        id: MessageId,
+        purpose: Purpose,
+        message: &Arc<Message>,
+        claim: Option<Claim>,
+        durability_wait: &mut DurabilityWait,
+    ) -> bool {
+        let (queue, spool_store) = (&link.queue, self.context.spool_store());
+        let (is_down, keeps_any) = (claim.is_none(), 0 < self.context.settings.spool_bytes_max);
+        let is_promised = claim == Some(Claim::Promised) && keeps_any && !queue.congestion.is_stuck();
+        let gone = {
+            let mut spool = queue.spool();
+            // With the lock held, so that times and numbers are in the order of the row.
+            let (now, number) = (now(), self.spooled_seq.fetch_add(1, Ordering::Relaxed) + 1);
+            let mark = LogPosition { incarnation: id.incarnation, seq: number };
+            let until = now.checked_add(self.context.settings.spool_age_max).unwrap_or(now);
+            let spooled = SpooledMessage { mark, seq: id.seq, purpose, until, message: Arc::clone(message) };
+            if is_promised {
+                spool.append_promised(now, spooled, is_down);
+            } else if spool.append(now, spooled, is_down).is_err() {
+                return false;
+            }
+            queue.on_added(&spool, Arrival::Published, 1);
+            match spool_store {
+                Some(spool_store)
+                    if is_down || spool.has_stored() || is_for_own_disk(spool_store, message) =>
+                {
+                    self.store(spool_store, queue, &mut spool, now);
+                }
+                Some(spool_store) if spool_store.is_waited_for() && message.qos() != Qos::AtMostOnce => {
+                    durability_wait.add(Arc::clone(&queue.durable) as Arc<dyn Keep>, number);
+                }
+                _ => {}
+            }
+            self.send_spooled(link, &mut spool, now);
+            self.settle(queue, &mut spool)
+        };
+        self.see_off(queue, gone);
+        true
+    }
+
+    /// Puts what comes next onto the link, as far as there is room. True when there was something.
+    fn send_spooled(&self, link: &Link, spool: &mut Spool, now: Instant) -> bool {
+        let mut frame = Vec::new();
+        let mut has_sent = false;
+        while let Some(Next { message, before, is_late }) = spool.next(now) {
+            let SpooledMessage { mark, seq, purpose, message, .. } = message;
+            let is_new = mark.incarnation == self.context.identity.incarnation;
+            let is_awaited = |spool_store| is_for_own_disk(spool_store, message);
+            if is_new
+                && !link.queue.durable.has_kept(mark.seq)
+                && self.context.spool_store().is_some_and(is_awaited)
+            {
+                break;
+            }
+            let publication = message.publication();
+            // It has not expired, or it would not come next.
+            let Ok(publish) = Publish::new(*seq, &publication, || now) else { break };
+            let mark = *mark;
+            if !link.outbox.with(|buffer| buffer.has_room(publish.encoded_len(), LASTING)) {
+                break; // Its writer goes on when the peer has taken some.
+            }
+            frame.clear();
+            let is_encoded = match purpose {
+                Purpose::Share(share) => share.share().is_some_and(|name| {
+                    let (share, filter) = (name.clone(), share.filter.clone());
+                    EntrustShared { mark, before, share, filter, publish }.encode(&mut frame).is_ok()
+                }),
+
+                Purpose::Deliver | Purpose::Retain(_) => {
+                    let stamp = purpose.stamp();
+                    Entrust { mark, before, is_late, stamp, publish }.encode(&mut frame).is_ok()
+                }
+            };
+            match is_encoded && link.outbox.push_filler(&frame, LASTING).is_ok() {
+                true => spool.on_sent(),
+                false if is_encoded => break,
+                // It is nothing that the peer understands.
+                false => {
+                    spool.skip();
+                    link.queue.on_removed(spool, Departure::Dropped, 1);
+                    self.context.metrics.dropped(DropReason::LinkFull).inc();
+                }
+            }
+
+            has_sent = true;
+        }
+        has_sent
+    }
+
+    /// Goes on with what waits for a peer, and answers its fences when nothing does. True when there was something.
+    pub(super) fn resume_spool(&self, link: &Link) -> bool {
+        if !link.queue.is_behind() {
+            self.context.links.answer_flush_markers(link);
+            return false;
+        }
+        let (has_sent, gone) = {
+            let mut spool = link.queue.spool();
+            let has_sent = self.send_spooled(link, &mut spool, now());
+            (has_sent, self.settle(&link.queue, &mut spool))
+        };
+        self.see_off(&link.queue, gone);
+        self.context.links.answer_flush_markers(link);
+        has_sent
+    }
+
+    /// The peer says how far it has got; `is_first` on a new connection.
+    pub(in crate::cluster) fn on_kept(&self, link: &Link, kept: Kept, is_first: bool) {
+        let gone = {
+            let mut spool = link.queue.spool();
+            if is_first {
+                spool.open(kept.taken);
+            }
+            let kept = spool.on_kept(kept.kept);
+            link.queue.on_removed(&spool, Departure::Delivered, kept);
+            self.settle(&link.queue, &mut spool)
+        };
+        self.see_off(&link.queue, gone);
+        if is_first {
+            self.context.links.answer_flush_markers(link);
+            link.outbox.wake();
+        }
+    }
+
+    /// The connection to the peer has ended.
+    pub(in crate::cluster) fn close_spool(&self, link: &Link) {
+        let mut spool = link.queue.spool();
+        spool.close();
+        link.queue.note_standing(&spool);
+    }
+
+    /// What was on its way to the peer is lost.
+    pub(in crate::cluster) fn on_spooled_lost(&self, link: &Link) {
+        let mut spool = link.queue.spool();
+        spool.on_lost();
+        link.queue.note_standing(&spool);
+    }
+
+    /// Writes down what came until `since` and is not written yet. What waits for that is sent then.
+    fn store(&self, spool_store: &dyn SpoolStore, queue: &Arc<PeerQueue>, spool: &mut Spool, since: Instant) {
+        // With the lock held, so that nothing is let go before it is written.
+        let lasting = spool.store(since).filter(|spooled| spooled.message.qos() != Qos::AtMostOnce);
+        let ticket = lasting.map(|spooled| spool_store.keep(queue.peer, spooled)).max();
+        let (Some(ticket), Some(inbound)) = (ticket, self.context.inbound()) else { return };
+        let (through, queue, link) =
+            (spool.stored_through(), Arc::clone(queue), self.context.links.get(queue.peer));
+        let written = move || {
+            queue.durable.reach(through);
+            link.iter().for_each(|link| link.outbox.wake());
+        };
+        inbound.when_written(ticket, Box::new(written));
+    }
+
+    /// The end of every change of a row, before its lock is let go.
+    pub(in crate::cluster) fn settle(&self, queue: &PeerQueue, spool: &mut Spool) -> (Gone, u64) {
+        let gone = spool.take_gone();
+        queue.on_removed(spool, Departure::Dropped, (gone.expired + gone.too_old) as usize);
+        queue.note_standing(spool);
+        (gone, spool.gone_through())
+    }
+
+    pub(in crate::cluster) fn see_off(&self, queue: &PeerQueue, (gone, through): (Gone, u64)) {
+        self.relieve_queue(queue);
+        let Gone { expired, too_old, stored } = gone;
+        if 0 < expired {
+            self.context.metrics.dropped(DropReason::Expired).inc_by(expired);
+        }
+        if 0 < too_old {
+            warn!(peer = %queue.peer.short(), messages = too_old, "messages have waited too long for a peer");
+            self.context.metrics.dropped(DropReason::SpoolTooOld).inc_by(too_old);
+        }
+        if let Some(spool_store) = self.context.spool_store()
+            && !stored.is_empty()
+        {
+            spool_store.let_go(queue.peer, &stored);
+        }
+        queue.durable.reach(through);
+    }
+
+    /// Nobody waits for this peer any more.
+    pub(in crate::cluster) fn forget_queue(&self, peer: NodeId) {
+        let queue = self.context.queues.retire(peer);
+        queue.inspect(|queue| self.empty_queue(queue, DropReason::PeerForgotten));
+    }
+
+    /// The persistent sessions of a peer are gone with its life, unless it has a disk: then they want what is here. What an
+    /// earlier life of this node has left for a peer that was not met yet is for such sessions.
+    pub(in crate::cluster) fn on_life_over(&self, link: &Link) {
+        let may_return = link.version().is_none() && self.context.spool_store().is_some();
+        if !link.keeps_sessions() && !may_return {
+            self.empty_queue(&link.queue, DropReason::PeerDown);
+        }
+    }
+
+    /// The peer is down.
+    pub(in crate::cluster) fn on_peer_down(&self, link: &Link) {
+        let (dropped, gone) = {
+            let mut spool = link.queue.spool();
+            let dropped = spool.on_down();
+            link.queue.on_removed(&spool, Departure::Dropped, dropped as usize);
+            (dropped, self.settle(&link.queue, &mut spool))
+        };
+        self.see_off(&link.queue, gone);
+        self.context.metrics.dropped(DropReason::PeerDown).inc_by(dropped);
+    }
+
+    /// This life of this node is over for the others. Its next one sends what is on the disk.
+    pub(in crate::cluster) fn on_parted(&self, peer: NodeId) {
+        if self.context.spool_store().is_none() {
+            self.empty_queue(&self.context.queues.get_or_create(peer), DropReason::PeerDown);
+        }
+    }
+
+    /// Drops what waits for a peer, which will not take it.
+    fn empty_queue(&self, queue: &PeerQueue, reason: DropReason) {
+        let (dropped, gone) = {
+            let mut spool = queue.spool();
+            let dropped = spool.clear();
+            queue.on_removed(&spool, Departure::Dropped, dropped as usize);
+            (dropped, self.settle(queue, &mut spool))
+        };
+        self.see_off(queue, gone);
+        if 0 < dropped {
+            warn!(peer = %queue.peer.short(), messages = dropped, "messages that waited for a peer given up");
+            self.context.metrics.dropped(reason).inc_by(dropped);
+        }
+    }
+
+    /// Has what a peer does not keep in time written to the disk, until the cluster stops.
+    ///
+    /// Calls `give_up` with each offline peer that this node has waited for long enough.
+    pub(in crate::cluster) async fn run_queues(&self, give_up: impl Fn(NodeId)) {
+        let timeout = self.context.settings.forward_timeout;
+        let pause = (timeout / LOOKS_PER_TIMEOUT).max(LOOK_PAUSE_MIN);
+        // What comes just after a look is seen by the next one.
+        let looks_max = (timeout.as_millis() / pause.as_millis()).saturating_sub(1) as usize;
+        let looks_per_part = (PART_KEPT.as_millis() / pause.as_millis()) as u32;
+        let mut swept_at = now();
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = self.context.stop.cancelled() => return,
+            }
+            let now = now();
+            let is_time = swept_at + SWEEP_PAUSE <= now;
+            if is_time {
+                swept_at = now;
+                self.routing.give_up_offline_peers(&give_up);
+            }
+            self.look_after_queues(now, now.checked_sub(timeout), is_time);
+            // Also of peers that this node has no link to.
+            let queues: Vec<Arc<PeerQueue>> = self.context.queues.all();
+            queues.iter().for_each(|queue| self.look_at_queue_congestion(now, queue, pause));
+            let links: Vec<Arc<Link>> = self.context.links.all();
+            for link in links {
+                link.end_waits(looks_max);
+                self.look_at_congestion(now, &link, pause);
+                self.routing.age_tables(&link, looks_per_part);
+            }
+        }
+    }
+
+    fn look_after_queues(&self, now: Instant, since: Option<Instant>, sweeps: bool) {
+        let queues: Vec<Arc<PeerQueue>> = self.context.queues.all();
+        for queue in queues {
+            let gone = {
+                let mut spool = queue.spool();
+                if sweeps {
+                    spool.sweep(now);
+                }
+                if let Some((spool_store, since)) = self.context.spool_store().zip(since) {
+                    self.store(spool_store, &queue, &mut spool, since);
+                }
+                self.settle(&queue, &mut spool)
+            };
+            self.see_off(&queue, gone);
+            // What it waited for may be over without a word, as when the disk refuses.
+            if queue.is_behind()
+                && let Some(link) = self.context.links.get(queue.peer)
+            {
+                link.outbox.wake();
+            }
+        }
+    }
+
+    /// The node stops: what peers do not keep yet is left on the disk, or lost.
+    pub(in crate::cluster) fn leave_queues(&self) {
+        let now = now();
+        self.look_after_queues(now, Some(now), true);
+        if self.context.spool_store().is_some() {
+            return;
+        }
+        let queues = self.context.queues.all();
+        let lost: usize = queues.iter().map(|queue| queue.spool().size().0).sum();
+        if 0 < lost {
+            warn!(messages = lost, "messages for peers that are away are lost: there is no data directory");
+            self.context.metrics.dropped(DropReason::NodeStopped).inc_by(lost as u64);
+        }
+    }
+
+    /// Messages of an earlier life that wait for peers, in their order. To be called before [`crate::cluster::Cluster::start`].
+    pub fn recover_spool(&self, messages: Vec<(NodeId, SpooledMessage)>) {
+        let now = now();
+        if !messages.is_empty() {
+            info!(messages = messages.len(), "messages wait for peers");
+        }
+        for (peer, message) in messages {
+            let queue = self.context.queues.get_or_create(peer);
+            let mut spool = queue.spool();
+            spool.recover(now, message);
+            queue.on_added(&spool, Arrival::Recovered, 1);
+            queue.note_standing(&spool);
+        }
+    }
+
+    /// The wall clock has jumped, by which an earlier life has said for how long its messages wait for peers: each time is another
+    /// one now, and each message expires at another.
+    pub fn plan_spool_anew(
+        &self,
+        plan: &dyn Fn(Instant) -> Instant,
+        redate: &dyn Fn(&Arc<Message>) -> Arc<Message>,
+    ) {
+        let queues: Vec<Arc<PeerQueue>> = self.context.queues.all();
+        queues.iter().for_each(|queue| queue.spool().plan_anew(plan, redate));
+    }
+
+    /// How far an earlier life has got with what a peer has entrusted to it. To be called before [`crate::cluster::Cluster::start`].
+    pub fn recover_taken(&self, peer: NodeId, taken: LogPosition) {
+        self.context.queues.get_or_create(peer).recover(taken);
+    }
+
+    /// Messages for a peer that wait on this node.
+    pub(super) fn unsent(&self, peer: NodeId) -> u64 {
+        let queue = self.context.queues.get(peer);
+        queue.map_or(0, |queue| queue.spool().unsent() as u64)
+    }
+
+    /// Messages that wait for a peer to keep them, and their memory.
+    pub(in crate::cluster) fn spool_size(&self, peer: NodeId) -> (usize, usize) {
+        let queue = self.context.queues.get(peer);
+        queue.map_or((0, 0), |queue| queue.spool().size())
+    }
+
+    /// Whether one more message with so many bytes of topic finds no room among those that wait for a peer.
+    pub(in crate::cluster) fn is_spool_full(&self, peer: NodeId, topic_len: usize) -> bool {
+        let queue = self.context.queues.get(peer);
+        queue.is_some_and(|queue| queue.spool().is_full_for(topic_len))
+    }
+
+    pub(in crate::cluster) fn show_queues(&self) {
+        let queues: Vec<Arc<PeerQueue>> = self.context.queues.all();
+        for queue in queues {
+            let (label, (messages, bytes)) = (PeerLabel { peer: queue.peer.short() }, queue.spool().size());
+            if messages == 0 && self.context.links.get(queue.peer).is_none() {
+                self.context.metrics.cluster_spool_messages.remove(&label);
+                self.context.metrics.cluster_spool_bytes.remove(&label);
+                continue;
+            }
+            self.context.metrics.cluster_spool_messages.get_or_create(&label).set(messages as i64);
+            self.context.metrics.cluster_spool_bytes.get_or_create(&label).set(bytes as i64);
+        }
+    }
+}
+
+/// What this node has taken at QoS 2 it takes no second time, once that is on its disk. So the message has to be there with
+/// it; and it must not have gone anywhere before, for it comes anew if this node dies too early. While the disk refuses,
+/// nothing is held up for it.
+fn is_for_own_disk(spool_store: &dyn SpoolStore, message: &Message) -> bool {
+    message.qos() == Qos::ExactlyOnce && spool_store.is_waited_for() && !spool_store.is_failing()
+}

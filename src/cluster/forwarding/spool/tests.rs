@@ -1,0 +1,321 @@
+//! The row by itself, and both ends of it with everything between them going wrong.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::*;
+use crate::message::{Publication, Qos};
+use crate::net::clock;
+use crate::topic::TopicRef;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn message(now: Instant, number: u64, expiry: Option<Duration>) -> SpooledMessage {
+    let publication = Publication {
+        topic: TopicRef::parse("a").unwrap(),
+        payload: b"",
+        qos: Qos::AtLeastOnce,
+        retain: false,
+        properties: &[],
+        expires_at: expiry.map(|expiry| now + expiry),
+        publisher: None,
+    };
+    let mark = LogPosition { incarnation: 1, seq: number };
+    SpooledMessage {
+        mark,
+        seq: number,
+        purpose: Purpose::Deliver,
+        until: now + HOUR,
+        message: publication.to_message(),
+    }
+}
+
+fn filled(now: Instant, numbers: std::ops::RangeInclusive<u64>) -> Spool {
+    let mut spool = Spool::new(1, usize::MAX);
+    numbers.for_each(|number| spool.append(now, message(now, number, None), false).unwrap());
+    spool
+}
+
+/// Sends everything that is to be sent: numbers, and those of the messages before them.
+fn sent(spool: &mut Spool, now: Instant) -> Vec<(u64, u64)> {
+    let mut sent = Vec::new();
+    while let Some(Next { message, before, .. }) = spool.next(now) {
+        sent.push((message.mark.seq, before.seq));
+        spool.on_sent();
+    }
+    sent
+}
+
+fn mark(number: u64) -> LogPosition {
+    LogPosition { incarnation: 1, seq: number }
+}
+
+#[test]
+fn each_connection_begins_where_the_peer_is() {
+    let now = clock::now();
+    let mut spool = filled(now, 1..=4);
+    assert_eq!(sent(&mut spool, now), [], "nobody has said where to begin");
+    spool.open(LogPosition::default());
+    assert_eq!(sent(&mut spool, now), [(1, 0), (2, 1), (3, 2), (4, 3)]);
+    spool.on_kept(mark(2));
+    assert_eq!((spool.size().0, spool.gone_through()), (2, 2));
+    spool.close();
+    assert!(spool.next(now).is_none());
+    spool.open(mark(3));
+    assert_eq!(sent(&mut spool, now), [(4, 3)], "3 is there, though it is not kept yet");
+    spool.open(mark(2));
+    assert_eq!(sent(&mut spool, now), [(3, 0), (4, 3)], "the peer lost 3 with its life");
+    spool.on_kept(mark(4));
+    assert_eq!((spool.size(), spool.gone_through()), ((0, 0), 4));
+}
+
+/// Else a session would wait for its messages as long as others come.
+#[test]
+fn what_was_there_at_a_time_is_sent_though_more_has_come_since() {
+    let now = clock::now();
+    let mut spool = filled(now, 1..=2);
+    let newest = spool.newest();
+    spool.append(now, message(now, 3, None), false).unwrap();
+    let is_sent = |spool: &Spool| spool.first_unsent().is_none_or(|unsent| newest < unsent);
+    assert!(!is_sent(&spool), "the peer has not said where to begin");
+    spool.open(LogPosition::default());
+    for expected in [false, true, true] {
+        assert!(spool.next(now).is_some());
+        spool.on_sent();
+        assert_eq!(is_sent(&spool), expected);
+    }
+    assert_eq!(spool.first_unsent(), None);
+}
+
+#[test]
+fn a_peer_cannot_keep_what_it_was_not_sent() {
+    let now = clock::now();
+    let mut spool = filled(now, 1..=2);
+    spool.open(LogPosition::default());
+    spool.on_kept(mark(2));
+    assert_eq!(spool.size().0, 2);
+}
+
+#[test]
+fn what_is_too_old_or_has_expired_leaves_and_says_why() {
+    let now = clock::now();
+    let mut spool = Spool::new(1, usize::MAX);
+    let second = Duration::from_secs(1);
+    for (number, expiry) in [(1, None), (2, Some(second)), (3, None)] {
+        spool.append(now, message(now, number, expiry), true).unwrap();
+    }
+    assert_eq!(spool.store(now).count(), 3);
+    spool.open(LogPosition::default());
+    assert!(spool.next(now).is_some_and(|next| next.is_late));
+    assert_eq!(sent(&mut spool, now + second), [(1, 0), (3, 1)]);
+    assert_eq!(spool.take_gone(), Gone { expired: 1, too_old: 0, stored: vec![mark(2)] });
+    spool.sweep(now + second);
+    assert_eq!(spool.take_gone(), Gone::default());
+    spool.sweep(now + HOUR);
+    assert_eq!(spool.take_gone(), Gone { expired: 0, too_old: 2, stored: vec![mark(1), mark(3)] });
+    assert_eq!((spool.size(), spool.unsent(), spool.has_stored()), ((0, 0), 0, false));
+}
+
+#[test]
+fn only_what_comes_while_the_peer_is_away_is_late() {
+    let now = clock::now();
+    let late = |spool: &mut Spool| {
+        spool.open(LogPosition::default());
+        let mut late = Vec::new();
+        while let Some(next) = spool.next(now) {
+            late.push(next.is_late);
+            spool.on_sent();
+        }
+        late
+    };
+    let mut spool = filled(now, 1..=1);
+    spool.append(now, message(now, 2, None), true).unwrap();
+    spool.append(now, message(now, 3, None), false).unwrap();
+    assert_eq!(late(&mut spool), [false, true, false]);
+    spool.on_restarted();
+    assert_eq!(late(&mut spool), [true; 3]);
+}
+
+#[test]
+fn what_waits_for_a_group_goes_to_others_while_the_peer_is_away() {
+    let now = clock::now();
+    let [one, other] =
+        ["$share/g/a", "$share/h/a"].map(|text| Arc::new(SubscriptionFilter::parse(text).unwrap()));
+    let of_group = |number, share: &Arc<SubscriptionFilter>, qos| {
+        let kept = message(now, number, None);
+        let message = Publication { qos, ..kept.message.publication() }.to_message();
+        SpooledMessage { purpose: Purpose::Share(Arc::clone(share)), message, ..kept }
+    };
+    let mut spool = Spool::new(1, usize::MAX);
+    let (once, again) = (Qos::ExactlyOnce, Qos::AtLeastOnce);
+    for (number, share, qos) in [(1, &one, once), (2, &one, again), (3, &other, again)] {
+        spool.append(now, of_group(number, share, qos), true).unwrap();
+    }
+    spool.append(now, message(now, 4, None), true).unwrap();
+    spool.open(LogPosition::default());
+    sent(&mut spool, now);
+    let numbers = |taken: Vec<SpooledMessage>| taken.iter().map(|it| it.mark.seq).collect::<Vec<_>>();
+    assert_eq!(numbers(spool.reserve_shared(&one, 9)), [0; 0], "the peer is there");
+    spool.on_lost();
+    spool.append(now, of_group(5, &one, once), true).unwrap();
+    spool.append(now, of_group(6, &one, once), true).unwrap();
+    assert_eq!(
+        numbers(spool.reserve_shared(&one, 2)),
+        [2, 5],
+        "the peer may have the first, which comes once"
+    );
+    spool.open(LogPosition::default());
+    assert_eq!(sent(&mut spool, now), [(1, 0)], "the next one may be somebody else's by now");
+    assert_eq!(spool.end_reservation(Some(mark(2))), 1);
+    assert_eq!(sent(&mut spool, now), [(3, 1), (4, 3), (5, 4), (6, 5)]);
+    spool.on_lost();
+    assert_eq!(spool.shared(), [Arc::clone(&other)]);
+    assert_eq!(
+        (numbers(spool.reserve_shared(&other, 9)), spool.end_reservation(Some(mark(3)))),
+        (vec![3], 1)
+    );
+    assert_eq!((spool.size().0, spool.has_shared()), (4, false));
+}
+
+#[test]
+fn what_has_qos_0_waits_behind_the_others_and_for_nobody_who_is_down() {
+    let now = clock::now();
+    let fleeting = |number| {
+        let kept = message(now, number, None);
+        let message = Publication { qos: Qos::AtMostOnce, ..kept.message.publication() }.to_message();
+        SpooledMessage { message, ..kept }
+    };
+    let mut spool = Spool::new(1, 4 * fleeting(1).cost());
+    spool.append(now, message(now, 1, None), false).unwrap();
+    spool.append(now, fleeting(2), false).unwrap();
+    assert_eq!(spool.append(now, fleeting(3), false), Err(NoRoom));
+    spool.append(now, message(now, 4, None), false).unwrap();
+    assert_eq!((spool.on_down(), spool.size().0), (1, 2));
+    spool.open(LogPosition::default());
+    assert_eq!(sent(&mut spool, now), [(1, 0), (4, 1)]);
+}
+
+#[test]
+fn only_what_waits_long_enough_is_stored_and_once() {
+    let now = clock::now();
+    let later = now + Duration::from_millis(500);
+    let mut spool = filled(now, 1..=2);
+    spool.append(later, message(now, 3, None), false).unwrap();
+    let stored = |spool: &mut Spool, at| spool.store(at).map(|it| it.mark.seq).collect::<Vec<_>>();
+    assert_eq!(stored(&mut spool, now), [1, 2]);
+    assert_eq!((stored(&mut spool, now), spool.stored_through()), (vec![], 2));
+    assert_eq!((stored(&mut spool, later), spool.stored_through()), (vec![3], 3));
+}
+
+#[test]
+fn there_is_room_for_so_many_bytes() {
+    let now = clock::now();
+    let cost = message(now, 1, None).cost();
+    let mut spool = Spool::new(1, 2 * cost);
+    assert!(!spool.is_full_for(1));
+    spool.append(now, message(now, 1, None), false).unwrap();
+    spool.append(now, message(now, 2, None), false).unwrap();
+    assert_eq!(spool.append(now, message(now, 3, None), false), Err(NoRoom));
+    assert!(spool.is_full_for(1));
+    assert_eq!((spool.size(), spool.clear(), spool.size()), ((2, 2 * cost), 2, (0, 0)));
+    spool.append_promised(now, message(now, 4, None), false);
+    spool.append(now, message(now, 5, None), false).unwrap();
+    spool.append_promised(now, message(now, 6, None), false);
+    assert_eq!(spool.size(), (3, 3 * cost), "it was promised");
+    assert_eq!(
+        Spool::new(1, 0).append(now, message(now, 1, None), false),
+        Err(NoRoom),
+        "nothing is kept at all"
+    );
+}
+
+/// No limit of the row decides how large a message may be.
+#[test]
+fn a_message_of_any_size_is_taken_when_the_row_is_less_than_half_full() {
+    let now = clock::now();
+    let cost = message(now, 1, None).cost();
+    for (bytes_max, taken) in [(cost / 2, 1), (2 * cost - 1, 1), (2 * cost, 2), (3 * cost, 3)] {
+        let mut spool = Spool::new(1, bytes_max);
+        let fits = (1..10).take_while(|number| spool.append(now, message(now, *number, None), false).is_ok());
+        assert_eq!(fits.count(), taken, "{bytes_max} bytes, and each message has {cost}");
+    }
+}
+
+/// One end with a disk, and its present life.
+#[derive(Default)]
+struct Receiver {
+    progress: Progress,
+    taken: Vec<u64>,
+    /// What a new life finds.
+    disk: (Progress, Vec<u64>),
+}
+
+/// Whoever stops when, and whatever is lost on the way: each message is taken once, in order.
+#[test]
+fn every_message_is_taken_once_whatever_happens_to_either_end() {
+    for seed in 0..300 {
+        let (mut random, now) = (StdRng::seed_from_u64(seed), clock::now());
+        let (mut incarnation, mut number, mut published) = (1, 0, 0);
+        let mut spool = Spool::new(incarnation, usize::MAX);
+        let mut disk: Vec<SpooledMessage> = Vec::new();
+        let mut receiver = Receiver::default();
+        let mut link: VecDeque<(LogPosition, LogPosition, u64)> = VecDeque::new();
+        for step in 0..600 {
+            let is_calm = 500 < step;
+            match random.random_range(0..if is_calm { 60 } else { 100 }) {
+                0..20 if !is_calm => {
+                    (number, published) = (number + 1, published + 1);
+                    let mark = LogPosition { incarnation, seq: number };
+                    let spooled = SpooledMessage { mark, ..message(now, published, None) };
+                    spool.append(now, spooled, false).unwrap();
+                    // Its publisher hears of it when it is on a disk; this one waits for the sender's.
+                    disk.extend(spool.store(now).cloned());
+                }
+                0..40 => {
+                    if let Some(Next { message, before, .. }) = spool.next(now) {
+                        link.push_back((message.mark, before, message.seq));
+                        spool.on_sent();
+                    }
+                }
+                40..50 => {
+                    if let Some((mark, before, seq)) = link.pop_front()
+                        && receiver.progress.take(mark, before)
+                    {
+                        receiver.taken.push(seq);
+                    }
+                }
+                50..55 => {
+                    receiver.disk = (receiver.progress, receiver.taken.clone());
+                    spool.on_kept(receiver.disk.0.taken());
+                    spool.take_gone().stored.iter().for_each(|gone| disk.retain(|it| it.mark != *gone));
+                }
+                // A new connection. Some of what was under way is sent again, as the link does.
+                55..85 => {
+                    let lost = random.random_range(0..=link.len());
+                    link.drain(..lost);
+                    spool.open(receiver.progress.taken());
+                }
+                85..92 => {
+                    (receiver.progress, receiver.taken) = receiver.disk.clone();
+                    spool.on_lost();
+                }
+                _ => {
+                    (incarnation, number) = (incarnation + 1, 0);
+                    spool = Spool::new(incarnation, usize::MAX);
+                    disk.iter().for_each(|spooled| spool.recover(now, spooled.clone()));
+                    link.clear();
+                }
+            }
+        }
+        link.clear();
+        spool.open(receiver.progress.taken());
+        while let Some(Next { message, before, .. }) = spool.next(now) {
+            assert!(receiver.progress.take(message.mark, before), "seed {seed}: {message:?}");
+            receiver.taken.push(message.seq);
+            spool.on_sent();
+        }
+        assert_eq!(receiver.taken, (1..=published).collect::<Vec<_>>(), "seed {seed}");
+    }
+}

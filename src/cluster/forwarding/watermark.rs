@@ -1,0 +1,73 @@
+//! Copies that are numbered in their order: up to which number they are safe, and who waits for more.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::message::Keep;
+
+type Call = Box<dyn FnOnce() + Send>;
+
+/// Counts up only.
+#[derive(Default)]
+pub(in crate::cluster) struct Watermark {
+    through: AtomicU64,
+    waiting: Mutex<BTreeMap<u64, Vec<Call>>>,
+}
+
+impl Watermark {
+    /// Everything up to this number is safe, or nobody needs it.
+    pub(in crate::cluster) fn reach(&self, number: u64) {
+        if number <= self.through.fetch_max(number, Ordering::AcqRel) {
+            return;
+        }
+        let calls = {
+            let mut waiting = self.waiting.lock();
+            let later = waiting.split_off(&(number + 1));
+            std::mem::replace(&mut *waiting, later)
+        };
+        calls.into_values().flatten().for_each(|call| call());
+    }
+}
+
+impl Keep for Watermark {
+    fn has_kept(&self, number: u64) -> bool {
+        number <= self.through.load(Ordering::Acquire)
+    }
+
+    fn on_kept(&self, number: u64, call: Call) {
+        let mut waiting = self.waiting.lock();
+        // With the lock held, so that the word is not missed.
+        if self.has_kept(number) {
+            drop(waiting);
+            call();
+        } else {
+            waiting.entry(number).or_default().push(call);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn everybody_is_called_once_when_the_number_is_reached() {
+        let (safe, called) = (Watermark::default(), Arc::new(AtomicU64::new(0)));
+        let wait = |number| {
+            let called = Arc::clone(&called);
+            safe.on_kept(number, Box::new(move || _ = called.fetch_add(number, Ordering::Relaxed)));
+            assert_eq!(safe.has_kept(number), number <= safe.through.load(Ordering::Relaxed));
+        };
+        [1, 10, 100].into_iter().for_each(wait);
+        for (number, expected) in [(0, 0), (10, 11), (9, 11), (99, 11), (1_000, 111), (2_000, 111)] {
+            safe.reach(number);
+            assert_eq!(called.load(Ordering::Relaxed), expected, "{number}");
+        }
+        wait(1_000);
+        assert_eq!(called.load(Ordering::Relaxed), 1_111, "at once");
+    }
+}

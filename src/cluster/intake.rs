@@ -1,0 +1,163 @@
+//! The receiving end of a data connection: numbers its frames, skips repeated ones, and hands messages to the broker in bursts.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tracing::error;
+
+use super::context::Context;
+use super::forwarding::peer_queue::PeerQueue;
+use super::inbound::{Inbound, InboundBurst};
+use super::link::Link;
+use super::link::handshake::Hello;
+use crate::log_position::LogPosition;
+use crate::message::MessageId;
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+
+/// Hands publishes up, each once.
+pub(super) struct Intake<'a> {
+    pub(super) context: &'a Context,
+    pub(super) link: &'a Link,
+
+    pub(super) inbound: &'a dyn Inbound,
+    pub(super) from: &'a Hello,
+    /// The last number that was taken on any connection.
+    through: &'a mut u64,
+    /// The last number on this one.
+    number: u64,
+    /// What the present read brings, and when that was.
+    burst: Option<(Instant, Box<dyn InboundBurst + 'a>)>,
+    /// Whether that has something which this node has to keep.
+    has_spooled: bool,
+    /// The messages among it that were not counted yet.
+    messages: u64,
+    /// Something had to stay with the peer because this node's disk is full. It comes again on the next connection.
+    has_refused: bool,
+}
+
+impl<'a> Intake<'a> {
+    /// Begins a connection whose first frame has the number `first`.
+    pub(super) fn new(
+        context: &'a Context,
+        link: &'a Link,
+        inbound: &'a dyn Inbound,
+        from: &'a Hello,
+        through: &'a mut u64,
+        first: u64,
+    ) -> Self {
+        Self {
+            context,
+            link,
+            inbound,
+            from,
+            through,
+            number: first - 1,
+            burst: None,
+            has_spooled: false,
+            messages: 0,
+            has_refused: false,
+        }
+    }
+
+    /// The number of the last frame on this connection.
+    pub(super) fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// The number of the last frame on this connection or any before it.
+    pub(super) fn through(&self) -> u64 {
+        self.number.max(*self.through)
+    }
+
+    /// Whether a message had to stay with the peer because this node's disk is full.
+    pub(super) fn has_refused(&self) -> bool {
+        self.has_refused
+    }
+
+    /// Counts one message from the peer for the metrics.
+    pub(super) fn count_message(&mut self) {
+        self.messages += 1;
+    }
+
+    /// Counts one frame. False when it was taken before.
+    pub(super) fn counts(&mut self) -> bool {
+        self.number += 1;
+        if self.number <= *self.through && !seeded_bugs::has(Bug::NoDeduplication) {
+            return false;
+        }
+        *self.through = self.number;
+        true
+    }
+
+    pub(super) fn id(&self, seq: u64) -> MessageId {
+        MessageId { node: self.from.node.as_u128(), incarnation: self.from.incarnation, seq }
+    }
+
+    /// Whether a message that this node has to keep is to be taken: each once, whatever happened to either node.
+    pub(super) fn takes(&mut self, mark: LogPosition, before: LogPosition) -> bool {
+        if !self.counts() {
+            return false;
+        }
+        self.has_refused |= self.is_disk_full();
+        if self.has_refused {
+            return false;
+        }
+        if !self.link.queue.takes(mark, before) && !seeded_bugs::has(Bug::NoDeduplication) {
+            return false; // What was taken before may still be on its way to the disk.
+        }
+        self.has_spooled = true;
+        self.messages += 1;
+        true
+    }
+
+    pub(super) fn hand_over(&mut self, act: impl FnOnce(Instant, &mut dyn InboundBurst)) {
+        let inbound = self.inbound;
+        let (now, mut burst) = self.burst.take().unwrap_or_else(|| (now(), inbound.burst()));
+        self.guard(|| act(now, &mut *burst));
+        self.burst = Some((now, burst));
+    }
+
+    pub(super) fn end_burst(&mut self) {
+        // Before the burst writes to clients, so that nobody who has got one finds it missing in a figure.
+        self.count_messages();
+        let burst = self.burst.take();
+        let ticket = burst.as_ref().map_or(0, |(_, burst)| burst.ticket());
+        self.guard(|| drop(burst));
+        if std::mem::take(&mut self.has_spooled) {
+            self.await_kept(&self.link.queue, ticket);
+        }
+    }
+
+    fn count_messages(&mut self) {
+        self.context.metrics.messages_from_peers.inc_by(std::mem::take(&mut self.messages));
+    }
+
+    /// Whether messages that this node has to keep are to wait at their senders: its disk is full.
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.context.spool_store().is_some_and(|spool_store| spool_store.is_full())
+    }
+
+    /// What was taken from the peer so far has this ticket: the peer is told when it is written.
+    fn await_kept(&self, queue: &Arc<PeerQueue>, ticket: u64) {
+        if let Some(inbound) = self.context.inbound().map(Arc::clone) {
+            queue.on_taken(ticket, Arc::new(move |ticket, then| inbound.when_written(ticket, then)));
+        }
+    }
+
+    /// A panic up there must not make the peer send the same message again and again.
+    pub(super) fn guard(&self, act: impl FnOnce()) {
+        if catch_unwind(AssertUnwindSafe(act)).is_err() {
+            error!(peer = %self.from.node.short(), "taking a message from a peer panicked");
+            self.context.count_rejected("mesh_panic");
+        }
+    }
+}
+
+/// A frame that is malformed ends the connection in the middle of a burst.
+impl Drop for Intake<'_> {
+    fn drop(&mut self) {
+        self.count_messages();
+    }
+}

@@ -1,0 +1,37 @@
+//! What a node may be able to do beyond the first release of the protocol: one bit each in its hello. Sans-io.
+
+use super::channel::Cipher;
+use super::handshake::Versions;
+use crate::cluster::frame::feature_bits::{
+    FEATURE_AES, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH, FEATURE_OWNERS,
+    FEATURE_QUESTIONS, FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
+};
+use crate::cluster::settings::Settings;
+
+/// What a release of the program says of itself when it meets another one.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) struct Release {
+    pub(in crate::cluster) versions: Versions,
+    pub(in crate::cluster) features: u64,
+}
+
+impl Release {
+    /// This one.
+    pub(in crate::cluster) const THIS: Self = Self { versions: Versions::OURS, features: FEATURES };
+}
+
+/// What a node does of what its release could do.
+pub(in crate::cluster) fn features_wanted(settings: &Settings) -> u64 {
+    // What goes the way of the frames about sessions needs them.
+    let without_sessions = !(FEATURE_SESSIONS
+        | FEATURE_DRAIN
+        | FEATURE_DIRECTORY
+        | FEATURE_WILLS
+        | FEATURE_QUESTIONS
+        | FEATURE_OWNERS);
+    let sessions = if settings.sessions { u64::MAX } else { without_sessions };
+    let fetch = if settings.retained_fetch { u64::MAX } else { !FEATURE_FETCH };
+    let disk = if settings.keeps_sessions { u64::MAX } else { !FEATURE_DISK };
+    let aes = if Cipher::has_fast_aes() { u64::MAX } else { !FEATURE_AES };
+    sessions & fetch & disk & aes
+}

@@ -1,0 +1,143 @@
+//! The table of links, by peer and by the index that the route table has for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::Link;
+use crate::cluster::forwarding::outbox::Outbox;
+use crate::cluster::forwarding::peer_queues::PeerQueues;
+use crate::cluster::frame::ControlFrame;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::table::NodeIdx;
+use crate::cluster::takeover::frame::SessionFrame;
+use crate::metrics::{Account, Metrics, Place};
+
+/// Starts the tasks that keep a new link connected.
+pub(in crate::cluster) type Connect = Box<dyn Fn(&Arc<Link>) + Send + Sync>;
+
+/// The links to all peers.
+pub(in crate::cluster) struct Links {
+    links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
+    /// The same links by the route table's index of the node, for the hot path.
+    by_index: ArcSwap<Vec<Option<Arc<Link>>>>,
+    queues: Arc<PeerQueues>,
+    outbox_bytes_max: usize,
+    metrics: Arc<Metrics>,
+    stop: CancellationToken,
+    connect: Connect,
+}
+
+impl Links {
+    pub(in crate::cluster) fn new(
+        queues: Arc<PeerQueues>,
+        outbox_bytes_max: usize,
+        metrics: Arc<Metrics>,
+        stop: CancellationToken,
+        connect: Connect,
+    ) -> Self {
+        Self {
+            links: Mutex::default(),
+            by_index: ArcSwap::default(),
+            queues,
+            outbox_bytes_max,
+            metrics,
+            stop,
+            connect,
+        }
+    }
+
+    pub(in crate::cluster) fn all(&self) -> Vec<Arc<Link>> {
+        self.links.lock().values().map(Arc::clone).collect()
+    }
+
+    pub(in crate::cluster) fn remove(&self, peer: NodeId) -> Option<Arc<Link>> {
+        self.links.lock().remove(&peer)
+    }
+
+    pub(in crate::cluster) fn get(&self, peer: NodeId) -> Option<Arc<Link>> {
+        self.links.lock().get(&peer).cloned()
+    }
+
+    /// The link to a peer; made when there is none yet.
+    pub(in crate::cluster) fn get_or_create(&self, peer: NodeId) -> Arc<Link> {
+        let mut links = self.links.lock();
+        if let Some(link) = links.get(&peer) {
+            return Arc::clone(link);
+        }
+        let account = Account::new(&self.metrics, Place::Links);
+        let outbox = Outbox::new(self.outbox_bytes_max, account, self.queues.congested());
+        let queue = self.queues.get_or_create(peer);
+        let link = Arc::new(Link::new(queue, outbox, rand::random(), self.stop.child_token()));
+        links.insert(peer, Arc::clone(&link));
+        (self.connect)(&link);
+        link
+    }
+
+    #[cfg(test)]
+    pub(in crate::cluster) fn contains(&self, peer: NodeId) -> bool {
+        self.links.lock().contains_key(&peer)
+    }
+
+    /// The peers whose links are such.
+    pub(in crate::cluster) fn peers_where(&self, are: impl Fn(&Link) -> bool) -> Vec<NodeId> {
+        self.links.lock().iter().filter(|(_, link)| are(link)).map(|(id, _)| *id).collect()
+    }
+
+    pub(in crate::cluster) fn peers_with_sessions(&self) -> Vec<NodeId> {
+        self.peers_where(|link| link.session_sender.is_open())
+    }
+
+    /// The links by the route table's index of their nodes.
+    pub(in crate::cluster) fn by_index(&self) -> arc_swap::Guard<Arc<Vec<Option<Arc<Link>>>>> {
+        self.by_index.load()
+    }
+
+    pub(in crate::cluster) fn place(&self, index: NodeIdx, link: Option<Arc<Link>>) {
+        self.by_index.rcu(|links| {
+            let mut links = Vec::clone(links);
+            if links.len() <= index.index() {
+                links.resize(index.index() + 1, None);
+            }
+            links[index.index()].clone_from(&link);
+            links
+        });
+    }
+
+    pub(in crate::cluster) fn wake_control(&self) {
+        for link in self.by_index.load().iter().flatten() {
+            link.wake_control();
+        }
+    }
+
+    pub(in crate::cluster) fn send_session_frame(&self, to: NodeId, frame: SessionFrame) {
+        if let Some(link) = self.get(to)
+            && link.session_sender.send(link.in_its_words(frame))
+        {
+            link.wake_control();
+        }
+    }
+
+    /// Sends what must not be missed as long as the connection lasts: a peer that lets so much wait that there is no
+    /// room for it gets a new one, and is told everything anew.
+    pub(in crate::cluster) fn send_or_reconnect(&self, to: NodeId, frame: impl ControlFrame) {
+        let Some(link) = self.get(to) else { return };
+        if link.session_sender.send(frame) {
+            link.wake_control();
+        } else if link.session_sender.is_open() {
+            link.restart_connections();
+        }
+    }
+
+    /// Answers the fences of a peer, but for those before which something waits that it was not sent yet.
+    pub(in crate::cluster) fn answer_flush_markers(&self, link: &Link) {
+        for number in link.queue.take_flush_markers() {
+            let through = link.outbox.with(|buffer| buffer.last());
+            let numbering = link.numbering();
+            self.send_session_frame(link.peer, SessionFrame::Fenced { number, numbering, through });
+        }
+    }
+}

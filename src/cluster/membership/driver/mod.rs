@@ -1,0 +1,359 @@
+//! Who is there: what links and gossip tell of the peers, and what follows from it.
+
+pub(in crate::cluster) mod announcer;
+pub(in crate::cluster) mod lifecycle;
+mod readiness;
+pub(in crate::cluster) mod twins;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tracing::{error, warn};
+
+use super::forgotten::{Floor, gives_way};
+use super::frame::MemberFrame;
+use super::gossip::{Member, Membership};
+use super::past::Past;
+use super::peers::{Peer, PeerEvent, PeerState, Peers};
+use super::twins::Renewal;
+use crate::cluster::context::Context;
+use crate::cluster::feature::Feature;
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::suback_barrier::{Done, Ended, SubackBarriers};
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+
+/// Receives the events of peers, in their order. No lock is held during a call.
+pub(in crate::cluster) trait PeerObserver: Send + Sync {
+    fn on_peer(&self, event: PeerEvent);
+}
+
+/// The states of all peers and of this node itself, and the barriers that wait for the peers' acknowledgements.
+pub struct MembershipDriver {
+    context: Arc<Context>,
+    gossip: Arc<dyn Membership>,
+    observer: Weak<dyn PeerObserver>,
+    /// Locked before the route table where both are.
+    state: Mutex<State>,
+    past: Mutex<Past>,
+    /// When this life was heard of first.
+    born_at: Instant,
+    barriers_changed: Notify,
+    /// Names that several nodes had at the last round.
+    shared_names: Mutex<BTreeSet<String>>,
+    /// How the node has to start anew, once it has to.
+    renewal: watch::Sender<Option<Renewal>>,
+    membership_started: AtomicBool,
+    is_draining: AtomicBool,
+    is_leaving: AtomicBool,
+    /// The cluster says that this life of this node is over.
+    is_forgotten: AtomicBool,
+    was_ready: AtomicBool,
+}
+
+impl MembershipDriver {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        gossip: Arc<dyn Membership>,
+        observer: Weak<dyn PeerObserver>,
+    ) -> Arc<Self> {
+        let settings = &context.settings;
+        let peers =
+            Peers::new(context.me(), settings.dead_after, settings.autoclean, settings.gossip_interval);
+        Arc::new(Self {
+            context: Arc::clone(context),
+            gossip,
+            observer,
+            state: Mutex::new(State { peers, barriers: SubackBarriers::default() }),
+            past: Mutex::new(Past::new(settings.data_of, settings.data_until_ms)),
+            born_at: now(),
+            barriers_changed: Notify::default(),
+            shared_names: Mutex::default(),
+            renewal: watch::Sender::default(),
+            membership_started: AtomicBool::default(),
+            is_draining: AtomicBool::default(),
+            is_leaving: AtomicBool::default(),
+            is_forgotten: AtomicBool::default(),
+            was_ready: AtomicBool::default(),
+        })
+    }
+
+    /// Runs a look at the peers.
+    pub(in crate::cluster) fn with_peers<T>(&self, look: impl FnOnce(&Peers) -> T) -> T {
+        look(&self.state.lock().peers)
+    }
+
+    /// Runs a change of the peers, then what follows from it.
+    pub(in crate::cluster) fn change_peers<T>(
+        &self,
+        change: impl FnOnce(&mut Peers, &mut Vec<PeerEvent>) -> T,
+    ) -> T {
+        let mut events = Vec::new();
+        let (result, ended) = {
+            let mut state = self.state.lock();
+            let result = change(&mut state.peers, &mut events);
+            (result, state.on_events(&events))
+        };
+        self.end(ended);
+        self.on_events(events);
+        result
+    }
+
+    fn on_events(&self, events: Vec<PeerEvent>) {
+        if events.is_empty() {
+            return;
+        }
+        let Some(observer) = self.observer.upgrade() else { return };
+        for event in events {
+            observer.on_peer(event);
+        }
+    }
+
+    /// Takes the members of one gossip round. Returns those that are the present lives of peers.
+    pub(in crate::cluster) fn on_members<'a>(
+        &self,
+        now: Instant,
+        members: &'a [Member],
+        returning: impl FnOnce() -> BTreeSet<NodeId>,
+    ) -> Vec<&'a Member> {
+        self.membership_started.store(true, Ordering::Release);
+
+        // What a forgotten node says of others is not heard, so that of two that forgot each other neither takes others along.
+        let (refused, mut members): (Vec<&Member>, Vec<&Member>) =
+            members.iter().partition(|member| self.refuses(member.id, member.incarnation));
+        let own = (self.context.me(), self.context.identity.incarnation);
+        for member in refused {
+            if let Some(floor) = gives_way(own, member.id, &member.advertised.forgotten) {
+                self.on_forgotten(&[floor]);
+            }
+        }
+        for member in &members {
+            self.on_forgotten(&member.advertised.forgotten);
+        }
+        let returning = returning();
+        self.change_peers(|peers, events| {
+            peers.on_members(now, &members, events);
+            peers.set_returning(returning);
+            peers.on_tick(now, events);
+        });
+        // What an earlier life has said is over, and what a copy of a peer says is not the peer's.
+        self.with_peers(|peers| members.retain(|member| peers.is_life_of(member)));
+        members
+    }
+
+    /// People name nodes by their names, and so do commands: two of one name are worth a warning each time that they
+    /// come to be.
+    pub(in crate::cluster) fn look_for_shared_names(&self) {
+        let shared = self.with_peers(|peers| peers.shared_names(&self.context.identity.name));
+        let before = std::mem::replace(&mut *self.shared_names.lock(), shared.clone());
+        for name in shared.difference(&before) {
+            warn!(label = %name, "several nodes have this name: give each its own node.name");
+        }
+    }
+
+    /// Something arrived from the peer.
+    pub(in crate::cluster) fn on_sign(&self, peer: NodeId) {
+        self.change_peers(|peers, events| peers.on_sign(now(), peer, events));
+    }
+
+    fn on_bye(&self, peer: NodeId, incarnation: u64) {
+        self.change_peers(|peers, events| peers.on_bye(now(), peer, incarnation, events));
+    }
+
+    /// These nodes were forgotten, as an operator here or another node says. True when any of it is news.
+    pub(in crate::cluster) fn on_forgotten(&self, floors: &[Floor]) -> bool {
+        let own = floors
+            .iter()
+            .find(|(id, floor)| *id == self.context.me() && self.context.identity.incarnation <= *floor);
+        if own.is_some() && !self.is_forgotten.swap(true, Ordering::AcqRel) {
+            self.context.metrics.cluster_forgotten.set(1);
+            self.change_peers(|peers, events| peers.part(events));
+            match own {
+                // What it has outlives that.
+                Some((_, floor)) if self.context.settings.keeps_sessions => {
+                    warn!("this node was forgotten by its cluster");
+                    self.start_anew(Renewal::LaterLife { above: *floor });
+                }
+                _ => error!(
+                    "this node was forgotten by its cluster: restart it, and it comes back as a new one"
+                ),
+            }
+        }
+        let is_news = self.change_peers(|peers, events| {
+            let mut is_news = false;
+            for floor in floors {
+                is_news |= peers.forget(*floor, events);
+            }
+            is_news
+        });
+        if is_news {
+            self.context.links.wake_control();
+        }
+        is_news
+    }
+
+    /// Everything that is to stay forgotten, and a number that changes with it.
+    pub(in crate::cluster) fn forgotten(&self) -> (u64, Vec<Floor>) {
+        self.with_peers(|peers| (peers.forgotten().version(), peers.forgotten().list()))
+    }
+
+    /// The number alone.
+    fn forgotten_version(&self) -> u64 {
+        self.with_peers(|peers| peers.forgotten().version())
+    }
+
+    /// Whether this life of the node was forgotten.
+    pub(in crate::cluster) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
+        let is_over = self.with_peers(|peers| peers.forgotten().refuses(node, incarnation));
+        is_over && !seeded_bugs::has(Bug::FloorIgnored)
+    }
+
+    /// Live peers that take clients.
+    pub(in crate::cluster) fn open_peers<T>(&self, map: impl Fn(NodeId, &Peer) -> T) -> Vec<T> {
+        self.with_peers(|peers| {
+            let open = peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live && !peer.draining);
+            open.map(|(id, peer)| map(id, peer)).collect()
+        })
+    }
+
+    /// Where the live peers say that MQTT clients reach them.
+    #[must_use]
+    pub fn server_references(&self) -> Vec<String> {
+        self.open_peers(|_, peer| peer.clients.clone()).into_iter().flatten().collect()
+    }
+
+    /// Live peers that take over what this node has, by id.
+    #[must_use]
+    pub fn heirs(&self) -> Vec<NodeId> {
+        let mut open = self.open_peers(|id, _| id);
+        open.retain(|id| self.context.links.get(*id).is_some_and(|link| link.session_sender.is_open()));
+        open
+    }
+
+    /// Calls `done` when every live peer has acknowledged `position`, or after the SUBACK timeout, whatever `cluster.suback` says.
+    pub(in crate::cluster) fn reach_peers(&self, position: LogPosition, done: Done) {
+        let deadline = now() + self.context.settings.suback_timeout;
+        let (ended, is_first) = {
+            let barriers = &mut self.state.lock().barriers;
+            let nobody_waited = barriers.deadline().is_none();
+            let ended = barriers.wait(position, deadline, done);
+            (ended, nobody_waited && barriers.deadline().is_some())
+        };
+        if is_first {
+            self.barriers_changed.notify_one();
+        }
+        ended.run();
+    }
+
+    /// The peer has this node's routes up to `position`.
+    pub(in crate::cluster) fn on_acked(&self, peer: NodeId, position: LogPosition, ours: LogPosition) {
+        let mut events = Vec::new();
+        let ended = {
+            let mut state = self.state.lock();
+            state.peers.on_ack(peer, position, ours, &mut events);
+            let mut ended = state.barriers.on_ack(peer, position);
+            ended.append(state.on_events(&events));
+            ended
+        };
+        self.end(ended);
+        self.on_events(events);
+    }
+
+    /// Ends barriers whose time is up, until the cluster stops.
+    pub(in crate::cluster) async fn run_barrier_timer(&self) {
+        loop {
+            let deadline = self.state.lock().barriers.deadline();
+            let sleep = async {
+                match deadline {
+                    Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = sleep => {
+                    let ended = self.state.lock().barriers.on_timeout(now());
+                    self.end(ended);
+                }
+                () = self.barriers_changed.notified() => {}
+                () = self.context.stop.cancelled() => break,
+            }
+        }
+        let ended = self.state.lock().barriers.finish_all();
+        ended.run();
+    }
+
+    fn end(&self, ended: Ended) {
+        let incomplete = ended.incomplete() as u64;
+        if 0 < incomplete {
+            self.context.metrics.suback_timeouts.inc_by(incomplete);
+        }
+        ended.run();
+    }
+
+    #[cfg(test)]
+    pub(in crate::cluster) fn barriers_held(&self) -> usize {
+        self.state.lock().barriers.held()
+    }
+}
+
+impl Feature for MembershipDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, from: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        match MemberFrame::decode(kind, body)? {
+            MemberFrame::EarlierLife(life) => self.on_earlier_life(link.peer, life),
+            MemberFrame::Bye => self.on_bye(link.peer, from.incarnation),
+            MemberFrame::Forgotten(floors) => _ = self.on_forgotten(&floors),
+        }
+        Ok(())
+    }
+}
+
+/// What changes together.
+struct State {
+    peers: Peers,
+    barriers: SubackBarriers,
+}
+
+impl State {
+    /// Keeps the barriers in step with the peers; runs under the same lock, so that neither can run ahead.
+    fn on_events(&mut self, events: &[PeerEvent]) -> Ended {
+        let mut ended = Ended::default();
+        for event in events {
+            match event {
+                PeerEvent::Counts { peer } => {
+                    let acked = self.peers.get(*peer).map_or(LogPosition::NONE, |known| known.acked);
+                    ended.append(self.barriers.count(*peer, acked));
+                }
+                PeerEvent::Restarted { peer, .. }
+                | PeerEvent::Down { peer }
+                | PeerEvent::Left { peer }
+                | PeerEvent::Replaced { peer }
+                | PeerEvent::Parted { peer }
+                | PeerEvent::Expired { peer } => ended.append(self.barriers.discount(*peer)),
+                PeerEvent::Forgotten { peer, .. } => {
+                    if self.peers.get(*peer).is_none() {
+                        ended.append(self.barriers.discount(*peer));
+                    }
+                }
+                PeerEvent::Dial { .. }
+                | PeerEvent::Live { .. }
+                | PeerEvent::Back { .. }
+                | PeerEvent::Disagrees { .. }
+                | PeerEvent::Agrees { .. }
+                | PeerEvent::Twin { .. } => {}
+            }
+        }
+        ended
+    }
+}

@@ -1,0 +1,132 @@
+//! This node's own life: its past as peers remember it, catching up at the start, draining, leaving and starting anew.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tracing::{error, warn};
+
+use super::MembershipDriver;
+use crate::cluster::membership::past::EarlierLife;
+use crate::cluster::membership::twins::Renewal;
+use crate::cluster::node_id::NodeId;
+use crate::net::clock::{now, unix_ms};
+
+impl MembershipDriver {
+    /// What this node remembers of a peer's last life before the present one.
+    pub(super) fn earlier_life(&self, peer: NodeId) -> Option<EarlierLife> {
+        self.with_peers(|peers| peers.earlier_life(peer))
+    }
+
+    /// A peer says what it remembers of this node.
+    pub(super) fn on_earlier_life(&self, peer: NodeId, life: Option<EarlierLife>) {
+        let (now, unix_ms) = (now(), unix_ms());
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let born_ms = unix_ms.saturating_sub(ms(now.saturating_duration_since(self.born_at)));
+        let out_of_date = self.past.lock().on_told(peer, life, born_ms);
+        if let Some(out_of_date) = out_of_date {
+            if out_of_date.is_restored {
+                warn!(peer = %peer.short(), "the data directory is an earlier copy: what the others have counts");
+            } else {
+                warn!(peer = %peer.short(), "this node was away for long or given up: what the others have counts");
+            }
+            let ago = Duration::from_millis(unix_ms.saturating_sub(out_of_date.until_ms));
+            if let Some(inbound) = self.context.inbound() {
+                inbound.on_out_of_date(now, now.checked_sub(ago), out_of_date);
+            }
+        }
+        self.context.links.wake_control();
+    }
+
+    /// Whether all peers that are there have said what they remember of this node, or will not. Until then others do not hear
+    /// what it has retained: they might take it for news.
+    pub(in crate::cluster) fn knows_its_past(&self) -> bool {
+        if self.has_been_ready() || self.context.is_grace_over() {
+            return true;
+        }
+        let present: Vec<NodeId> = self.with_peers(|peers| peers.present().collect());
+        let past = self.past.lock();
+        let is_silent = |peer: &NodeId| {
+            !past.has_heard(*peer) && self.context.links.get(*peer).is_none_or(|link| link.may_remember())
+        };
+        !present.iter().any(is_silent)
+    }
+
+    /// Whether this node has caught up with the cluster. Once it has, it stays ready until it leaves: a later
+    /// partition is no reason to turn clients away, since both sides serve.
+    pub(in crate::cluster) fn is_ready(
+        &self,
+        seeds_are_known: bool,
+        has_retained: impl FnOnce(bool) -> bool,
+    ) -> bool {
+        if self.is_leaving()
+            || self.is_draining()
+            || self.is_forgotten()
+            || !self.membership_started.load(Ordering::Acquire)
+        {
+            return false;
+        }
+        if self.has_been_ready() {
+            return true;
+        }
+        let grace_is_over = self.context.is_grace_over();
+        if !has_retained(grace_is_over) {
+            return false;
+        }
+        let state = self.state.lock();
+        let is_ready = (seeds_are_known && state.peers.all_synced())
+            || (grace_is_over && state.peers.none_awaited(now()));
+        if is_ready {
+            self.was_ready.store(true, Ordering::Release);
+        }
+        is_ready
+    }
+
+    /// Whether it had caught up at any time.
+    pub(in crate::cluster) fn has_been_ready(&self) -> bool {
+        self.was_ready.load(Ordering::Acquire)
+    }
+
+    pub(in crate::cluster) fn set_draining(&self) {
+        self.is_draining.store(true, Ordering::Release);
+    }
+
+    /// Whether this node is being drained.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Acquire)
+    }
+
+    pub(in crate::cluster) fn set_leaving(&self) {
+        self.is_leaving.store(true, Ordering::Release);
+    }
+
+    pub(in crate::cluster) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Acquire)
+    }
+
+    /// Whether the cluster had this node forgotten while it was alive. It serves its own clients only, until it is
+    /// started anew.
+    #[must_use]
+    pub fn is_forgotten(&self) -> bool {
+        self.is_forgotten.load(Ordering::Acquire)
+    }
+
+    /// The node is to start anew. Only the first reason counts.
+    pub(super) fn start_anew(&self, renewal: Renewal) {
+        let is_first = self.renewal.send_if_modified(|known| known.replace(renewal).is_none());
+        if is_first {
+            error!(?renewal, "this node starts anew to be in its flock again");
+        }
+    }
+
+    /// Waits until this node has to start anew to be in its flock again, and says how.
+    pub async fn renewal(&self) -> Renewal {
+        let mut renewal = self.renewal.subscribe();
+        let renewal = renewal.wait_for(Option::is_some).await.ok().and_then(|renewal| *renewal);
+        match renewal {
+            Some(renewal) => renewal,
+            // The sender lives in the driver itself, so it cannot be gone.
+            None => std::future::pending().await,
+        }
+    }
+}

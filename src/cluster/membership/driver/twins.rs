@@ -1,0 +1,108 @@
+//! Looks for other processes with this node's identity, and says so when this one has to start anew.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::MembershipDriver;
+use crate::cluster::context::Context;
+use crate::cluster::link::probe::probe_twin;
+use crate::cluster::membership::peers::{Disagreement, PeerState};
+use crate::cluster::membership::twins::{Standing, Twin, Twins};
+use crate::net::clock::now;
+
+/// The pause between two looks.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long a process may take to say who it is.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// Watches for another process with this node's identity.
+pub(in crate::cluster) struct TwinWatch {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    /// Where another process runs with this node's identity.
+    twin: Mutex<Option<String>>,
+}
+
+impl TwinWatch {
+    pub(in crate::cluster) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            twin: Mutex::default(),
+        })
+    }
+
+    /// Runs until the cluster stops or the node has to start anew. Only a node with a data directory can have a twin.
+    pub(in crate::cluster) async fn run(&self) {
+        if !self.context.settings.keeps_sessions {
+            return;
+        }
+        let mut twins = Twins::new(self.context.identity.incarnation, self.context.settings.data_of);
+        let look = async {
+            loop {
+                sleep(PAUSE).await;
+                for namesake in self.membership.gossip.namesakes().await {
+                    twins.on_namesake(namesake.incarnation, &namesake.address, namesake.heartbeat);
+                }
+                let mut addresses = twins.take_addresses(now());
+                if !self.membership.has_been_ready() {
+                    // Where there are only these two, nobody tells them of each other.
+                    addresses.extend(self.context.settings.node_address.iter().cloned());
+                }
+                for address in addresses {
+                    twins.on_answer(&address, self.ask(&address).await);
+                }
+                self.set_twin(twins.twin());
+                if let Some(renewal) = twins.renewal(self.standing()) {
+                    return renewal;
+                }
+            }
+        };
+        tokio::select! {
+            renewal = look => self.membership.start_anew(renewal),
+            () = self.context.stop.cancelled() => {}
+        }
+    }
+
+    /// What people are told of the other process with this node's identity; empty without one.
+    pub(in crate::cluster) fn twin_advice(&self) -> String {
+        let twin = self.twin.lock();
+        twin.as_ref().map_or_else(String::new, |address| {
+            format!("another process runs with this node's identity at {address}: one of the two becomes another node")
+        })
+    }
+
+    async fn ask(&self, address: &str) -> Option<Twin> {
+        let hello = timeout(ANSWER_MAX, probe_twin(&self.context.credentials, address)).await.ok()??;
+        Some(Twin { incarnation: hello.incarnation, address: address.to_owned(), data_of: hello.data_of })
+    }
+
+    /// What the flock thinks of this process.
+    fn standing(&self) -> Standing {
+        self.membership.with_peers(|peers| Standing {
+            is_serving: self.membership.has_been_ready() || self.context.is_join_over(),
+            is_accepted: 0 < peers.count(PeerState::Live),
+            is_refused: 0 < peers.disagreeing(Disagreement::NoLink),
+        })
+    }
+
+    /// Another process with this node's identity runs, or none.
+    fn set_twin(&self, twin: Option<&Twin>) {
+        let address = twin.map(|twin| twin.address.clone());
+        let before = std::mem::replace(&mut *self.twin.lock(), address.clone());
+        match address {
+            Some(address) if before.as_ref() != Some(&address) => {
+                warn!(
+                    other = address,
+                    "another process runs with this node's identity: a copy of its data directory?"
+                );
+            }
+            None if before.is_some() => info!("no other process has this node's identity any longer"),
+            Some(_) | None => {}
+        }
+    }
+}

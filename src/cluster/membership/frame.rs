@@ -1,0 +1,81 @@
+//! Frames about the lives of nodes: goodbyes, forgotten nodes and earlier lives.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::forgotten::{FORGOTTEN_MAX, Floor};
+use super::past::EarlierLife;
+use crate::cluster::frame::feature_bits::FEATURE_PAST;
+use crate::cluster::frame::{ControlFrame, FrameError, Kinds, get, put};
+
+/// The kinds of these frames.
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(BYE..=BYE, "bye"),
+    Kinds::control(FORGOTTEN..=FORGOTTEN, "forgotten nodes"),
+    Kinds::control(EARLIER_LIFE..=EARLIER_LIFE, "earlier life").needing(FEATURE_PAST),
+];
+
+const BYE: u8 = 0x0c;
+const FORGOTTEN: u8 = 0x0d;
+const EARLIER_LIFE: u8 = 0x0f;
+
+/// A frame about the lives of nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberFrame {
+    /// What the dialer remembers of the last life of the receiver before the present one. Only for peers with the feature.
+    EarlierLife(Option<EarlierLife>),
+    /// The sender leaves the cluster for good or for a restart; its routes may be masked at once.
+    Bye,
+    /// Every node that the sender knows to be forgotten, with its last life that is refused; at most
+    /// 1,024 nodes.
+    Forgotten(Vec<Floor>),
+}
+
+impl ControlFrame for MemberFrame {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        match self {
+            Self::EarlierLife(life) => {
+                let wire = life.map(|life| WireEarlierLife {
+                    incarnation: life.incarnation,
+                    absence_ms: u64::try_from(life.absence.as_millis()).unwrap_or(u64::MAX),
+                    is_given_up: life.is_given_up,
+                });
+                put(out, EARLIER_LIFE, &wire)
+            }
+            Self::Bye => put(out, BYE, &()),
+            Self::Forgotten(floors) => put(out, FORGOTTEN, floors),
+        }
+    }
+
+    fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
+        Ok(match kind {
+            EARLIER_LIFE => {
+                Self::EarlierLife(get::<Option<WireEarlierLife>>(body)?.map(|wire| EarlierLife {
+                    incarnation: wire.incarnation,
+                    absence: Duration::from_millis(wire.absence_ms),
+                    is_given_up: wire.is_given_up,
+                }))
+            }
+            BYE => {
+                get::<()>(body)?;
+                Self::Bye
+            }
+            FORGOTTEN => {
+                let floors = get::<Vec<Floor>>(body)?;
+                if FORGOTTEN_MAX < floors.len() {
+                    return Err(FrameError::Body("too many forgotten nodes"));
+                }
+                Self::Forgotten(floors)
+            }
+            _ => return Err(FrameError::Kind(kind)),
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireEarlierLife {
+    incarnation: u64,
+    absence_ms: u64,
+    is_given_up: bool,
+}

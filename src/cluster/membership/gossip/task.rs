@@ -1,0 +1,239 @@
+//! The gossip round: what membership knows goes to the features, what this node has to say goes out.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{MissedTickBehavior, interval};
+use tracing::warn;
+
+use super::{Advertised, Member, Membership, RECENT_BYTES_MAX, RECENT_MAX};
+use crate::cluster::context::Context;
+use crate::cluster::frame::ControlFrame;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::peers::{Peer, PeerState};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::retained::driver::RetainedDriver;
+use crate::cluster::routing::driver::RoutingDriver;
+use crate::cluster::routing::frame::RouteFrame;
+use crate::cluster::routing::table::Tail;
+use crate::log_position::LogPosition;
+use crate::net::names;
+
+/// The longest that a look at the names of seeds may delay a round.
+const RESOLVE_MAX: Duration = Duration::from_millis(200);
+/// Changes that can stand in one gossiped delta at most: each takes at least 3 bytes.
+const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;
+
+/// The task that runs the rounds.
+pub(in crate::cluster) struct Rounds {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    routing: Arc<RoutingDriver>,
+    retained: Arc<RetainedDriver>,
+    gossip: Arc<dyn Membership>,
+    /// Seeds other than this node, with their addresses once they are resolved.
+    seeds: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
+    own_addresses: [String; 2],
+    seeds_are_known: AtomicBool,
+    /// Seeds were missing when the grace was over, and the log says so.
+    has_complained: AtomicBool,
+    http: Mutex<Option<String>>,
+}
+
+impl Rounds {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        routing: &Arc<RoutingDriver>,
+        retained: &Arc<RetainedDriver>,
+        gossip: Arc<dyn Membership>,
+        local_addr: SocketAddr,
+        address: &str,
+    ) -> Self {
+        let own_addresses = [local_addr.to_string(), address.to_owned()];
+        let seeds: BTreeMap<String, Vec<SocketAddr>> = context
+            .settings
+            .node_address
+            .iter()
+            .filter(|seed| !own_addresses.contains(seed))
+            .map(|seed| (seed.clone(), seed.parse().into_iter().collect()))
+            .collect();
+        Self {
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            routing: Arc::clone(routing),
+            retained: Arc::clone(retained),
+            gossip,
+            seeds_are_known: AtomicBool::new(seeds.is_empty()),
+            has_complained: AtomicBool::new(false),
+            seeds: Mutex::new(seeds),
+            own_addresses,
+            http: Mutex::default(),
+        }
+    }
+
+    pub(in crate::cluster) fn set_http(&self, address: String) {
+        *self.http.lock() = Some(address);
+    }
+
+    /// `host:port` that peers dial.
+    pub(in crate::cluster) fn address(&self) -> &str {
+        let [_, advertised] = &self.own_addresses;
+        advertised
+    }
+
+    /// Whether this node has caught up with its seeds, their routes and the retained messages.
+    pub(in crate::cluster) fn is_caught_up(&self) -> bool {
+        self.membership
+            .is_ready(self.seeds_are_known(), |grace_is_over| self.retained.has_retained(grace_is_over))
+    }
+
+    /// Empty until it is set.
+    pub(in crate::cluster) fn http(&self) -> String {
+        self.http.lock().clone().unwrap_or_default()
+    }
+
+    /// Whether every seed is a peer that is in step, or this node itself.
+    fn seeds_are_known(&self) -> bool {
+        self.seeds_are_known.load(Ordering::Acquire)
+    }
+
+    /// Runs until the cluster stops.
+    pub(in crate::cluster) async fn run(&self, on_round: impl Fn(&[Member])) {
+        let mut rounds = interval(self.context.settings.gossip_interval);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = rounds.tick() => self.run_one(&on_round).await,
+                () = self.context.stop.cancelled() => return,
+            }
+        }
+    }
+
+    async fn run_one(&self, on_round: impl Fn(&[Member])) {
+        let members = self.gossip.members().await;
+        on_round(&members);
+        self.gossip.advertise(self.advertised()).await;
+        if !self.seeds_are_known() {
+            self.resolve_seeds().await;
+            self.look_for_seeds(&members);
+        }
+        // It is remembered, and peers are told.
+        let _: bool = self.is_caught_up();
+    }
+
+    fn advertised(&self) -> Advertised {
+        let me = self.context.me();
+        let have = {
+            let routes = self.routing.table();
+            routes
+                .digests()
+                .into_iter()
+                .filter(|(owner, _)| *owner != me)
+                .map(|(owner, digest)| (owner, digest.position))
+                .collect()
+        };
+        Advertised {
+            digest: Some(self.routing.own_digest()),
+            have,
+            summary: Some(self.routing.summary()),
+            recent: self.recent(),
+            http: self.http.lock().clone(),
+            forgotten: self.membership.forgotten().1,
+            clients: self.context.settings.server_reference.clone(),
+            draining: self.membership.is_draining(),
+            leaving: self.membership.is_leaving(),
+        }
+    }
+
+    /// The next changes for the peer that is furthest behind; nothing when all have everything, which is so
+    /// whenever links are up. So they reach a peer that no link can be made to, a few each round.
+    fn recent(&self) -> Vec<Vec<u8>> {
+        let (me, own) = (self.context.me(), self.routing.own_digest().position);
+        let furthest_behind = self.membership.with_peers(|peers| {
+            let waiting = peers.iter().filter(|(_, peer)| is_waiting(peer));
+            waiting.map(|(_, peer)| acknowledged(peer, me)).filter(|acked| *acked < own).min()
+        });
+        let mut frames = Vec::new();
+        let Some(mut since) = furthest_behind else { return frames };
+        while frames.len() < RECENT_MAX
+            && let Some((frame, end)) = self.small_delta(me, since)
+        {
+            frames.push(frame);
+            since = end;
+        }
+        frames
+    }
+
+    /// The longest piece of the own log after `since` that gossip carries, and where it ends.
+    fn small_delta(&self, me: NodeId, since: LogPosition) -> Option<(Vec<u8>, LogPosition)> {
+        let mut changes_max = CHANGES_PER_DELTA_MAX;
+        while 0 < changes_max {
+            let Tail::Delta(delta) = self.routing.table().tail(me, since, changes_max) else {
+                return None;
+            };
+            let (count, end) = (delta.changes.len(), delta.end());
+            let mut frame = Vec::new();
+            RouteFrame::Delta(delta).encode(&mut frame).ok()?;
+            if frame.len() <= RECENT_BYTES_MAX {
+                return Some((frame, end));
+            }
+            changes_max = count / 2;
+        }
+        None
+    }
+
+    async fn resolve_seeds(&self) {
+        let unresolved: Vec<String> = {
+            let seeds = self.seeds.lock();
+            seeds.iter().filter(|(_, found)| found.is_empty()).map(|(seed, _)| seed.clone()).collect()
+        };
+        for (seed, found) in names::look_up_all(unresolved, RESOLVE_MAX).await {
+            self.seeds.lock().insert(seed, found.unwrap_or_default());
+        }
+    }
+
+    fn look_for_seeds(&self, members: &[Member]) {
+        let live: Vec<&Member> = self.membership.with_peers(|peers| {
+            let is_live = |member: &&Member| {
+                let peer = peers.get(member.id).filter(|_| peers.is_life_of(member));
+                peer.is_some_and(|peer| peer.state() == PeerState::Live)
+            };
+            members.iter().filter(is_live).collect()
+        });
+        let is_at = |address: &str, seed: &str, resolved: &[SocketAddr]| {
+            address == seed || address.parse().is_ok_and(|address: SocketAddr| resolved.contains(&address))
+        };
+        let missing: Vec<String> = {
+            let seeds = self.seeds.lock();
+            let missing = seeds.iter().filter(|(seed, resolved)| {
+                !self.own_addresses.iter().any(|own| is_at(own, seed, resolved))
+                    && !live.iter().any(|member| is_at(&member.mesh_address, seed, resolved))
+            });
+            missing.map(|(seed, _)| seed.clone()).collect()
+        };
+        if missing.is_empty() {
+            self.seeds_are_known.store(true, Ordering::Release);
+        } else if self.context.is_grace_over() && !self.has_complained.swap(true, Ordering::AcqRel) {
+            // Without a word a node with a mistyped seed or secret would look like a healthy cluster of one.
+            warn!(
+                seeds = %missing.join(" "),
+                "seeds do not answer: not started yet, or another address, cluster name or secret"
+            );
+        }
+    }
+}
+
+/// Whether the peer is there and may lack routes.
+fn is_waiting(peer: &Peer) -> bool {
+    !peer.state().is_gone()
+}
+
+fn acknowledged(peer: &Peer, me: NodeId) -> LogPosition {
+    let told = peer.have.get(&me).copied().unwrap_or(LogPosition::NONE);
+    peer.acked.max(told)
+}

@@ -1,0 +1,9 @@
+//! The nodes of the flock: gossip, the state of each peer, joining, forgetting and readiness.
+
+pub mod driver;
+pub(super) mod forgotten;
+pub mod frame;
+pub mod gossip;
+pub(super) mod past;
+pub(super) mod peers;
+pub(super) mod twins;

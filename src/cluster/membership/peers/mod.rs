@@ -1,0 +1,642 @@
+//! What this node thinks of every other one: joining, live, suspect, down or left. Sans-io.
+//!
+//! Death is a local decision: nothing was heard of the peer, over no link and by no gossip heartbeat, for
+//! `dead_after`. A peer whose links fail while gossip still hears of it is suspect, not down.
+
+mod disagreement;
+mod peer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use self::disagreement::Witnesses;
+use self::peer::Lived;
+use super::forgotten::{Floor, Forgotten};
+use super::gossip::Member;
+use super::past::EarlierLife;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::table::Digest;
+use crate::log_position::LogPosition;
+use crate::seeded_bugs::{self, Bug};
+
+pub(in crate::cluster) use self::disagreement::{DISAGREEMENTS, Disagreement};
+pub(in crate::cluster) use self::peer::Peer;
+
+/// Peers that this node keeps track of at most; more are not let in.
+pub(in crate::cluster) const PEERS_MAX: usize = 1_024;
+
+/// Gossip may bring so many heartbeats of a process after its end.
+const ECHOES_MAX: u64 = 10;
+/// Who lives is heard of more often, over its link or by gossip.
+const HEARD_WITHIN: Duration = Duration::from_secs(1);
+
+/// A peer's state as this node sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PeerState {
+    /// Known, but the link is not up yet, or the route tables are not in step yet.
+    Joining,
+    /// The link is up, and each side has the other's routes.
+    Live,
+    /// It was live and lost its link, or gossip hears of it and no link can be made.
+    Suspect,
+    /// Nothing was heard of it for `dead_after`. Its routes are masked.
+    Down,
+    /// It said goodbye.
+    Left,
+}
+
+/// All states in the order of their listing.
+pub(in crate::cluster) const PEER_STATES: [PeerState; 5] =
+    [PeerState::Joining, PeerState::Live, PeerState::Suspect, PeerState::Down, PeerState::Left];
+
+impl PeerState {
+    /// The word used outside: status, metrics, logs.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Joining => "joining",
+            Self::Live => "live",
+            Self::Suspect => "suspect",
+            Self::Down => "down",
+            Self::Left => "left",
+        }
+    }
+
+    /// Whether the peer is dead, as far as this node can tell, or has said goodbye.
+    #[must_use]
+    pub fn is_gone(self) -> bool {
+        matches!(self, Self::Down | Self::Left)
+    }
+}
+
+/// What the rest of the cluster module has to do about a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum PeerEvent {
+    /// The peer is wanted at this address: dial it there.
+    Dial { peer: NodeId, address: String },
+    /// The peer runs in a newer life than before.
+    Restarted { peer: NodeId, incarnation: u64 },
+    /// The peer is live.
+    Live { peer: NodeId },
+    /// The peer has this node's routes, so its clients' messages come here: SUBACKs wait for it from now on.
+    Counts { peer: NodeId },
+    /// The peer shows signs of life after it was down or had left.
+    Back { peer: NodeId },
+    /// The peer is down: mask its routes, give up what waits for it.
+    Down { peer: NodeId },
+    /// The peer left for good: drop its routes, stop dialing it.
+    Left { peer: NodeId },
+    /// Another node took the peer's address: the peer is known no longer.
+    Replaced { peer: NodeId },
+    /// The peer has been gone for so long that it is known no longer. Should it return, it is welcome.
+    Expired { peer: NodeId },
+    /// Gossip and link have told different things of the peer for long.
+    Disagrees { peer: NodeId, kind: Disagreement },
+    /// They do no longer.
+    Agrees { peer: NodeId },
+    /// Another process has the identity of the peer, which is there.
+    Twin { peer: NodeId, address: String },
+    /// An operator had the node forgotten: its lives up to `floor` are over, whether it was a peer or not.
+    Forgotten { peer: NodeId, floor: u64 },
+    /// The others had this life of this node forgotten, the peer among them: it is known no longer.
+    Parted { peer: NodeId },
+}
+
+/// All peers of this node.
+pub(in crate::cluster) struct Peers {
+    me: NodeId,
+    dead_after: Duration,
+    /// How long a peer is kept after it went; `None` for ever.
+    autoclean: Option<Duration>,
+    /// The pause between two ticks.
+    round: Duration,
+    peers: BTreeMap<NodeId, Peer>,
+    /// Those with persistent sessions that come back with them, and for which messages wait.
+    returning: BTreeSet<NodeId>,
+    /// Peers that were replaced or expired, with the life and heartbeat that gossip still repeats of them.
+    gone: BTreeMap<NodeId, (u64, u64)>,
+    forgotten: Forgotten,
+    /// The last life of each node that was in step and is over.
+    lived: BTreeMap<NodeId, Lived>,
+    /// The heartbeats of earlier lives of nodes that are no peers yet, when they were heard of first.
+    overheard: BTreeMap<(NodeId, u64), u64>,
+    /// This life of this node was forgotten by the others: there are no peers any more.
+    is_over: bool,
+    last_tick: Option<Instant>,
+}
+
+impl Peers {
+    pub(in crate::cluster) fn new(
+        me: NodeId,
+        dead_after: Duration,
+        autoclean: Option<Duration>,
+        round: Duration,
+    ) -> Self {
+        Self {
+            me,
+            dead_after,
+            autoclean,
+            round,
+            peers: BTreeMap::new(),
+            returning: BTreeSet::new(),
+            gone: BTreeMap::new(),
+            forgotten: Forgotten::default(),
+            lived: BTreeMap::new(),
+            overheard: BTreeMap::new(),
+            is_over: false,
+            last_tick: None,
+        }
+    }
+
+    pub(in crate::cluster) fn get(&self, peer: NodeId) -> Option<&Peer> {
+        self.peers.get(&peer)
+    }
+
+    pub(in crate::cluster) fn iter(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+        self.peers.iter().map(|(id, peer)| (*id, peer))
+    }
+
+    /// What gossip knows of the other nodes, once per round; of several lives of one node the later ones stand behind.
+    pub(in crate::cluster) fn on_members(
+        &mut self,
+        now: Instant,
+        members: &[&Member],
+        events: &mut Vec<PeerEvent>,
+    ) {
+        for (at, &member) in members.iter().enumerate() {
+            let is_other_life = |other: Option<&&Member>| other.is_some_and(|other| other.id == member.id);
+            let (has_earlier, has_later) =
+                (is_other_life(members[..at].last()), is_other_life(members.get(at + 1)));
+            let is_known = self.peers.contains_key(&member.id);
+            let counts = match (has_later, is_known) {
+                // Lives before the last one are over, unless one is known to be there, or goes on.
+                (true, true) => self.is_life_of(member),
+                (true, false) => self.goes_on(member),
+                // A copy of a node may have said goodbye, and not the node.
+                (false, _) => is_known || !has_earlier || !member.advertised.leaving,
+            };
+            if counts {
+                self.on_member(now, member, events);
+            }
+        }
+    }
+
+    /// Whether an earlier life of a node that is no peer yet is heard of again and again.
+    fn goes_on(&mut self, member: &Member) -> bool {
+        let first = self.overheard.entry((member.id, member.incarnation)).or_insert(member.heartbeat);
+        let goes_on = *first + ECHOES_MAX < member.heartbeat;
+        if PEERS_MAX < self.overheard.len() {
+            self.overheard.pop_first();
+        }
+        goes_on
+    }
+
+    /// Whether this is the life of the node that is a peer here.
+    pub(in crate::cluster) fn is_life_of(&self, member: &Member) -> bool {
+        self.peers.get(&member.id).is_some_and(|peer| peer.incarnation == member.incarnation)
+    }
+
+    fn on_member(&mut self, now: Instant, member: &Member, events: &mut Vec<PeerEvent>) {
+        if self.gone.get(&member.id) == Some(&(member.incarnation, member.heartbeat)) {
+            return;
+        }
+        let gossip = Some((&*member.mesh_address, member.heartbeat));
+        if !self.admit(now, member.id, member.incarnation, gossip, events) {
+            return;
+        }
+        let Some(peer) = self.peers.get_mut(&member.id) else { return };
+        if member.incarnation < peer.incarnation {
+            return;
+        }
+        if member.heartbeat > peer.heartbeat {
+            // The first value says nothing: it may be years old.
+            let is_sign = peer.heartbeat > 0;
+            peer.heartbeat = member.heartbeat;
+            peer.witnesses.gossip_at = now;
+            if is_sign {
+                self.on_sign(now, member.id, events);
+            }
+        }
+        let Some(peer) = self.peers.get_mut(&member.id) else { return };
+        peer.name.clone_from(&member.name);
+        let advertised = &member.advertised;
+        peer.http = advertised.http.clone().unwrap_or_default();
+        peer.clients.clone_from(&advertised.clients);
+        peer.draining = advertised.draining;
+        if let Some(digest) = advertised.digest
+            && peer.claim.is_none_or(|claim| claim.position <= digest.position)
+        {
+            peer.claim = Some(digest);
+        }
+        for (owner, position) in &advertised.have {
+            let known = peer.have.entry(*owner).or_insert(*position);
+            *known = (*position).max(*known);
+        }
+        peer.summary = advertised.summary;
+        if peer.address != member.mesh_address {
+            peer.address.clone_from(&member.mesh_address);
+            events.push(PeerEvent::Dial { peer: member.id, address: member.mesh_address.clone() });
+        }
+        if advertised.leaving {
+            self.on_bye(now, member.id, member.incarnation, events);
+        }
+    }
+
+    /// Others have routes of this node. Gossip may have forgotten it long ago; if nothing else is heard of it, it is down
+    /// soon, as it is for them.
+    pub(in crate::cluster) fn on_owner(
+        &mut self,
+        now: Instant,
+        id: NodeId,
+        incarnation: u64,
+        events: &mut Vec<PeerEvent>,
+    ) {
+        if !self.peers.contains_key(&id) {
+            self.admit(now, id, incarnation, None, events);
+        }
+    }
+
+    /// A node proved itself on a link, ours or its own.
+    ///
+    /// False when it is an older life than the one that is known, or a later one while that is there, or a forgotten one, or there
+    /// is no room for it.
+    pub(in crate::cluster) fn on_hello(
+        &mut self,
+        now: Instant,
+        id: NodeId,
+        incarnation: u64,
+        name: &str,
+        events: &mut Vec<PeerEvent>,
+    ) -> bool {
+        if !self.admit(now, id, incarnation, None, events) {
+            return false;
+        }
+        let Some(peer) = self.peers.get_mut(&id) else { return false };
+        if incarnation < peer.incarnation {
+            return false;
+        }
+        name.clone_into(&mut peer.name);
+        self.on_sign(now, id, events);
+        true
+    }
+
+    /// Makes sure that the peer is known with at least this incarnation. False when it is not to be known. `gossip` has the address
+    /// and the heartbeat of who is not here itself.
+    fn admit(
+        &mut self,
+        now: Instant,
+        id: NodeId,
+        incarnation: u64,
+        gossip: Option<(&str, u64)>,
+        events: &mut Vec<PeerEvent>,
+    ) -> bool {
+        let is_refused = self.forgotten.refuses(id, incarnation) && !seeded_bugs::has(Bug::FloorIgnored);
+        if id == self.me || is_refused || self.is_over {
+            return false;
+        }
+        if let Some(peer) = self.peers.get_mut(&id) {
+            if peer.incarnation < incarnation {
+                if !peer.gives_way(now, incarnation, gossip) {
+                    return false;
+                }
+                let lived = peer.lived(false);
+                peer.restart(incarnation, now);
+                self.note_life(id, lived);
+                events.push(PeerEvent::Restarted { peer: id, incarnation });
+            }
+            return true;
+        }
+        if self.peers.len() >= PEERS_MAX {
+            // Whoever is here goes before whoever is gone.
+            let gone = self.peers.iter().filter_map(|(id, peer)| Some((peer.gone_since?, *id)));
+            let Some((_, longest_gone)) = gone.min() else { return false };
+            self.remove_gone(longest_gone);
+            events.push(PeerEvent::Expired { peer: longest_gone });
+        }
+        self.gone.remove(&id);
+        self.peers.insert(id, Peer::new(incarnation, now));
+        events.push(PeerEvent::Restarted { peer: id, incarnation });
+        true
+    }
+
+    /// Something arrived from the peer.
+    pub(in crate::cluster) fn on_sign(&mut self, now: Instant, id: NodeId, events: &mut Vec<PeerEvent>) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        peer.last_sign = now.max(peer.last_sign);
+        peer.was_heard = true;
+        if peer.is_down && !peer.has_left {
+            (peer.is_down, peer.gone_since) = (false, None);
+            peer.witnesses = Witnesses::new(now);
+            events.push(PeerEvent::Back { peer: id });
+        }
+    }
+
+    /// The control link that this node dialed is up, while its own log stands at `ours`.
+    pub(in crate::cluster) fn on_link_up(&mut self, id: NodeId, ours: LogPosition) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        (peer.link_up, peer.has_ours, peer.have_theirs) = (true, false, false);
+        (peer.ours_at_link_up, peer.acked) = (ours, LogPosition::NONE);
+        peer.link_error = None;
+    }
+
+    /// The control link is gone or could not be made.
+    pub(in crate::cluster) fn on_link_down(&mut self, now: Instant, id: NodeId, error: String) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.link_up {
+            peer.witnesses.link_lost_at = now;
+        }
+        peer.link_up = false;
+        peer.link_error = Some(error);
+    }
+
+    /// The peer was dialed in vain, and `is_nobody_there`: no process listens where it was.
+    pub(in crate::cluster) fn on_dialed(&mut self, id: NodeId, is_nobody_there: bool) {
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.is_nobody_there = is_nobody_there;
+        }
+    }
+
+    /// Those that are not gone.
+    pub(in crate::cluster) fn present(&self) -> impl Iterator<Item = NodeId> {
+        self.iter().filter(|(_, peer)| !peer.state().is_gone()).map(|(id, _)| id)
+    }
+
+    /// Who lost the link a moment ago, and may live: it is worth while to wait for them. A dead one is down before the
+    /// moment is over; one that is heard of for longer without a link is behind something that lasts.
+    pub(in crate::cluster) fn expected_back(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+        let is_expected = move |peer: &Peer| {
+            let is_gone = peer.is_down || peer.has_left || peer.is_nobody_there;
+            let away = now.saturating_duration_since(peer.witnesses.link_lost_at);
+            !is_gone && (peer.link_up || away < self.dead_after)
+        };
+        self.iter().filter(move |(_, peer)| is_expected(peer)).map(|(id, _)| id)
+    }
+
+    /// Whether some peer has not got as far with this node's routes, and shows signs of life: it will, by gossip if there
+    /// is no link.
+    pub(in crate::cluster) fn has_laggards(&self, now: Instant, position: LogPosition) -> bool {
+        let is_heard = |peer: &Peer| now.saturating_duration_since(peer.last_sign) < HEARD_WITHIN;
+        self.peers.values().any(|peer| peer.counts && peer.acked < position && is_heard(peer))
+    }
+
+    /// The peer has this node's routes up to `position` of `ours`, as it says on a link or by gossip.
+    pub(in crate::cluster) fn on_ack(
+        &mut self,
+        id: NodeId,
+        position: LogPosition,
+        ours: LogPosition,
+        events: &mut Vec<PeerEvent>,
+    ) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        peer.acked = peer.acked.max(position);
+        if ours <= position {
+            self.on_told(id, events);
+        }
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.link_up && peer.ours_at_link_up <= position && !peer.has_ours {
+            peer.has_ours = true;
+            self.check_live(id, events);
+        }
+    }
+
+    /// The peer has this node's whole table, or is being sent it because it asked.
+    pub(in crate::cluster) fn on_told(&mut self, id: NodeId, events: &mut Vec<PeerEvent>) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if !peer.counts && !peer.is_down && !peer.has_left {
+            peer.counts = true;
+            events.push(PeerEvent::Counts { peer: id });
+        }
+    }
+
+    /// What the peer says of its own routes, on a link.
+    pub(in crate::cluster) fn on_claim(&mut self, id: NodeId, claim: Digest) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.claim.is_none_or(|known| known.position <= claim.position) {
+            peer.claim = Some(claim);
+        }
+    }
+
+    /// The peer's routes are applied here up to `position`.
+    pub(in crate::cluster) fn on_applied(
+        &mut self,
+        id: NodeId,
+        position: LogPosition,
+        events: &mut Vec<PeerEvent>,
+    ) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let is_whole = peer.claim.is_some_and(|claim| {
+            claim.position.incarnation == peer.incarnation && claim.position <= position
+        });
+        if is_whole && !peer.have_theirs {
+            peer.have_theirs = true;
+            self.check_live(id, events);
+        }
+    }
+
+    fn check_live(&mut self, id: NodeId, events: &mut Vec<PeerEvent>) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.state() == PeerState::Live {
+            (peer.was_live, peer.was_in_step) = (true, true);
+            events.push(PeerEvent::Live { peer: id });
+            self.on_told(id, events);
+        }
+    }
+
+    /// The peer says goodbye in this life.
+    pub(in crate::cluster) fn on_bye(
+        &mut self,
+        now: Instant,
+        id: NodeId,
+        incarnation: u64,
+        events: &mut Vec<PeerEvent>,
+    ) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.incarnation == incarnation && !peer.has_left {
+            (peer.has_left, peer.counts) = (true, false);
+            peer.gone_since = peer.gone_since.or(Some(now));
+            events.push(PeerEvent::Left { peer: id });
+        }
+    }
+
+    /// These come back with their persistent sessions, so a new node at the address of one does not mean that it is gone for
+    /// good.
+    pub(in crate::cluster) fn set_returning(&mut self, returning: BTreeSet<NodeId>) {
+        self.returning = returning;
+    }
+
+    /// Looks who is silent for too long. Call it about once per gossip interval.
+    pub(in crate::cluster) fn on_tick(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
+        self.forgive_own_pause(now);
+        for (id, peer) in &mut self.peers {
+            let is_silent = now.saturating_duration_since(peer.last_sign) >= self.dead_after;
+            if is_silent && !peer.is_down && !peer.has_left {
+                (peer.is_down, peer.was_live, peer.link_up) = (true, false, false);
+                (peer.counts, peer.gone_since) = (false, Some(now));
+                events.push(PeerEvent::Down { peer: *id });
+            }
+        }
+        self.drop_replaced(events);
+        self.drop_expired(now, events);
+        self.compare_witnesses(now, events);
+        self.look_for_twins(now, events);
+        for peer in self.peers.values_mut() {
+            let state = peer.state();
+            if peer.seen_state.0 != state {
+                peer.seen_state = (state, now);
+            }
+        }
+    }
+
+    fn look_for_twins(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
+        for (id, peer) in &mut self.peers {
+            let Some(address) = peer.twin_address(now).map(str::to_owned) else { continue };
+            if let Some(twin) = peer.twin.as_mut().filter(|twin| !twin.is_told) {
+                twin.is_told = true;
+                events.push(PeerEvent::Twin { peer: *id, address });
+            }
+        }
+    }
+
+    /// When this process itself was stopped, the silence in between was not the peers'.
+    fn forgive_own_pause(&mut self, now: Instant) {
+        let since_last = self.last_tick.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
+        self.last_tick = Some(now);
+        // `dead_after` may be two rounds, of which none is a pause.
+        let pause = since_last.saturating_sub(self.round);
+        if pause * 2 < self.dead_after {
+            return;
+        }
+        for peer in self.peers.values_mut() {
+            peer.last_sign = (peer.last_sign + pause).min(now);
+            peer.gone_since = peer.gone_since.map(|since| (since + pause).min(now));
+            peer.witnesses.forgive(pause, now);
+        }
+    }
+
+    /// A node that was set up anew has a new id at an old address: the id that is down there is no more. Unless it has
+    /// persistent sessions on its disk: then it may have been given another address, and what waits for it is kept.
+    fn drop_replaced(&mut self, events: &mut Vec<PeerEvent>) {
+        let in_use: BTreeSet<String> = self
+            .peers
+            .values()
+            .filter(|peer| !peer.state().is_gone())
+            .map(|peer| peer.address.clone())
+            .collect();
+        let replaced: Vec<NodeId> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.state().is_gone())
+            .filter(|(_, peer)| !peer.address.is_empty() && in_use.contains(&peer.address))
+            .filter(|(id, _)| !self.returning.contains(id))
+            .map(|(id, _)| *id)
+            .collect();
+        for id in replaced {
+            self.remove_gone(id);
+            events.push(PeerEvent::Replaced { peer: id });
+        }
+    }
+
+    /// Nobody waits for ever for a peer that went.
+    fn drop_expired(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
+        let Some(autoclean) = self.autoclean else { return };
+        let is_over = |since: Instant| autoclean <= now.saturating_duration_since(since);
+        let expired: Vec<NodeId> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.gone_since.is_some_and(is_over))
+            .map(|(id, _)| *id)
+            .collect();
+        for id in expired {
+            self.remove_gone(id);
+            events.push(PeerEvent::Expired { peer: id });
+        }
+    }
+
+    /// Takes a peer out that is not heard of, and remembers what gossip will still repeat of it.
+    fn remove_gone(&mut self, id: NodeId) {
+        let Some(peer) = self.peers.remove(&id) else { return };
+        self.note_life(id, peer.lived(true));
+        if self.gone.len() >= PEERS_MAX {
+            self.gone.pop_first();
+        }
+        self.gone.insert(id, (peer.incarnation, peer.heartbeat));
+    }
+
+    fn note_life(&mut self, id: NodeId, lived: Option<Lived>) {
+        let Some(lived) = lived else { return };
+        if PEERS_MAX <= self.lived.len() && !self.lived.contains_key(&id) {
+            let oldest =
+                self.lived.iter().min_by_key(|(id, lived)| (lived.heard_at, **id)).map(|(id, _)| *id);
+            oldest.map(|oldest| self.lived.remove(&oldest));
+        }
+        self.lived.insert(id, lived);
+    }
+
+    /// The last life of a peer before the present one that was in step with this node.
+    pub(in crate::cluster) fn earlier_life(&self, id: NodeId) -> Option<EarlierLife> {
+        let (peer, lived) = (self.peers.get(&id)?, self.lived.get(&id)?);
+        let absence = peer.known_since.saturating_duration_since(lived.heard_at);
+        let life = EarlierLife { incarnation: lived.incarnation, absence, is_given_up: lived.is_given_up };
+        Some(life).filter(|life| life.incarnation < peer.incarnation)
+    }
+
+    /// An operator, here or anywhere, had this node forgotten. True when that is news.
+    pub(in crate::cluster) fn forget(&mut self, floor: Floor, events: &mut Vec<PeerEvent>) -> bool {
+        let (id, incarnation) = floor;
+        if id == self.me || !self.forgotten.insert(floor) {
+            return false;
+        }
+        if self.peers.get(&id).is_some_and(|peer| peer.incarnation <= incarnation)
+            && let Some(peer) = self.peers.remove(&id)
+        {
+            self.note_life(id, peer.lived(true));
+        }
+        events.push(PeerEvent::Forgotten { peer: id, floor: incarnation });
+        true
+    }
+
+    /// The others had this life of this node forgotten, and take nothing from it any more: nobody is known from now on.
+    pub(in crate::cluster) fn part(&mut self, events: &mut Vec<PeerEvent>) {
+        self.is_over = true;
+        let parted = std::mem::take(&mut self.peers);
+        events.extend(parted.into_keys().map(|peer| PeerEvent::Parted { peer }));
+    }
+
+    /// Names that more than one node has, this one with `own` among them. Who is gone has none.
+    pub(in crate::cluster) fn shared_names(&self, own: &str) -> BTreeSet<String> {
+        let mut names = BTreeSet::from([own]);
+        let here = self.peers.values().filter(|peer| !peer.state().is_gone() && !peer.name.is_empty());
+        here.filter(|peer| !names.insert(&peer.name)).map(|peer| peer.name.clone()).collect()
+    }
+
+    /// The forgotten nodes.
+    pub(in crate::cluster) fn forgotten(&self) -> &Forgotten {
+        &self.forgotten
+    }
+
+    /// Peers in a state.
+    pub(in crate::cluster) fn count(&self, state: PeerState) -> usize {
+        self.peers.values().filter(|peer| peer.state() == state).count()
+    }
+
+    /// Whether there may be a partition: a peer is missing that did not say goodbye. From one side it cannot be told
+    /// from a crash.
+    pub(in crate::cluster) fn is_partition_suspected(&self) -> bool {
+        self.peers.values().any(Peer::is_missing)
+    }
+
+    /// Whether every peer that shows signs of life is in step with this node.
+    pub(in crate::cluster) fn all_synced(&self) -> bool {
+        self.peers
+            .values()
+            .all(|peer| matches!(peer.state(), PeerState::Live | PeerState::Down | PeerState::Left))
+    }
+
+    /// Whether no peer is there whose routes are still to come.
+    pub(in crate::cluster) fn none_awaited(&self, now: Instant) -> bool {
+        !self.peers.values().any(|peer| peer.is_awaited(now))
+    }
+}
+
+#[cfg(test)]
+mod tests;

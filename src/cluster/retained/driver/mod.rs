@@ -1,0 +1,298 @@
+//! The flock's retained messages: compares digests with the peers, asks for what is missing, answers, and collects
+//! deletions that every node has seen.
+
+mod answers;
+mod link;
+mod stream;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use tracing::{debug, info, warn};
+
+use self::link::RetainedLink;
+use super::frame::{FINGERPRINTS_MAX, PrivateFetch, PrivateSubscribe, RetainedDigest};
+use super::{Ask, BUCKETS, Hashes, Repair, RetainedStore};
+use crate::cluster::context::Context;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::peers::PeerState;
+use crate::cluster::node_id::{NodeId, first_number};
+use crate::cluster::stamp::Stamp;
+use crate::metrics::ReasonLabel;
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+use crate::topic::TopicFilter;
+
+/// Entries of this node that one question concerns at most; each is a fingerprint in its frame.
+const ASK_ENTRIES_MAX: usize = 16_384;
+const _: () = assert!(ASK_ENTRIES_MAX <= FINGERPRINTS_MAX);
+/// Questions with this bit are those of new subscriptions.
+const FETCH_BIT: u64 = 1 << 63;
+/// What is to be done about a peer that keeps retained messages in another way.
+const RETAINED_MODE_ADVICE: &str = "it keeps retained messages in another way than this node, so that new subscribers miss \
+                                    some: give all nodes the same retained.mode";
+
+/// Whether this is the number of a new subscription's question.
+fn is_fetch(ask: u64) -> bool {
+    ask & FETCH_BIT != 0
+}
+
+/// Replicates retained messages, or fetches them from the nodes that keep them.
+pub struct RetainedDriver {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    /// Held alone.
+    repair: Mutex<Repair>,
+    /// Numbers the questions of new subscriptions for retained messages.
+    fetch_seq: AtomicU64,
+    /// Rounds so far.
+    rounds: AtomicU64,
+}
+
+impl RetainedDriver {
+    pub(in crate::cluster) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+        let first = first_number(context.identity.incarnation);
+        Arc::new(Self {
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            repair: Mutex::new(Repair::new(first, ASK_ENTRIES_MAX)),
+            fetch_seq: AtomicU64::new(first),
+            rounds: AtomicU64::default(),
+        })
+    }
+
+    /// Asks every peer that has a link for the retained messages that a new subscription matches, where each node keeps
+    /// its own. `begun` gets the number of the question before anybody can answer it; then who was asked is returned.
+    ///
+    /// A peer without a link is not asked: it has not been told what to forward either.
+    pub fn fetch_retained(&self, filter: &TopicFilter, begun: impl FnOnce(u64)) -> BTreeSet<NodeId> {
+        let id = FETCH_BIT | self.fetch_seq.fetch_add(1, Ordering::Relaxed);
+        begun(id);
+        let linked: Vec<NodeId> = self
+            .membership
+            .with_peers(|peers| peers.iter().filter(|(_, peer)| peer.link_up).map(|(id, _)| id).collect());
+        let mut asked = BTreeSet::new();
+        for link in linked.into_iter().filter_map(|peer| self.context.links.get(peer)) {
+            if link.keeps_own_retained() {
+                link.state::<RetainedLink>().fetch(PrivateFetch { id, filter: filter.clone() });
+                link.wake_control();
+                asked.insert(link.peer);
+            }
+        }
+        asked
+    }
+
+    /// Whether the peer keeps only the retained messages that were published there.
+    #[must_use]
+    pub fn keeps_own_retained(&self, peer: NodeId) -> bool {
+        self.context.links.get(peer).is_some_and(|link| link.keeps_own_retained())
+    }
+
+    /// Whether a live peer had all retained messages of this node when it last said what it has.
+    #[must_use]
+    pub fn retained_is_elsewhere(&self) -> bool {
+        self.membership.open_peers(|id, _| id).into_iter().any(|id| self.retained_agrees(id) == Some(true))
+    }
+
+    fn store(&self) -> Option<&dyn RetainedStore> {
+        self.context.inbound()?.retained()
+    }
+
+    /// What this node has, for a peer.
+    fn retained_digest(&self) -> Option<RetainedDigest> {
+        let mut digest = None;
+        if self.context.settings.retained_fetch {
+            return None; // No two nodes keep the same.
+        }
+        self.store()?.look_at(&mut |replica, _| {
+            // Within the lock: what this node has written before is in the hashes.
+            digest = Some((self.context.stamp().time, Box::new(replica.hashes())));
+        });
+        let (time, hashes) = digest?;
+        let is_ready = self.membership.has_been_ready() && !self.membership.is_leaving();
+        Some(RetainedDigest { is_ready, time, hashes })
+    }
+
+    /// A peer says what it has.
+    fn on_retained_digest(&self, peer: NodeId, digest: &RetainedDigest) {
+        let Some(store) = self.store() else { return };
+        // Of one whose times are not kept nothing is asked, and nobody waits for it.
+        let is_kept = self.context.observe(peer, Stamp { time: digest.time, node: peer });
+        if self.context.settings.retained_fetch {
+            return;
+        }
+        let mut ours: Option<Hashes> = None;
+        store.note(&mut |replica| {
+            if is_kept {
+                replica.compare(peer, digest.time, &digest.hashes);
+            }
+            ours = Some(replica.hashes());
+        });
+        let Some(ours) = ours else { return };
+        let theirs = if is_kept { &*digest.hashes } else { &ours };
+        self.repair.lock().on_digest(peer, digest.is_ready, theirs, &ours);
+        self.ask_for_retained(now());
+    }
+
+    /// Asks the next question, if there is one.
+    fn ask_for_retained(&self, now: Instant) {
+        let Some(store) = self.store() else { return };
+        let mut own: Option<(Hashes, Vec<usize>)> = None;
+        store.look_at(&mut |replica, _| {
+            let lens = (0..=u8::MAX).map(|bucket| replica.bucket_len(bucket)).collect();
+            own = Some((replica.hashes(), lens));
+        });
+        let Some((ours, lens)) = own else { return };
+        if seeded_bugs::has(Bug::RetainedUnasked) {
+            return;
+        }
+        let ask = self.repair.lock().next(now, &ours, |bucket| lens[usize::from(bucket)]);
+        let Some(ask) = ask else { return };
+        debug!(peer = %ask.peer.short(), buckets = ask.buckets.len(), "retained messages differ");
+        self.context.metrics.cluster_repairs.get_or_create(&ReasonLabel { reason: "retained" }).inc();
+        if let Some(link) = self.context.links.get(ask.peer) {
+            link.state::<RetainedLink>().ask(ask);
+            link.wake_control();
+        }
+    }
+
+    /// A question as it is now, with what this node has.
+    fn private_subscribe(&self, ask: &Ask) -> Option<PrivateSubscribe> {
+        let mut buckets = Vec::with_capacity(ask.buckets.len());
+        self.store()?.look_at(&mut |replica, _| {
+            let mut left = FINGERPRINTS_MAX;
+            for bucket in &ask.buckets {
+                // Whoever says nothing of what it has gets more than it needs.
+                let fits = replica.bucket_len(*bucket) <= left;
+                let have = if fits { replica.fingerprints(*bucket) } else { Vec::new() };
+                left -= have.len();
+                buckets.push((*bucket, have));
+            }
+        });
+        Some(PrivateSubscribe { id: ask.id, buckets })
+    }
+
+    /// A part of an answer to this node has arrived.
+    fn on_retain_progress(&self, ask: u64) {
+        self.repair.lock().on_progress(now(), ask);
+    }
+
+    /// A long frame of this peer is on its way: whoever waits for an answer of it waits for longer.
+    fn on_arriving(&self, now: Instant, peer: NodeId) {
+        self.repair.lock().on_arriving(now, peer);
+        if let Some(inbound) = self.context.inbound() {
+            inbound.on_arriving(now, peer);
+        }
+    }
+
+    /// An answer to this node is complete.
+    fn on_retain_done(&self, ask: u64) {
+        let Some(store) = self.store() else { return };
+        let mut ours: Option<Hashes> = None;
+        store.look_at(&mut |replica, _| ours = Some(replica.hashes()));
+        if let Some(ours) = ours {
+            self.repair.lock().on_done(now(), ask, &ours);
+            self.ask_for_retained(now());
+        }
+    }
+
+    /// There is no link to the peer.
+    pub(in crate::cluster) fn on_link_gone(&self, peer: NodeId) {
+        self.repair.lock().on_gone(peer);
+        if let Some(link) = self.context.links.get(peer) {
+            link.state::<RetainedLink>().take_ask();
+            link.state::<RetainedLink>().take_fetches();
+        }
+        if let Some(inbound) = self.context.inbound() {
+            inbound.on_fetched(now(), peer, None);
+        }
+    }
+
+    /// Where each node keeps its own messages, deletions are all that is compared, whenever a link is made.
+    fn ask_for_deletions(&self, peer: NodeId) {
+        let Some(link) = self.context.links.get(peer) else { return };
+        if self.context.settings.retained_fetch && link.keeps_own_retained() {
+            let id = FETCH_BIT | self.fetch_seq.fetch_add(1, Ordering::Relaxed);
+            link.state::<RetainedLink>().ask(Ask { id, peer, buckets: (0..=u8::MAX).collect() });
+            link.wake_control();
+        }
+    }
+
+    /// Nodes that keep retained messages in different ways miss some of each other's.
+    fn compare_retained_modes(&self, peer: NodeId) {
+        let Some(link) = self.context.links.get(peer) else { return };
+        let differs =
+            link.knows_retained() && link.keeps_own_retained() != self.context.settings.retained_fetch;
+        if !link.state::<RetainedLink>().note_retained_mode(differs) {
+            return;
+        }
+        if differs {
+            warn!(peer = %peer.short(), "{RETAINED_MODE_ADVICE}");
+        } else {
+            info!(peer = %peer.short(), "it keeps retained messages as this node does");
+        }
+    }
+
+    /// What an operator is to do about a peer that keeps retained messages in another way; empty when it does not.
+    pub(in crate::cluster) fn retained_mode_advice(&self, peer: NodeId) -> &'static str {
+        match self.context.links.get(peer) {
+            Some(link) if link.state::<RetainedLink>().differs_in_retained() => RETAINED_MODE_ADVICE,
+            Some(_) | None => "",
+        }
+    }
+
+    /// The peer runs in a new life.
+    pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId) {
+        self.repair.lock().on_gone(peer);
+        if let Some(link) = self.context.links.get(peer) {
+            link.state::<RetainedLink>().with_answer(|answer| *answer = None);
+            link.state::<RetainedLink>().with_fetch_answers(|answers| answers.clear());
+        }
+        if let Some(store) = self.store() {
+            store.note(&mut |replica| replica.on_restarted(peer));
+        }
+    }
+
+    /// Gives up questions that are not answered, asks others, and collects the deletions of one bucket.
+    pub(in crate::cluster) fn on_round(&self, now: Instant) {
+        let Some(store) = self.store() else { return };
+        self.repair.lock().on_timeout(now);
+        self.ask_for_retained(now);
+        // One that has left may return with what its disk has of then.
+        let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.iter().map(|(id, _)| id).collect());
+        let round = self.rounds.fetch_add(1, Ordering::Relaxed);
+        let bucket = (round % BUCKETS as u64) as u8;
+        store.note(&mut |replica| {
+            replica.collect(now, bucket, &peers);
+            self.context.metrics.retained_tombstones.set(replica.tombstones() as i64);
+        });
+    }
+
+    /// Whether this node has the retained messages of one node that is ready, or has waited long enough for them.
+    pub(in crate::cluster) fn has_retained(&self, grace_is_over: bool) -> bool {
+        if self.context.is_join_over() || self.store().is_none() || self.context.settings.retained_fetch {
+            return true;
+        }
+        let live: Vec<NodeId> = self.membership.with_peers(|peers| {
+            peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live).map(|(id, _)| id).collect()
+        });
+        let takes_part = |peer: &NodeId| {
+            self.context
+                .links
+                .get(*peer)
+                .is_some_and(|link| link.knows_retained() && !link.keeps_own_retained())
+        };
+        let live: Vec<NodeId> = live.into_iter().filter(takes_part).collect();
+        let repair = self.repair.lock();
+        let all_have_spoken = live.into_iter().all(|peer| repair.agrees(peer).is_some());
+        (all_have_spoken || grace_is_over) && repair.is_in_step()
+    }
+
+    /// Whether the peer had the same retained messages when it last said what it has.
+    pub(in crate::cluster) fn retained_agrees(&self, peer: NodeId) -> Option<bool> {
+        self.repair.lock().agrees(peer)
+    }
+}

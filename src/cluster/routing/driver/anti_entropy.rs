@@ -1,0 +1,235 @@
+//! Repairs what pushes have lost: routes that come by gossip, and pulls from the peers that are ahead.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use tracing::error;
+
+use super::RoutingDriver;
+use super::stream::{Pull, RouteLink};
+use crate::cluster::frame::ControlFrame;
+use crate::cluster::link::Link;
+use crate::cluster::membership::gossip::Member;
+use crate::cluster::membership::peers::{DISAGREEMENTS, PEER_STATES, PeerState};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::frame::RouteFrame;
+use crate::cluster::routing::summary::{agrees, positions, summary};
+use crate::cluster::routing::sync::Action;
+use crate::cluster::routing::table::Delta;
+use crate::log_position::LogPosition;
+use crate::metrics::{KindLabel, PeerLabel, ReasonLabel, StateLabel};
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+
+impl RoutingDriver {
+    /// Takes what the members of one gossip round say of routes.
+    pub(in crate::cluster) fn on_round(&self, now: Instant, members: &[&Member]) {
+        for member in members {
+            self.take_gossiped_routes(member);
+        }
+        self.feed_sync(now);
+        self.update_masks();
+    }
+
+    /// Routes can be pulled from this peer.
+    pub(in crate::cluster) fn on_peer_linked(&self, peer: NodeId) {
+        self.sync.lock().on_link(now(), peer, true);
+    }
+
+    /// Routes cannot be pulled from this peer at present.
+    pub(in crate::cluster) fn on_peer_unlinked(&self, peer: NodeId) {
+        self.sync.lock().on_link(now(), peer, false);
+        self.sync_changed.notify_one();
+    }
+
+    /// The link to this peer is removed.
+    pub(in crate::cluster) fn on_link_gone(&self, peer: NodeId) {
+        self.sync.lock().on_gone(now(), peer);
+    }
+
+    /// Drops the parts of tables that have waited for the link's next connection during `looks_max` calls.
+    pub(in crate::cluster) fn age_tables(&self, link: &Link, looks_max: u32) {
+        link.state::<RouteLink>().age_tables(looks_max);
+    }
+
+    /// Pulls what pushes lost, until the cluster stops.
+    pub(in crate::cluster) async fn run_sync(&self) {
+        loop {
+            let deadline = self.sync.lock().deadline();
+            let sleep = async {
+                match deadline {
+                    Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = sleep => self.look_for_lags(),
+                () = self.sync_changed.notified() => {}
+                () = self.context.stop.cancelled() => return,
+            }
+        }
+    }
+
+    fn look_for_lags(&self) {
+        let mut actions = Vec::new();
+        {
+            let mut sync = self.sync.lock();
+            let routes = self.routes.read();
+            sync.on_timeout(now(), &routes, &mut actions);
+        }
+        for Action::Pull { from, owner, since } in actions {
+            let kind = if since.is_some() { "pull" } else { "digest" };
+            self.context.metrics.cluster_repairs.get_or_create(&ReasonLabel { reason: kind }).inc();
+            if since.is_none() {
+                error!(owner = %owner.short(), "routes differ from their owner's at the same position");
+                self.routes.write().doubt(owner);
+            }
+            if let Some(link) = self.context.links.get(from) {
+                link.state::<RouteLink>().pull(Pull { owner, since });
+                link.wake_control();
+            }
+        }
+    }
+
+    /// A part of what was pulled arrived.
+    pub(super) fn on_pull_progress(&self, owner: NodeId) {
+        let mut sync = self.sync.lock();
+        sync.on_progress(now(), owner);
+        if sync.deadline().is_some() {
+            self.sync_changed.notify_one();
+        }
+    }
+
+    pub(super) fn on_pull_refused(&self, peer: NodeId, owner: NodeId) {
+        self.sync.lock().on_refused(now(), peer, owner);
+        self.sync_changed.notify_one();
+    }
+
+    /// How far this node is with the routes of all that are there: see [`summary`].
+    pub(in crate::cluster) fn summary(&self) -> u64 {
+        let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
+        let routes = self.routes.read();
+        summary(&positions(self.context.me(), routes.own_position(), peers.into_iter(), &routes))
+    }
+
+    /// Routes travel by gossip too, for the time that two nodes cannot connect to each other.
+    fn take_gossiped_routes(&self, member: &Member) {
+        let mut deltas: Vec<Delta> = Vec::new();
+        for bytes in &member.advertised.recent {
+            match RouteFrame::from_bytes(bytes) {
+                Ok(RouteFrame::Delta(delta)) if delta.owner == member.id => deltas.push(delta),
+                _ => self.context.count_rejected("gossip_delta"),
+            }
+        }
+        deltas.sort_by_key(|delta| delta.since);
+        for delta in deltas {
+            let have = self.routes.read().position(delta.owner).unwrap_or(LogPosition::NONE);
+            let is_next = (delta.since <= have || seeded_bugs::has(Bug::GapIgnored)) && have < delta.end();
+            if is_next || (have.incarnation < delta.since.incarnation && delta.since.seq == 0) {
+                self.on_delta(&delta);
+            }
+        }
+        if let Some(digest) = member.advertised.digest {
+            self.on_claim(member.id, digest);
+        }
+        let acked = member.advertised.have.iter().find(|(owner, _)| *owner == self.context.me());
+        if let Some((_, position)) = acked {
+            self.on_route_ack(member.id, *position);
+        }
+    }
+
+    fn feed_sync(&self, now: Instant) {
+        self.membership.with_peers(|peers| {
+            let mut sync = self.sync.lock();
+            for (id, peer) in peers.iter() {
+                let have: Vec<(NodeId, LogPosition)> =
+                    peer.have.iter().map(|(owner, position)| (*owner, *position)).collect();
+                sync.on_claims(now, id, &have);
+            }
+        });
+        self.sync_changed.notify_one();
+    }
+
+    /// Events set the masks at once; this makes sure that they never stay wrong.
+    fn update_masks(&self) {
+        let states: Vec<(NodeId, bool)> = self.membership.with_peers(|peers| {
+            // What cannot be sent to the others yet is buffered.
+            peers.iter().map(|(id, peer)| (id, !peer.state().is_gone())).collect()
+        });
+        for (peer, live) in states {
+            let is_right = self.routes.read().is_live(peer) == live;
+            if !is_right {
+                self.set_live(peer, live);
+            }
+        }
+    }
+
+    pub(in crate::cluster) fn update_metrics(&self) {
+        let metrics = &self.context.metrics;
+        let mut standings = Vec::new();
+        self.membership.with_peers(|peers| {
+            let sync = self.sync.lock();
+            let routes = self.routes.read();
+            for peer_state in PEER_STATES {
+                let label = StateLabel { state: peer_state.as_str() };
+                metrics.cluster_peers.get_or_create(&label).set(peers.count(peer_state) as i64);
+            }
+            for kind in DISAGREEMENTS {
+                let label = KindLabel { kind: kind.as_str() };
+                let peers = peers.disagreeing(kind);
+                metrics.cluster_disagreements.get_or_create(&label).set(peers as i64);
+            }
+            metrics.cluster_partition_suspected.set(peers.is_partition_suspected().into());
+            for (id, peer) in peers.iter() {
+                // Who said goodbye owes nothing: its routes are to be gone.
+                let has_left = peer.state() == PeerState::Left;
+                let lag = if has_left { 0 } else { sync.lag(id, &routes) };
+                let agrees = has_left || peer.claim.is_some_and(|claim| agrees(routes.digest(id), claim));
+                standings.push((id, lag, agrees));
+            }
+            metrics.routes.set(routes.len() as i64);
+        });
+        let mut shown = BTreeSet::new();
+        for (peer, lag, agrees) in standings {
+            let label = PeerLabel { peer: peer.short() };
+            metrics.cluster_route_lag.get_or_create(&label).set(i64::try_from(lag).unwrap_or(i64::MAX));
+            metrics.cluster_route_digest_agrees.get_or_create(&label).set(agrees.into());
+            shown.insert(label.peer);
+        }
+        let shown_before = std::mem::replace(&mut *self.shown_lags.lock(), shown.clone());
+        for peer in shown_before.difference(&shown).cloned() {
+            let label = PeerLabel { peer };
+            metrics.cluster_route_lag.remove(&label);
+            metrics.cluster_route_digest_agrees.remove(&label);
+            metrics.cluster_spool_messages.remove(&label);
+            metrics.cluster_spool_bytes.remove(&label);
+        }
+    }
+
+    /// What it keeps of anything that comes and goes.
+    #[cfg(test)]
+    pub(in crate::cluster) fn held(&self) -> Held {
+        let links = self.context.links.all();
+        let heard: usize =
+            self.membership.with_peers(|peers| peers.iter().map(|(_, peer)| peer.have.len()).sum());
+        let positions = heard + self.sync.lock().held();
+        let barriers = self.membership.barriers_held();
+        Held {
+            routes: self.routes.read().held(),
+            positions,
+            barriers,
+            pulls: links.iter().map(|link| link.state::<RouteLink>().pulls_held()).sum(),
+        }
+    }
+}
+
+/// See [`RoutingDriver::held`].
+#[cfg(test)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::cluster) struct Held {
+    pub(in crate::cluster) routes: crate::cluster::routing::table::Held,
+    /// Positions of owners' logs that peers were heard to have.
+    pub(in crate::cluster) positions: usize,
+    pub(in crate::cluster) barriers: usize,
+    pub(in crate::cluster) pulls: usize,
+}

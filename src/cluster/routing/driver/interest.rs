@@ -1,0 +1,177 @@
+//! The subscriptions of peers beyond plain live routes: shared groups, and persistent sessions of peers that are offline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use tracing::info;
+
+use super::RoutingDriver;
+use crate::cluster::forwarding::peer_queue::SpoolStore;
+use crate::cluster::link::Link;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::offline_interest::OfflineInterest;
+use crate::cluster::routing::table::{Change, Delta, Holders, RouteKey, Scanned, Shared, Snapshot};
+use crate::cluster::shared::RemoteGroup;
+use crate::log_position::LogPosition;
+use crate::message::Qos;
+use crate::topic::{SubscriptionFilter, TopicRef};
+
+impl RoutingDriver {
+    /// The subscriptions of persistent sessions at peers that have left.
+    pub(in crate::cluster) fn offline_interest(&self) -> arc_swap::Guard<Arc<OfflineInterest>> {
+        self.offline.load()
+    }
+
+    /// The groups that get a message and have members at other nodes. What has QoS 0 waits for nobody who is away.
+    #[must_use]
+    pub fn remote_groups(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<RemoteGroup> {
+        let shared = self.routes.read().shared(topic);
+        let of_table =
+            shared.into_iter().map(|Shared { share, holders }| self.of_holders(Arc::new(share), holders));
+        let mut groups: Vec<RemoteGroup> = of_table.collect();
+        let offline = self.offline.load();
+        for (share, peer) in offline.groups(topic) {
+            if groups.iter().all(|group| *group.share != share) {
+                groups.push(RemoteGroup { share: Arc::new(share), nodes: SmallVec::new(), away: Some(peer) });
+            }
+        }
+        groups.retain(|group| !group.nodes.is_empty() || (group.away.is_some() && qos != Qos::AtMostOnce));
+        groups
+    }
+
+    /// The other nodes that have members of a group; perhaps none.
+    #[must_use]
+    pub fn remote_group(&self, share: &Arc<SubscriptionFilter>) -> RemoteGroup {
+        let holders = self.routes.read().holders(share);
+        self.of_holders(Arc::clone(share), holders)
+    }
+
+    fn of_holders(&self, share: Arc<SubscriptionFilter>, holders: Holders) -> RemoteGroup {
+        let Holders { live, has_own, durable } = holders;
+        let nodes: SmallVec<[NodeId; 4]> = live
+            .iter()
+            .copied()
+            .filter(|node| self.context.links.get(*node).is_some_and(|link| link.is_greeted()))
+            .collect();
+        let is_deserted = nodes.is_empty() && !has_own;
+        let away = is_deserted.then(|| self.chosen_of_away(&live, &durable)).flatten();
+        let away = away.or_else(|| self.offline.load().holder(&share).filter(|_| is_deserted));
+        RemoteGroup { share, nodes, away }
+    }
+
+    /// The same one for all messages, so that they stay in their order; one whose sessions come back with it, if there is any.
+    fn chosen_of_away(&self, live: &[NodeId], durable: &[NodeId]) -> Option<NodeId> {
+        // Whom this node has not met since its start is not known to be away.
+        let is_away = |node: &&NodeId| {
+            !live.contains(node) || self.context.links.get(**node).is_none_or(|link| link.version().is_none())
+        };
+        let returns =
+            |node: &&NodeId| self.context.links.get(**node).is_none_or(|link| link.may_keep_sessions());
+        let mut away = durable.iter().filter(is_away);
+        away.clone().find(returns).or_else(|| away.next()).copied()
+    }
+
+    /// The peer has left, with persistent sessions that come back with it: their messages are kept until then.
+    pub(in crate::cluster) fn keep_offline_interest(&self, peer: NodeId) {
+        if !self.context.links.get_or_create(peer).keeps_sessions() {
+            self.forget_wanted(peer, LogPosition::MAX);
+            return;
+        }
+        let Some(mut scan) = self.routes.read().start_scan(peer) else { return };
+        while self.routes.read().scan(&mut scan) == Scanned::More {}
+        let keys = scan.take_snapshot().keys;
+        let wanted: Vec<SubscriptionFilter> = keys.iter().filter_map(wanted_by_sessions).collect();
+        self.offline.rcu(|offline| {
+            let mut offline = OfflineInterest::clone(offline);
+            offline.insert(peer, wanted.iter().cloned());
+            offline
+        });
+    }
+
+    /// The peer's own routes say what it wants, or nobody waits for it.
+    pub(in crate::cluster) fn drop_offline_interest(&self, peer: NodeId) {
+        if self.offline.load().contains(peer) {
+            self.offline.rcu(|offline| {
+                let mut offline = OfflineInterest::clone(offline);
+                offline.remove(peer);
+                offline
+            });
+        }
+    }
+
+    /// Notes on the disk what the persistent sessions of a peer want: this node may be started anew while the peer is away.
+    pub(super) fn note_wanted(&self, delta: &Delta) {
+        let Some(spool_store) = self.spool_store_for(delta.owner) else { return };
+        if delta.since.seq == 0 {
+            spool_store.forget_wanted(delta.owner, delta.since);
+        }
+        let wanted = |change: &Change| {
+            let filter = wanted_by_sessions(change.key())?;
+            Some((filter, matches!(change, Change::Advertise(_))))
+        };
+        let changes: Vec<_> = delta.changes.iter().filter_map(wanted).collect();
+        if !changes.is_empty() {
+            spool_store.note_wanted(delta.owner, delta.end(), changes);
+        }
+    }
+
+    /// The same for a part of a whole table.
+    pub(super) fn note_all_wanted(&self, snapshot: &Snapshot, keys: &[RouteKey]) {
+        let Some(spool_store) = self.spool_store_for(snapshot.owner) else { return };
+        let wanted = keys.iter().filter_map(wanted_by_sessions).map(|filter| (filter, true));
+        spool_store.note_wanted(snapshot.owner, snapshot.position, wanted.collect());
+    }
+
+    pub(in crate::cluster) fn forget_wanted(&self, peer: NodeId, before: LogPosition) {
+        if let Some(spool_store) = self.context.spool_store() {
+            spool_store.forget_wanted(peer, before);
+        }
+    }
+
+    /// The disk, unless the peer is known to have none: then its sessions do not come back.
+    fn spool_store_for(&self, peer: NodeId) -> Option<&dyn SpoolStore> {
+        let is_lost = |link: Arc<Link>| link.version().is_some() && !link.keeps_sessions();
+        self.context.spool_store().filter(|_| !self.context.links.get(peer).is_some_and(is_lost))
+    }
+
+    /// What the persistent sessions of peers wanted when an earlier life ended. To be called before [`crate::cluster::Cluster::start`].
+    ///
+    /// The list holds until the peers advertise their routes again.
+    pub fn recover_wanted(&self, wanted: BTreeMap<NodeId, Vec<SubscriptionFilter>>) {
+        let mut offline = OfflineInterest::default();
+        wanted.into_iter().for_each(|(peer, filters)| offline.insert(peer, filters));
+        self.offline.store(Arc::new(offline));
+    }
+
+    /// Peers whose persistent sessions come back with them, as far as this node knows.
+    pub(in crate::cluster) fn returning(&self) -> BTreeSet<NodeId> {
+        let mut returning: BTreeSet<NodeId> = self.offline.load().ids().collect();
+        returning.extend(self.context.links.peers_where(Link::keeps_sessions));
+        // Of those that this node has never met others know it, or they would have dropped their routes.
+        let unmet = self.context.links.peers_where(|link| link.version().is_none());
+        let routes = self.routes.read();
+        returning.extend(unmet.into_iter().filter(|peer| 0 < routes.routes_of(*peer)));
+        returning
+    }
+
+    /// Gives up nodes that were not met in all the time after which others are cleaned away.
+    pub(in crate::cluster) fn give_up_offline_peers(&self, give_up: impl Fn(NodeId)) {
+        let Some(autoclean) =
+            self.context.settings.autoclean.filter(|autoclean| *autoclean <= self.context.age())
+        else {
+            return;
+        };
+        let offline: Vec<NodeId> = self.offline.load().ids().collect();
+        let unmet = |peer: &NodeId| self.membership.with_peers(|peers| peers.get(*peer).is_none());
+        for peer in offline.into_iter().filter(unmet) {
+            info!(peer = %peer.short(), after = ?autoclean, "peer not met since the start: nothing is kept for it");
+            give_up(peer);
+        }
+    }
+}
+
+/// For which subscription a message waits for persistent sessions that are away, by this route.
+fn wanted_by_sessions(key: &RouteKey) -> Option<SubscriptionFilter> {
+    key.durable.then(|| SubscriptionFilter::new(key.share.clone(), key.filter.clone()))
+}

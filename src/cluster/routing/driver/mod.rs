@@ -1,0 +1,299 @@
+//! Routes in both directions: the own ones and who has acknowledged them, and those of others.
+
+mod anti_entropy;
+mod interest;
+mod outgoing;
+pub(in crate::cluster) mod stream;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use tokio::sync::{Notify, oneshot};
+
+use self::stream::RouteLink;
+use super::offline_interest::OfflineInterest;
+use super::suback_barrier::{Done, Reach};
+use super::sync::{self, AntiEntropy};
+use super::table::{Applied, Delta, Digest, RouteKey, Routes, Snapshot};
+use crate::cluster::context::Context;
+use crate::cluster::feature::Feature;
+use crate::cluster::frame::Kinds;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::settings::SubackMode;
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+
+/// Routes that are taken in at once: less than a millisecond of work.
+const LOAD_SLICE: usize = 1_024;
+
+/// Owns the route table, and keeps it equal on all nodes.
+pub struct RoutingDriver {
+    /// For the callbacks and tasks that this driver starts.
+    this: Weak<Self>,
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    routes: RwLock<Routes>,
+    /// Locked after the peers and before `routes`.
+    sync: Mutex<AntiEntropy>,
+    /// Peers that have left and are to get messages when they are back.
+    offline: ArcSwap<OfflineInterest>,
+    sync_changed: Notify,
+    sweep_wanted: Notify,
+    /// The peers that the lag metric has a series for.
+    shown_lags: Mutex<BTreeSet<String>>,
+}
+
+impl RoutingDriver {
+    pub(in crate::cluster) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+        let me = context.me();
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            routes: RwLock::new(Routes::new(
+                me,
+                context.identity.incarnation,
+                context.settings.route_log_max,
+            )),
+            sync: Mutex::new(AntiEntropy::new(me, sync::Settings::default())),
+            offline: ArcSwap::default(),
+            sync_changed: Notify::default(),
+            sweep_wanted: Notify::default(),
+            shown_lags: Mutex::default(),
+        })
+    }
+
+    /// The route table, locked for reading.
+    pub(in crate::cluster) fn table(&self) -> RwLockReadGuard<'_, Routes> {
+        self.routes.read()
+    }
+
+    /// Makes this node a destination for what `key` matches. Returns the position of the own log at which a
+    /// peer knows it; doing it twice changes nothing.
+    pub fn advertise(&self, key: &RouteKey) -> LogPosition {
+        let position = self.routes.write().advertise(key);
+        self.context.links.wake_control();
+        position
+    }
+
+    /// Takes an advertised route back.
+    pub fn withdraw(&self, key: &RouteKey) {
+        self.routes.write().withdraw(key);
+        self.context.links.wake_control();
+    }
+
+    /// The position of the own log: whoever has it knows every change so far.
+    #[must_use]
+    pub fn position(&self) -> LogPosition {
+        self.own_digest().position
+    }
+
+    pub(in crate::cluster) fn own_digest(&self) -> Digest {
+        let routes = self.routes.read();
+        let nothing = Digest { position: routes.own_position(), count: 0, hash: 0 };
+        routes.digest(self.context.me()).unwrap_or(nothing)
+    }
+
+    /// Calls `done` once: when every live peer has acknowledged `position`, or after the SUBACK timeout; at
+    /// once when no peer is live or SUBACKs wait for nobody. No lock of the cluster is held meanwhile.
+    pub fn reach(&self, position: LogPosition, done: Done) {
+        if self.context.settings.suback == SubackMode::Local || seeded_bugs::has(Bug::EarlySuback) {
+            done(Reach::default());
+            return;
+        }
+        self.membership.reach_peers(position, done);
+    }
+
+    /// The peer has this node's routes up to `position`.
+    pub(in crate::cluster) fn on_route_ack(&self, peer: NodeId, position: LogPosition) {
+        let ours = self.routes.read().own_position();
+        self.membership.on_acked(peer, position, ours);
+    }
+
+    /// A peer runs in a new life.
+    pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId, incarnation: u64) {
+        self.routes.write().on_incarnation(peer, incarnation);
+        self.set_live(peer, true);
+    }
+
+    /// Drops the routes of a node's lives up to `floor`.
+    pub(in crate::cluster) fn forget_lives(&self, peer: NodeId, floor: u64) {
+        self.change_routes(peer, |routes| routes.forget_lives(peer, floor));
+    }
+
+    /// Masks or unmasks a peer's routes, and keeps the table of links by index right.
+    pub(in crate::cluster) fn set_live(&self, peer: NodeId, live: bool) {
+        let index = {
+            let mut routes = self.routes.write();
+            if !(live && seeded_bugs::has(Bug::MaskKept) && routes.index(peer).is_some()) {
+                routes.set_live(peer, live);
+            }
+            routes.index(peer)
+        };
+        if live && let Some(index) = index {
+            self.context.links.place(index, Some(self.context.links.get_or_create(peer)));
+        }
+    }
+
+    /// Drops what is known of a peer's routes; only its next life, or itself seen alive, brings some again.
+    pub(in crate::cluster) fn drop_routes(&self, peer: NodeId) {
+        self.change_routes(peer, |routes| {
+            // Another node may get the index next, at once if there were no routes.
+            if let Some(index) = routes.index(peer) {
+                self.context.links.place(index, None);
+            }
+            routes.forget(peer);
+        });
+    }
+
+    /// The peer asked for this node's routes and gets them.
+    fn on_told(&self, peer: NodeId) {
+        self.membership.change_peers(|peers, events| peers.on_told(peer, events));
+    }
+
+    /// What the peer says of its own routes.
+    pub(in crate::cluster) fn on_claim(&self, peer: NodeId, claim: Digest) {
+        let have = self.routes.read().position(peer);
+        self.membership.change_peers(|peers, events| {
+            peers.on_claim(peer, claim);
+            if let Some(have) = have {
+                peers.on_applied(peer, have, events);
+            }
+        });
+        self.sync.lock().on_digest(now(), peer, claim);
+        self.sync_changed.notify_one();
+    }
+
+    /// A piece of some owner's log arrived, whichever way.
+    fn on_delta(&self, delta: &Delta) {
+        self.on_owner(delta.owner, delta.since.incarnation);
+        let applied = self.change_routes(delta.owner, |routes| {
+            let applied = routes.on_delta(delta);
+            // With the lock of the table, so that the last word is the same here and there.
+            if matches!(applied, Applied::Advanced(_)) {
+                self.note_wanted(delta);
+            }
+            applied
+        });
+        self.on_applied(delta.owner, applied);
+    }
+
+    /// Others have routes of this node, so it is a peer, though gossip may have forgotten it: else nobody would keep what its
+    /// sessions want, and nobody could have it forgotten.
+    fn on_owner(&self, owner: NodeId, incarnation: u64) {
+        let is_news = owner != self.context.me()
+            && self.membership.with_peers(|peers| peers.get(owner).is_none())
+            && !self.routes.read().is_forgotten(owner);
+        if is_news {
+            self.membership.change_peers(|peers, events| peers.on_owner(now(), owner, incarnation, events));
+        }
+    }
+
+    /// A whole table of some owner arrived. It is taken in slices, so that nobody waits long for the table; that is not
+    /// to be cancelled, so it goes on even if nobody waits for its end.
+    pub(in crate::cluster) async fn on_snapshot(&self, snapshot: Snapshot) {
+        let Some(this) = self.this.upgrade() else { return };
+        let (done, ended) = oneshot::channel();
+        self.context.tasks.spawn("mesh-load", async move {
+            let applied = this.load_routes(&snapshot).await;
+            this.on_applied(snapshot.owner, applied);
+            // Whoever waited may be gone.
+            let _ = done.send(());
+        });
+        // It ends early with the node only.
+        let _ = ended.await;
+    }
+
+    async fn load_routes(&self, snapshot: &Snapshot) -> Applied {
+        let (owner, digest) = (snapshot.owner, snapshot.digest());
+        self.on_owner(owner, digest.position.incarnation);
+        let started = self.routes.write().start_load(owner, digest);
+        let mut load = match started {
+            Ok(load) => load,
+            Err(refusal) => return refusal,
+        };
+        for keys in snapshot.keys.chunks(LOAD_SLICE) {
+            self.routes.write().load(&mut load, keys);
+            self.note_all_wanted(snapshot, keys);
+            self.on_pull_progress(owner);
+            tokio::task::yield_now().await;
+        }
+        let applied = self.change_routes(owner, |routes| routes.finish_load(load));
+        self.forget_wanted(owner, snapshot.position);
+        applied
+    }
+
+    /// Changes what is known of an owner's routes. The links stay in step with the indexes of their nodes.
+    fn change_routes<T>(&self, owner: NodeId, change: impl FnOnce(&mut Routes) -> T) -> T {
+        let (result, is_sweeping) = {
+            let mut routes = self.routes.write();
+            let before = routes.index(owner);
+            let result = change(&mut routes);
+            let index = routes.index(owner);
+            // Under the lock, so that nobody finds the node by an index that has no link. The index of before keeps
+            // its link until it is swept out, for whoever has just looked it up.
+            if before != index
+                && let Some(index) = index
+                && let Some(link) = self.context.links.get(owner)
+            {
+                self.context.links.place(index, Some(link));
+            }
+            (result, routes.is_sweeping())
+        };
+        if is_sweeping {
+            self.sweep_wanted.notify_one();
+        }
+        result
+    }
+
+    /// Takes out what nobody owns any more, a slice at a time, until the cluster stops.
+    pub(in crate::cluster) async fn run_sweeps(&self) {
+        loop {
+            tokio::select! {
+                () = self.sweep_wanted.notified() => {}
+                () = self.context.stop.cancelled() => return,
+            }
+            while self.sweep() {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// True when there is more.
+    fn sweep(&self) -> bool {
+        let mut routes = self.routes.write();
+        if let Some(free) = routes.sweep() {
+            // Before another node can get the index.
+            self.context.links.place(free, None);
+        }
+        routes.is_sweeping()
+    }
+
+    fn on_applied(&self, owner: NodeId, applied: Applied) {
+        let position = match applied {
+            Applied::Advanced(position) | Applied::Duplicate(position) => position,
+            // Anti-entropy compares claims and table by itself, so a gap needs no message.
+            Applied::Gap { .. } | Applied::Stale | Applied::Own | Applied::Forgotten | Applied::Full => {
+                return;
+            }
+        };
+        self.membership.change_peers(|peers, events| peers.on_applied(owner, position, events));
+        if matches!(applied, Applied::Advanced(_)) {
+            self.on_pull_progress(owner);
+            if let Some(link) = self.context.links.get(owner) {
+                link.state::<RouteLink>().wake_answers();
+            }
+        }
+    }
+}
+
+/// The control stream hands route frames to [`stream`] directly, since they travel in both directions and make up the greeting.
+impl Feature for RoutingDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+}

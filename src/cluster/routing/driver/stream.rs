@@ -1,0 +1,379 @@
+//! Routes on one control connection: the dialer pushes its own and pulls others, the other end acknowledges and answers.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedMutexGuard};
+
+use super::RoutingDriver;
+use super::outgoing::{Outgoing, Step};
+use crate::cluster::frame::{ControlFrame, FrameError};
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::frame::RouteFrame;
+use crate::cluster::routing::snapshot::{Assembly, SnapshotFrames, SnapshotResume};
+use crate::cluster::routing::table::{Digest, Snapshot, Tail};
+use crate::log_position::LogPosition;
+
+/// Changes in one delta at most.
+const CHANGES_MAX: usize = 4_096;
+
+/// Pulls that wait to be sent or answered; the asker repeats what does not fit.
+const PULLS_MAX: usize = 64;
+
+/// A request for a part of some owner's log, on its way to the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Pull {
+    pub(super) owner: NodeId,
+    /// What this node has; `None` asks for a snapshot in any case.
+    pub(super) since: Option<LogPosition>,
+}
+
+/// The routing state of one link. It outlives connections.
+#[derive(Default)]
+pub(super) struct RouteLink {
+    /// This node's table, as long as the peer may not have got all of it.
+    cut_off: Mutex<Option<SnapshotFrames>>,
+    /// What has come of the peer's. The connection on which it comes has the lock.
+    partial: Arc<tokio::sync::Mutex<Option<Assembly>>>,
+    /// For how many calls of [`Self::age_tables`] nobody has gone on with them.
+    idle_looks: AtomicU32,
+    pulls: Mutex<VecDeque<Pull>>,
+    /// Routes of the peer were applied, so the control stream that it dialed has something to acknowledge.
+    answer_wake: Notify,
+}
+
+impl RouteLink {
+    /// Wakes the writer that acknowledges the peer's routes.
+    pub(super) fn wake_answers(&self) {
+        self.answer_wake.notify_one();
+    }
+
+    /// Asks the peer for routes. Dropped when too many requests wait: they are repeated.
+    pub(super) fn pull(&self, pull: Pull) {
+        let mut pulls = self.pulls.lock();
+        pulls.retain(|waiting| waiting.owner != pull.owner);
+        if PULLS_MAX <= pulls.len() {
+            return;
+        }
+        pulls.push_back(pull);
+    }
+
+    /// To be called at even intervals. Tables that were cut off wait for the next connection for so many calls.
+    pub(super) fn age_tables(&self, looks_max: u32) {
+        let mut partial = self.partial.try_lock().ok();
+        let mut cut_off = self.cut_off.lock();
+        let is_waiting = cut_off.is_some() || partial.as_ref().is_some_and(|partial| partial.is_some());
+        let looks = if is_waiting { self.idle_looks.load(Ordering::Relaxed) + 1 } else { 0 };
+        self.idle_looks.store(looks, Ordering::Relaxed);
+        if looks_max < looks {
+            *cut_off = None;
+            partial.iter_mut().for_each(|partial| **partial = None);
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn pulls_held(&self) -> usize {
+        self.pulls.lock().len()
+    }
+
+    fn take_pulls(&self) -> VecDeque<Pull> {
+        std::mem::take(&mut *self.pulls.lock())
+    }
+}
+
+/// Where the dialer stands in telling the peer its own routes. The log itself is in the route table, so a
+/// slow link costs no memory; when it falls behind what the log keeps, a snapshot follows.
+pub(in crate::cluster) struct Push<'a> {
+    link: &'a Link,
+    position: LogPosition,
+    snapshot: Option<Outgoing>,
+}
+
+impl<'a> Push<'a> {
+    /// Goes on from what the peer has, as far as it is a part of this node's log, or with what it has of a snapshot.
+    pub(in crate::cluster) fn new(
+        routing: &RoutingDriver,
+        link: &'a Link,
+        have: Option<Digest>,
+        resume: Option<SnapshotResume>,
+    ) -> Self {
+        let own = routing.own_digest();
+        let position = match have {
+            // The same position with other contents is a bug somewhere: repair it with everything.
+            Some(have) if have.position == own.position && have != own => LogPosition::NONE,
+            Some(have) if have.position <= own.position => have.position,
+            Some(_) | None => LogPosition::NONE,
+        };
+        // The log is the shorter way, where it leads there.
+        let needs_all = |position| {
+            matches!(routing.routes.read().tail(routing.context.me(), position, 1), Tail::SnapshotNeeded)
+        };
+        let goes_on = |frames: &mut SnapshotFrames| {
+            needs_all(position) && resume.is_some_and(|standing| frames.resume(standing))
+        };
+        let cut_off = link.state::<RouteLink>().cut_off.lock().take();
+        let snapshot =
+            cut_off.and_then(|mut frames| goes_on(&mut frames).then_some(Outgoing::Frames(frames)));
+        Self { link, position, snapshot }
+    }
+
+    /// The position up to which the peer has, or was sent, this node's log.
+    pub(in crate::cluster) fn position(&self) -> LogPosition {
+        self.position
+    }
+
+    /// Whether a snapshot is under way, so that there is more to do even when nothing was appended.
+    pub(in crate::cluster) fn is_busy(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    /// Appends the pulls that wait for this link.
+    pub(in crate::cluster) fn encode_pulls(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        for Pull { owner, since } in self.link.state::<RouteLink>().take_pulls() {
+            RouteFrame::Pull { owner, since }.encode(out)?;
+        }
+        Ok(())
+    }
+
+    /// For the next connection, as long as the peer does not say that it has it.
+    fn keep_rest(&mut self) {
+        if let Some(Outgoing::Frames(frames)) = self.snapshot.take() {
+            *self.link.state::<RouteLink>().cut_off.lock() = Some(frames);
+        }
+    }
+
+    /// Appends the next frames. Nothing means that the peer was sent everything, or that a snapshot is being made.
+    pub(in crate::cluster) fn encode_next(
+        &mut self,
+        routing: &RoutingDriver,
+        out: &mut Vec<u8>,
+    ) -> Result<(), LinkError> {
+        if let Some(snapshot) = &mut self.snapshot {
+            match snapshot.encode_next(routing, out)? {
+                Step::More => {}
+                Step::Sent(position) => {
+                    self.position = position;
+                    self.keep_rest(); // The connection may break before all of it arrives.
+                }
+                Step::Gone => self.snapshot = None,
+            }
+            return Ok(());
+        }
+        let tail = routing.routes.read().tail(routing.context.me(), self.position, CHANGES_MAX);
+        match tail {
+            Tail::UpToDate => {}
+            Tail::Delta(delta) => {
+                self.position = delta.end();
+                RouteFrame::Delta(delta).encode(out)?;
+            }
+            Tail::SnapshotNeeded => self.snapshot = Outgoing::new(routing, routing.context.me()),
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Push<'_> {
+    fn drop(&mut self) {
+        self.keep_rest();
+    }
+}
+
+/// Takes a frame that the peer answers on a connection that this node dialed. Returns a snapshot when its last frame has come.
+pub(in crate::cluster) fn on_route_answer(
+    routing: &RoutingDriver,
+    link: &Link,
+    assembly: &mut Option<Assembly>,
+    frame: RouteFrame,
+) -> Result<Option<Snapshot>, LinkError> {
+    match frame {
+        RouteFrame::Ack(position) => {
+            link.state::<RouteLink>().cut_off.lock().take_if(|frames| frames.leads_to() <= position);
+            routing.on_route_ack(link.peer, position);
+        }
+        RouteFrame::PullRefused { owner } => routing.on_pull_refused(link.peer, owner),
+        RouteFrame::Delta(delta) => routing.on_delta(&delta),
+        other => return on_snapshot_frame(routing, assembly, other),
+    }
+    Ok(None)
+}
+
+/// What an accepted control connection has yet to answer.
+#[derive(Default)]
+pub(in crate::cluster) struct RouteRequests {
+    /// Acknowledge even when the position is the one that was acknowledged before.
+    repeat_ack: bool,
+    pulls: VecDeque<Pull>,
+}
+
+/// The reading half of a connection that the peer dialed.
+pub(in crate::cluster) struct RouteReceiver<'a> {
+    routing: &'a RoutingDriver,
+    link: &'a Link,
+    requests: &'a Mutex<RouteRequests>,
+    partial: OwnedMutexGuard<Option<Assembly>>,
+}
+
+impl<'a> RouteReceiver<'a> {
+    pub(in crate::cluster) async fn new(
+        routing: &'a RoutingDriver,
+        link: &'a Link,
+        requests: &'a Mutex<RouteRequests>,
+    ) -> Self {
+        // The connection before may have to let go of it.
+        let partial = Arc::clone(&link.state::<RouteLink>().partial).lock_owned().await;
+        Self { routing, link, requests, partial }
+    }
+
+    /// Takes the dialer's digest. Returns what this node has of the dialer's routes, and of a snapshot that was cut off.
+    pub(in crate::cluster) fn on_greeting(
+        &mut self,
+        own: Digest,
+    ) -> (Option<Digest>, Option<SnapshotResume>) {
+        self.routing.on_claim(self.link.peer, own);
+        let have = self.routing.routes.read().digest(self.link.peer);
+        // It may have come another way.
+        self.partial
+            .take_if(|part| have.is_some_and(|have| part.standing().digest.position <= have.position));
+        (have, self.partial.as_ref().map(Assembly::standing))
+    }
+
+    /// Takes a frame of the dialer. A snapshot that is returned is to be loaded, and [`Self::repeat_ack`] called then.
+    pub(in crate::cluster) fn on_frame(&mut self, frame: RouteFrame) -> Result<Option<Snapshot>, LinkError> {
+        match frame {
+            RouteFrame::Delta(delta) if delta.owner == self.link.peer => {
+                *self.partial = None; // The dialer does without the rest.
+                self.routing.on_delta(&delta);
+                self.repeat_ack();
+            }
+            RouteFrame::Pull { owner, since } => {
+                let mut requests = self.requests.lock();
+                if PULLS_MAX <= requests.pulls.len() {
+                    return Err(LinkError::Misplaced("pull"));
+                }
+                requests.pulls.push_back(Pull { owner, since });
+            }
+            RouteFrame::SnapshotBegin(begin) if begin.owner != self.link.peer => {
+                return Err(LinkError::Misplaced("snapshot"));
+            }
+            other => return on_snapshot_frame(self.routing, &mut self.partial, other),
+        }
+        Ok(None)
+    }
+
+    /// Has the dialer's routes acknowledged, even at the same position as before.
+    pub(in crate::cluster) fn repeat_ack(&self) {
+        self.requests.lock().repeat_ack = true;
+    }
+}
+
+/// The writing half of a connection that the peer dialed.
+pub(in crate::cluster) struct RouteResponder<'a> {
+    routing: &'a RoutingDriver,
+    link: &'a Link,
+    requests: &'a Mutex<RouteRequests>,
+    acked: LogPosition,
+    snapshot: Option<(NodeId, Outgoing)>,
+}
+
+impl<'a> RouteResponder<'a> {
+    /// Answers what `receiver` takes. The greeting has acknowledged `acked`.
+    pub(in crate::cluster) fn new(receiver: &RouteReceiver<'a>, acked: LogPosition) -> Self {
+        let RouteReceiver { routing, link, requests, .. } = *receiver;
+        Self { routing, link, requests, acked, snapshot: None }
+    }
+
+    /// Appends an acknowledgement if one is due, and the next part of the answer to a pull.
+    pub(in crate::cluster) fn encode_next(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
+        let Self { routing, link, .. } = *self;
+        let (repeat_ack, pull) = {
+            let mut requests = self.requests.lock();
+            let pull = if self.snapshot.is_none() { requests.pulls.pop_front() } else { None };
+            (std::mem::take(&mut requests.repeat_ack), pull)
+        };
+        // The routes may have come another way too, so the table says what there is to acknowledge.
+        let position = routing.routes.read().position(link.peer).unwrap_or(LogPosition::NONE);
+        if position != self.acked || repeat_ack {
+            self.acked = position;
+            RouteFrame::Ack(position).encode(out)?;
+        }
+        if let Some(pull) = pull {
+            if pull.owner == routing.context.me() {
+                routing.on_told(link.peer);
+            }
+            self.snapshot = answer_pull(routing, pull, out)?;
+        }
+        if let Some((owner, frames)) = &mut self.snapshot {
+            match frames.encode_next(routing, out)? {
+                Step::More => {}
+                Step::Sent(_) => self.snapshot = None,
+                Step::Gone => {
+                    RouteFrame::PullRefused { owner: *owner }.encode(out)?;
+                    self.snapshot = None;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a snapshot is under way, so that there is more to do even when nothing was appended.
+    pub(in crate::cluster) fn is_busy(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    /// Waits until more of the peer's routes have been applied.
+    pub(in crate::cluster) async fn woken(&self) {
+        self.link.state::<RouteLink>().answer_wake.notified().await;
+    }
+}
+
+/// Appends the answer, or returns the snapshot that is the answer, and whose.
+fn answer_pull(
+    routing: &RoutingDriver,
+    pull: Pull,
+    out: &mut Vec<u8>,
+) -> Result<Option<(NodeId, Outgoing)>, LinkError> {
+    let Pull { owner, since } = pull;
+    let tail = match since {
+        Some(since) => routing.routes.read().tail(owner, since, CHANGES_MAX),
+        None => Tail::SnapshotNeeded,
+    };
+    let snapshot = match tail {
+        Tail::UpToDate => None,
+        Tail::Delta(delta) => {
+            RouteFrame::Delta(delta).encode(out)?;
+            return Ok(None);
+        }
+        Tail::SnapshotNeeded => Outgoing::new(routing, owner),
+    };
+    if snapshot.is_none() {
+        RouteFrame::PullRefused { owner }.encode(out)?;
+    }
+    Ok(snapshot.map(|snapshot| (owner, snapshot)))
+}
+
+/// Takes one frame of a snapshot; the last one gives the whole.
+fn on_snapshot_frame(
+    routing: &RoutingDriver,
+    assembly: &mut Option<Assembly>,
+    frame: RouteFrame,
+) -> Result<Option<Snapshot>, LinkError> {
+    match frame {
+        RouteFrame::SnapshotBegin(begin) => *assembly = Some(Assembly::new(begin)?),
+        RouteFrame::SnapshotChunk(chunk) => {
+            let current = assembly.as_mut().ok_or(LinkError::Misplaced("snapshot chunk"))?;
+            let owner = current.owner();
+            // Of no more use, on another connection neither.
+            current.on_chunk(chunk).inspect_err(|_| *assembly = None)?;
+            routing.on_pull_progress(owner);
+        }
+        RouteFrame::SnapshotEnd { owner } => {
+            let whole = assembly.take().ok_or(LinkError::Misplaced("snapshot end"))?;
+            return Ok(Some(whole.on_end(owner)?));
+        }
+        other => return Err(LinkError::Misplaced(other.name())),
+    }
+    Ok(None)
+}

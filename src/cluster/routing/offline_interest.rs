@@ -1,0 +1,152 @@
+//! Peers that have left with persistent sessions on their disks, and what these are to get once the peers are back. Their
+//! routes have left the table, as those of everybody who says goodbye.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::cluster::node_id::NodeId;
+use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind, TopicFilter, TopicRef};
+
+/// By peer. Cheap to clone, so that it can be replaced while others look at it.
+#[derive(Clone, Default)]
+pub(in crate::cluster) struct OfflineInterest(BTreeMap<NodeId, Arc<Peer>>);
+
+/// What the persistent sessions of one peer want.
+#[derive(Default)]
+struct Peer {
+    index: FilterIndex<Wanted>,
+    /// Whether any of them is a member of a group.
+    has_groups: bool,
+}
+
+/// Who wants what matches a Topic Filter.
+#[derive(Default)]
+struct Wanted {
+    /// Sessions on their own.
+    is_plain: bool,
+    /// Members of these groups.
+    shares: Vec<ShareName>,
+}
+
+impl OfflineInterest {
+    /// The peer has left, and its persistent sessions want these.
+    pub(in crate::cluster) fn insert(
+        &mut self,
+        peer: NodeId,
+        filters: impl IntoIterator<Item = SubscriptionFilter>,
+    ) {
+        let mut wants = Peer::default();
+        for SubscriptionFilter { kind, filter } in filters {
+            let wanted = wants.index.get_or_insert_with(&filter, Wanted::default);
+            match kind {
+                SubscriptionKind::Shared(share) => {
+                    wanted.shares.push(share);
+                    wants.has_groups = true;
+                }
+                SubscriptionKind::Plain | SubscriptionKind::Exclusive => wanted.is_plain = true,
+            }
+        }
+        if !wants.index.is_empty() {
+            self.0.insert(peer, Arc::new(wants));
+        }
+    }
+
+    /// The peer is back, or is not expected any more.
+    pub(in crate::cluster) fn remove(&mut self, peer: NodeId) {
+        self.0.remove(&peer);
+    }
+
+    pub(in crate::cluster) fn contains(&self, peer: NodeId) -> bool {
+        self.0.contains_key(&peer)
+    }
+
+    pub(in crate::cluster) fn ids(&self) -> impl Iterator<Item = NodeId> {
+        self.0.keys().copied()
+    }
+
+    pub(in crate::cluster) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether any of them has members of groups.
+    pub(in crate::cluster) fn has_groups(&self) -> bool {
+        self.0.values().any(|wants| wants.has_groups)
+    }
+
+    /// Those where sessions want messages of this topic, other than as members of groups.
+    pub(in crate::cluster) fn peers(&self, topic: TopicRef<'_>) -> SmallVec<[NodeId; 2]> {
+        let wants_it = |wants: &Peer| {
+            let mut is_plain = false;
+            wants.index.for_each_match(topic, |wanted| is_plain |= wanted.is_plain);
+            is_plain
+        };
+        self.0.iter().filter(|(_, wants)| wants_it(wants)).map(|(peer, _)| *peer).collect()
+    }
+
+    /// The groups that have members at these peers and get messages of this topic, each with the first of the peers.
+    pub(in crate::cluster) fn groups(&self, topic: TopicRef<'_>) -> BTreeMap<SubscriptionFilter, NodeId> {
+        let mut groups = BTreeMap::new();
+        for (peer, _) in self.0.iter().filter(|(_, wants)| wants.has_groups) {
+            let shared = self.filters(*peer, topic).into_iter().filter(|filter| filter.share().is_some());
+            shared.for_each(|share| _ = groups.entry(share).or_insert(*peer));
+        }
+        groups
+    }
+
+    /// The first peer that has members of this group.
+    pub(in crate::cluster) fn holder(&self, share: &SubscriptionFilter) -> Option<NodeId> {
+        let name = share.share()?;
+        let has =
+            |wants: &Peer| wants.index.get(&share.filter).is_some_and(|wanted| wanted.shares.contains(name));
+        self.0.iter().find(|(_, wants)| has(wants)).map(|(peer, _)| *peer)
+    }
+
+    /// What a peer has subscribed to that matches.
+    pub(in crate::cluster) fn filters(&self, peer: NodeId, topic: TopicRef<'_>) -> Vec<SubscriptionFilter> {
+        let mut filters = Vec::new();
+        let mut add = |filter: &TopicFilter, wanted: &Wanted| {
+            let shares =
+                wanted.is_plain.then_some(None).into_iter().chain(wanted.shares.iter().cloned().map(Some));
+            filters.extend(shares.map(|share| SubscriptionFilter::new(share, filter.clone())));
+        };
+        if let Some(wants) = self.0.get(&peer) {
+            wants.index.for_each_matching_filter(topic, &mut add);
+        }
+        filters
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whoever_has_left_wants_what_its_sessions_want_until_it_is_back() {
+        let filter = |text| SubscriptionFilter::parse(text).unwrap();
+        let peers = |offline: &OfflineInterest, topic| {
+            offline.peers(TopicRef::parse(topic).unwrap()).iter().map(|id| id.as_u128()).collect::<Vec<_>>()
+        };
+        let mut offline = OfflineInterest::default();
+        let groups = ["$share/g/#", "$share/h/#", "$share/g/c"].map(filter);
+        offline.insert(NodeId::new(1), [filter("a/+"), filter("b"), groups[0].clone(), groups[1].clone()]);
+        offline.insert(NodeId::new(2), [filter("#"), groups[1].clone(), groups[2].clone()]);
+        offline.insert(NodeId::new(3), []);
+        assert!(!offline.contains(NodeId::new(3)), "who wants nothing is not missed");
+        assert_eq!((peers(&offline, "a/x"), peers(&offline, "c")), (vec![1, 2], vec![2]));
+        let topic = TopicRef::parse("b").unwrap();
+        assert_eq!(offline.filters(NodeId::new(2), topic), [filter("#"), groups[1].clone()]);
+        let found: Vec<_> =
+            offline.groups(topic).into_iter().map(|(share, peer)| (share, peer.as_u128())).collect();
+        assert_eq!(found, [(groups[0].clone(), 1), (groups[1].clone(), 1)]);
+        assert_eq!(
+            groups.each_ref().map(|share| offline.holder(share).map(NodeId::as_u128)),
+            [1, 1, 2].map(Some)
+        );
+        offline.remove(NodeId::new(2));
+        assert_eq!((peers(&offline, "a/x"), peers(&offline, "c")), (vec![1], vec![]));
+        offline.remove(NodeId::new(1));
+        assert!(offline.is_empty());
+    }
+}

@@ -1,0 +1,258 @@
+//! A snapshot as a row of frames, and back. A chunk is small enough not to hold up the stream for long.
+
+use lz4_flex::block;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::frame::{ROUTE_LEN_MAX, RouteFrame, WireRoute};
+use super::table::{DELTA_BYTES_MAX, Digest, RouteKey, Snapshot, add_hashes};
+use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, FrameError, get, write};
+use crate::cluster::node_id::NodeId;
+use crate::log_position::LogPosition;
+
+/// Routes of one owner that a snapshot may have.
+pub const SNAPSHOT_KEYS_MAX: u64 = 16 * 1_024 * 1_024;
+
+/// A chunk's routes before compression.
+const CHUNK_RAW_LEN_MAX: usize = 512 * 1_024;
+/// Below this, compression saves nothing worth its time.
+const COMPRESS_LEN_MIN: usize = 1_024;
+const _: () = assert!(DELTA_BYTES_MAX + ROUTE_LEN_MAX < CHUNK_RAW_LEN_MAX);
+const _: () = assert!(CHUNK_RAW_LEN_MAX < CONTROL_FRAME_LEN_MAX);
+
+/// What comes before the chunks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotBegin {
+    /// Whose routes.
+    pub owner: NodeId,
+    /// What the table has when all chunks are applied; the proof that none is missing.
+    pub digest: Digest,
+}
+
+/// How much of the receiver's own table the sender had got when the connection broke.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotResume {
+    /// As the snapshot began.
+    pub digest: Digest,
+    /// The chunk that comes next.
+    pub next: u32,
+    /// Of the routes in those before it: another snapshot of the same table may have them in another order.
+    pub hash: u64,
+}
+
+/// Some of a snapshot's routes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotChunk {
+    /// Whose routes.
+    pub owner: NodeId,
+    /// Counts the chunks from 0.
+    pub index: u32,
+    /// The routes.
+    pub keys: Vec<RouteKey>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct WireChunk<'a> {
+    owner: NodeId,
+    index: u32,
+    /// 0 when `routes` is not compressed, else its length when decompressed.
+    raw_len: u32,
+    #[serde(borrow)]
+    routes: &'a [u8],
+}
+
+impl SnapshotChunk {
+    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        let keys: Vec<_> = self.keys.iter().map(WireRoute::key).collect();
+        let mut raw = Vec::new();
+        write(&mut raw, &keys)?;
+        if CHUNK_RAW_LEN_MAX < raw.len() {
+            return Err(FrameError::Length(raw.len()));
+        }
+        let mut wire = WireChunk { owner: self.owner, index: self.index, raw_len: 0, routes: &raw };
+        let compressed = if COMPRESS_LEN_MIN <= raw.len() { block::compress(&raw) } else { Vec::new() };
+        let is_smaller = !compressed.is_empty() && compressed.len() < raw.len();
+        if is_smaller {
+            wire.raw_len = u32::try_from(raw.len()).map_err(|_| FrameError::Length(raw.len()))?;
+            wire.routes = &compressed;
+        }
+        write(out, &wire)
+    }
+}
+
+impl WireChunk<'_> {
+    pub(super) fn to_chunk(&self) -> Result<SnapshotChunk, FrameError> {
+        let raw_len = self.raw_len as usize;
+        if CHUNK_RAW_LEN_MAX < raw_len.max(self.routes.len()) {
+            return Err(FrameError::Body("chunk too long"));
+        }
+        let raw;
+        let routes = if raw_len == 0 {
+            self.routes
+        } else {
+            raw = block::decompress(self.routes, raw_len).map_err(|_| FrameError::Body("compression"))?;
+            if raw.len() != raw_len {
+                return Err(FrameError::Body("decompressed length"));
+            }
+            &raw
+        };
+        let keys = get::<Vec<WireRoute<'_>>>(routes)?;
+        let keys = keys.iter().map(WireRoute::to_key).collect::<Result<_, _>>()?;
+        Ok(SnapshotChunk { owner: self.owner, index: self.index, keys })
+    }
+}
+
+/// The frames of a snapshot, made one by one, so that other frames can go between them, and again from any chunk on.
+#[derive(Debug)]
+pub struct SnapshotFrames {
+    snapshot: Snapshot,
+    digest: Digest,
+    /// Where each chunk begins among the routes, with the hash of those before it; and the end of the last one.
+    starts: Vec<(usize, u64)>,
+    /// The frame that comes next. The first one is the beginning.
+    next: usize,
+}
+
+impl SnapshotFrames {
+    /// All of them are still to come.
+    #[must_use]
+    pub fn new(snapshot: Snapshot) -> Self {
+        let (mut starts, mut start, mut hash) = (vec![(0, 0)], 0, 0);
+        while let keys @ [_, ..] = first_chunk(&snapshot.keys[start..]) {
+            (start, hash) = (start + keys.len(), add_hashes(hash, keys));
+            starts.push((start, hash));
+        }
+        let digest = Digest { position: snapshot.position, count: start as u64, hash };
+        Self { snapshot, digest, starts, next: 0 }
+    }
+
+    /// Where they lead to.
+    #[must_use]
+    pub fn leads_to(&self) -> LogPosition {
+        self.digest.position
+    }
+
+    /// Goes on from where a receiver was that has lost the connection. False when that had another snapshot.
+    pub fn resume(&mut self, at: SnapshotResume) -> bool {
+        let chunk = at.next as usize;
+        let known = self.starts.get(chunk);
+        let is_same = at.digest == self.digest && known.is_some_and(|(_, hash)| *hash == at.hash);
+        if is_same {
+            self.next = 1 + chunk;
+        }
+        is_same
+    }
+}
+
+impl Iterator for SnapshotFrames {
+    type Item = RouteFrame;
+
+    fn next(&mut self) -> Option<RouteFrame> {
+        let owner = self.snapshot.owner;
+        let frame = match self.next.checked_sub(1).map(|chunk| (chunk, &self.starts[chunk..])) {
+            None => RouteFrame::SnapshotBegin(SnapshotBegin { owner, digest: self.digest }),
+            Some((index, [(start, _), (end, _), ..])) => {
+                let keys = self.snapshot.keys[*start..*end].to_vec();
+                RouteFrame::SnapshotChunk(SnapshotChunk { owner, index: index as u32, keys })
+            }
+            Some((_, [_])) => RouteFrame::SnapshotEnd { owner },
+            Some((_, [])) => return None,
+        };
+        self.next += 1;
+        Some(frame)
+    }
+}
+
+/// As many as one frame takes.
+fn first_chunk(keys: &[RouteKey]) -> &[RouteKey] {
+    let mut bytes = 0;
+    let fits = |key: &&RouteKey| {
+        let is_first = bytes == 0;
+        bytes += key.encoded_len_max();
+        is_first || bytes <= DELTA_BYTES_MAX
+    };
+    &keys[..keys.iter().take_while(fits).count()]
+}
+
+/// A snapshot on its way in.
+#[derive(Debug)]
+pub struct Assembly {
+    begin: SnapshotBegin,
+    next: u32,
+    keys: Vec<RouteKey>,
+    /// Theirs.
+    hash: u64,
+}
+
+/// Why frames do not make a snapshot. The pull may be tried again, elsewhere first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum AssemblyError {
+    /// More routes than [`SNAPSHOT_KEYS_MAX`], or than announced.
+    #[error("the snapshot has too many routes")]
+    TooMany,
+    /// A chunk of another snapshot, not the next one, or an empty one.
+    #[error("a chunk that does not follow the one before")]
+    OutOfOrder,
+    /// The routes are not those that the beginning promised.
+    #[error("the snapshot's digest is not the announced one")]
+    Digest,
+}
+
+impl Assembly {
+    /// Starts with nothing but the promise; memory follows what really arrives.
+    ///
+    /// # Errors
+    /// When it announces too many routes.
+    pub fn new(begin: SnapshotBegin) -> Result<Self, AssemblyError> {
+        if SNAPSHOT_KEYS_MAX < begin.digest.count {
+            return Err(AssemblyError::TooMany);
+        }
+        Ok(Self { begin, next: 0, keys: Vec::new(), hash: 0 })
+    }
+
+    /// Whose snapshot it is.
+    #[must_use]
+    pub fn owner(&self) -> NodeId {
+        self.begin.owner
+    }
+
+    /// What is to be told to go on with it on another connection.
+    #[must_use]
+    pub fn standing(&self) -> SnapshotResume {
+        SnapshotResume { digest: self.begin.digest, next: self.next, hash: self.hash }
+    }
+
+    /// Takes the next chunk.
+    ///
+    /// # Errors
+    /// Then the assembly is of no more use.
+    pub fn on_chunk(&mut self, chunk: SnapshotChunk) -> Result<(), AssemblyError> {
+        // An empty chunk would never bring the end nearer.
+        if chunk.owner != self.begin.owner || chunk.index != self.next || chunk.keys.is_empty() {
+            return Err(AssemblyError::OutOfOrder);
+        }
+        let count = self.keys.len() as u64 + chunk.keys.len() as u64;
+        if self.begin.digest.count < count {
+            return Err(AssemblyError::TooMany);
+        }
+        self.next += 1;
+        self.hash = add_hashes(self.hash, &chunk.keys);
+        self.keys.extend(chunk.keys);
+        Ok(())
+    }
+
+    /// Takes the end.
+    ///
+    /// # Errors
+    /// When it is another snapshot's end, or routes are missing or wrong.
+    pub fn on_end(self, owner: NodeId) -> Result<Snapshot, AssemblyError> {
+        if owner != self.begin.owner {
+            return Err(AssemblyError::OutOfOrder);
+        }
+        let Digest { position, count, hash } = self.begin.digest;
+        if (self.keys.len() as u64, self.hash) != (count, hash) {
+            return Err(AssemblyError::Digest);
+        }
+        Ok(Snapshot { owner, position, keys: self.keys })
+    }
+}

@@ -1,0 +1,463 @@
+//! Shared subscriptions across nodes: who has members, how they stand, and the messages that are given to other nodes
+//! for theirs.
+
+mod receipts;
+mod redispatch;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tracing::debug;
+
+use self::receipts::{receipts_of, renew_receipts};
+use super::frame::{GroupStates, Order, SETTLED_MAX, STATES_MAX, SettledOrders, SharedData, SharedFrame};
+use super::{GroupSnapshot, GroupState, Lost, RemoteGroup, SharedDeliveries, SharedDelivery, States};
+use crate::cluster::context::Context;
+use crate::cluster::feature::{ControlWriter, Feature};
+use crate::cluster::forwarding::driver::ForwardingDriver;
+use crate::cluster::forwarding::driver::forward::Touched;
+use crate::cluster::forwarding::outbox::Claim;
+use crate::cluster::forwarding::spool::Purpose;
+use crate::cluster::frame::publish::Publish;
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::intake::Intake;
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::node_id::{NodeId, first_number};
+use crate::cluster::routing::driver::RoutingDriver;
+use crate::message::{DeliveryOutcome, Keep, Message, Publication, Qos, Receipt, Room};
+use crate::metrics::{Account, Arrival, Departure, DropReason, Place};
+use crate::net::clock::{now, unix_ms};
+use crate::topic::SubscriptionFilter;
+
+/// How often the members of this node are looked at. Peers believe what they were told for so long.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// Looking takes one part in so many of the time at most.
+const LOOK_SHARE: u32 = 20;
+/// Looks from one forgetting of groups that are gone to the next.
+const LOOKS_PER_SWEEP: u32 = 200;
+/// Orders that are chosen for again before others have their turn.
+const RETURNED_PER_TURN: usize = 256;
+/// Texts of one frame of states, but for the last group.
+const STATES_BYTES_MAX: usize = 64 * 1_024;
+
+/// Delivers the messages of shared subscriptions to members at other nodes.
+pub struct SharedDriver {
+    context: Arc<Context>,
+    routing: Arc<RoutingDriver>,
+    forwarding: Arc<ForwardingDriver>,
+    /// How the members of shared subscriptions stand. Held alone.
+    groups: Mutex<States>,
+    /// Held while a frame is put into an outbox, else alone.
+    deliveries: Mutex<SharedDeliveries>,
+    /// Of what is in `deliveries`. Locked only with that.
+    deliveries_account: Mutex<Account>,
+    deliveries_returned: Notify,
+}
+
+impl SharedDriver {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        routing: &Arc<RoutingDriver>,
+        forwarding: &Arc<ForwardingDriver>,
+    ) -> Arc<Self> {
+        let deliveries = SharedDeliveries::new(
+            first_number(context.identity.incarnation),
+            context.settings.link_buffer_bytes,
+        );
+        Arc::new(Self {
+            context: Arc::clone(context),
+            routing: Arc::clone(routing),
+            forwarding: Arc::clone(forwarding),
+            groups: Mutex::new(States::new(context.me())),
+            deliveries: Mutex::new(deliveries),
+            deliveries_account: Mutex::new(Account::new(&context.metrics, Place::Orders)),
+            deliveries_returned: Notify::default(),
+        })
+    }
+
+    /// How the members of a group stand at its nodes, this one among them if it has some, and the number of this message
+    /// among those of its lane.
+    #[must_use]
+    pub fn next_snapshot(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
+        self.groups.lock().next_snapshot(group, has_own, lane)
+    }
+
+    /// The same without taking a number.
+    #[must_use]
+    pub fn peek_snapshot(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
+        self.groups.lock().look(group, has_own, lane)
+    }
+
+    /// Whether any of the other nodes is believed to have a member that is connected.
+    #[must_use]
+    pub fn has_connected(&self, group: &RemoteGroup) -> bool {
+        !group.nodes.is_empty() && self.groups.lock().has_connected(group)
+    }
+
+    /// A message was refused: its sender has another idea of how the members here stand, and is told again.
+    pub fn retell(&self, share: &SubscriptionFilter) {
+        self.groups.lock().retell(share);
+    }
+
+    /// Gives a message to another node for one of its members. It comes back through [`crate::cluster::Members::dispatch_again`] when
+    /// that node has no place as good as `least`, or goes before it has seen to it.
+    ///
+    /// # Errors
+    /// The order: the node cannot be given it now.
+    pub fn deliver(
+        &self,
+        now: Instant,
+        to: NodeId,
+        least: Room,
+        order: SharedDelivery,
+        touched: &mut Touched,
+    ) -> Result<(), SharedDelivery> {
+        if let Some(Err(_)) = order.message.remaining_expiry(now) {
+            self.context.metrics.dropped(DropReason::Expired).inc();
+            return Ok(());
+        }
+        let link = self.context.links.get(to).filter(|link| link.is_greeted());
+        let (Some(link), Some(share)) = (link, order.share.share().cloned()) else { return Err(order) };
+        let group = Arc::clone(&order.share);
+        let is_acknowledged = order.message.qos() != Qos::AtMostOnce;
+        let mut given_as = None;
+        // Number and frame under one lock, so that whoever ends the orders of a node ends those that are on the way.
+        let mut deliveries = self.deliveries.lock();
+        let given = deliveries.give(to, least, order, |number, order| {
+            let publication = order.message.publication();
+            let publish = Publish::new(self.context.next_message_seq(), &publication, || now).ok()?;
+            let filter = order.share.filter.clone();
+            let order = Order { number, least, share, filter, publish };
+            let mut frame = Vec::with_capacity(order.encoded_len());
+            order.encode(&mut frame).ok()?;
+            given_as = link.outbox.push_numbered(&frame, touched.claim).ok();
+            given_as
+        });
+        given.inspect(|()| {
+            self.settle_deliveries(&deliveries, |account| account.add(Arrival::Published, 1))
+        })?;
+        drop(deliveries);
+        self.groups.lock().on_given(&group, to);
+        self.context.metrics.messages_forwarded.inc();
+        self.context.metrics.group_orders.inc();
+        touched.touch(&link);
+        // From then on either node may die.
+        if let Some(number) = given_as.filter(|_| is_acknowledged && self.forwarding.awaits_disk()) {
+            touched.durability_wait().add(Arc::clone(&link.arrived) as Arc<dyn Keep>, number);
+        }
+        Ok(())
+    }
+
+    /// Sends a message of QoS 0 to one of the group's nodes, which drops and counts it when none of its members has room. Unlike
+    /// an order it is not kept here. False when no link takes it.
+    pub fn deliver_untracked(
+        &self,
+        now: Instant,
+        group: &RemoteGroup,
+        publication: &Publication<'_>,
+        touched: &mut Touched,
+    ) -> bool {
+        let links = group.nodes.iter().filter_map(|node| self.context.links.get(*node));
+        let links: Vec<Arc<Link>> = links.filter(|link| link.is_greeted()).collect();
+        let Some(share) = group.share.share() else { return false };
+        let Ok(publish) = Publish::new(self.context.next_message_seq(), publication, || now) else {
+            self.context.metrics.dropped(DropReason::Expired).inc();
+            return true;
+        };
+        // With the lock held, as its number is to be above those before it on the link.
+        let mut deliveries = self.deliveries.lock();
+        let filter = group.share.filter.clone();
+        let order =
+            Order { number: deliveries.skip(), least: Room::Full, share: share.clone(), filter, publish };
+        let mut frame = Vec::with_capacity(order.encoded_len());
+        let is_encoded = order.encode(&mut frame).is_ok();
+        let taker = links.iter().find(|link| is_encoded && link.outbox.push(&frame, touched.claim).is_ok());
+        drop(deliveries);
+        if let Some(link) = taker {
+            self.context.metrics.messages_forwarded.inc();
+            touched.touch(link);
+        }
+        taker.is_some()
+    }
+
+    /// Keeps a message until a node has it for its members. False when there is no room.
+    pub fn spool_for_group(
+        &self,
+        node: NodeId,
+        share: &Arc<SubscriptionFilter>,
+        message: &Arc<Message>,
+        touched: &mut Touched,
+    ) -> bool {
+        let (link, purpose) = (self.context.links.get_or_create(node), Purpose::Share(Arc::clone(share)));
+
+        let claim = self.routing.table().is_live(node).then_some(touched.claim);
+        let (id, durability_wait) = (self.context.name_message(), touched.durability_wait());
+        let is_kept = self.forwarding.spool(&link, id, purpose, message, claim, durability_wait);
+        if is_kept {
+            touched.touch(&link);
+        }
+        is_kept
+    }
+
+    /// A peer, or its present life, is gone: somebody else gets what its members had not acknowledged.
+    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId) {
+        self.groups.lock().on_gone(peer);
+        self.take_back_deliveries(peer);
+    }
+
+    /// A peer runs in a new life.
+    pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId) {
+        self.on_peer_gone(peer);
+        renew_receipts(&self.context.links.get_or_create(peer));
+    }
+
+    /// A peer says what became of orders.
+    fn on_settled(&self, peer: NodeId, told: &SettledOrders) {
+        let mut refused = 0;
+        let (ended, lost) = {
+            let mut deliveries = self.deliveries.lock();
+            let lost = deliveries.on_lost(peer, told.lost, u64::MAX);
+            let settled = told.settled.iter();
+            let ended: Vec<_> =
+                settled.filter_map(|(number, how)| deliveries.on_settled(peer, *number, *how)).collect();
+            // What was refused waits until somebody else is chosen.
+            let seen_to =
+                ended.iter().filter(|ended| !matches!(ended.settled, DeliveryOutcome::Refused(_))).count();
+            self.settle_deliveries(&deliveries, |account| {
+                account.remove(Departure::Delivered, seen_to);
+                account.remove(Departure::Dropped, lost.given_up);
+            });
+            (ended, lost)
+        };
+        {
+            let mut groups = self.groups.lock();
+            for ended in &ended {
+                groups.on_done(&ended.share, peer);
+                if let DeliveryOutcome::Refused(best) = ended.settled {
+                    refused += 1;
+                    groups.on_refused(&ended.share, peer, best, ended.qos);
+                }
+            }
+        }
+        self.context.metrics.group_orders_refused.inc_by(refused);
+        self.count_lost(peer, lost);
+        if 0 < refused || 0 < lost.returned {
+            self.deliveries_returned.notify_one();
+        }
+    }
+
+    fn take_returned_deliveries(&self) -> Vec<SharedDelivery> {
+        let mut deliveries = self.deliveries.lock();
+        let returned = deliveries.take_returned(RETURNED_PER_TURN);
+        self.settle_deliveries(&deliveries, |account| account.remove(Departure::Returned, returned.len()));
+        returned
+    }
+
+    /// The end of every change of the orders, before their lock is let go.
+    fn settle_deliveries(&self, deliveries: &SharedDeliveries, change: impl FnOnce(&mut Account)) {
+        let mut account = self.deliveries_account.lock();
+        change(&mut account);
+        account.settle(deliveries.len());
+    }
+
+    fn count_lost(&self, peer: NodeId, lost: Lost) {
+        if lost != Lost::default() {
+            let Lost { returned, given_up } = lost;
+            debug!(peer = %peer.short(), returned, given_up, "messages of shared subscriptions come back");
+        }
+        self.context.metrics.group_orders_lost.inc_by(lost.returned as u64);
+        self.context.metrics.dropped(DropReason::PeerDown).inc_by(lost.given_up as u64);
+    }
+
+    fn take_back_deliveries(&self, peer: NodeId) {
+        // Without the link nobody knows what was sent.
+        let sent =
+            self.context.links.get(peer).map_or(u64::MAX, |link| link.outbox.with(|buffer| buffer.sent()));
+        let lost = {
+            let mut deliveries = self.deliveries.lock();
+            let lost = deliveries.on_lost(peer, u64::MAX, sent);
+            self.settle_deliveries(&deliveries, |account| account.remove(Departure::Dropped, lost.given_up));
+            lost
+        };
+        self.count_lost(peer, lost);
+        if 0 < lost.returned {
+            self.deliveries_returned.notify_one();
+        }
+    }
+
+    /// A peer tells how its members stand.
+    fn on_group_states(&self, peer: NodeId, told: GroupStates) {
+        let opened = {
+            let mut groups = self.groups.lock();
+            if told.is_first {
+                groups.on_gone(peer);
+            }
+            groups.on_states(peer, told.states)
+        };
+        if !opened.is_empty()
+            && let Some(members) = self.context.inbound().and_then(|inbound| inbound.members())
+        {
+            members.on_open(now(), &opened);
+        }
+    }
+
+    /// What a peer that was told up to `told` is to be told next of this node's members, and up to where that is.
+    fn group_states_since(&self, told: u64) -> (Vec<(SubscriptionFilter, GroupState)>, u64) {
+        self.groups.lock().changes_since(told, STATES_MAX, STATES_BYTES_MAX)
+    }
+
+    /// Buffers what a peer is to be told of its orders. True when it did: send, then call again.
+    fn tell_settled(&self, link: &Link) -> bool {
+        let receipts = receipts_of(link);
+        let Some((lost, settled)) = receipts.take(SETTLED_MAX) else { return false };
+        let told = SettledOrders { lost, settled };
+        let mut frame = Vec::new();
+        let is_buffered =
+            told.encode(&mut frame).is_ok() && link.outbox.push_filler(&frame, Claim::Rest).is_ok();
+        if !is_buffered {
+            receipts.put_back(told.settled); // After the next acknowledgement there is room.
+        }
+        is_buffered
+    }
+
+    /// Looks at this node's members again and again, until the cluster stops.
+    pub(in crate::cluster) async fn run_groups(&self) {
+        let mut looks: u32 = 0;
+        let mut told = 0;
+        let mut pause = LOOK_PAUSE;
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = self.context.stop.cancelled() => return,
+            }
+            let started = now();
+            let Some(members) = self.context.inbound().and_then(|inbound| inbound.members()) else {
+                continue;
+            };
+            let states = members.states();
+            let version = self.groups.lock().set_own(unix_ms(), states);
+            if version != told {
+                told = version;
+                self.context.links.wake_control();
+            }
+            looks = looks.wrapping_add(1);
+            if looks.is_multiple_of(LOOKS_PER_SWEEP) {
+                self.groups.lock().sweep();
+            }
+            self.look_after_deliveries();
+            self.redispatch_spooled(members, looks);
+            pause = LOOK_PAUSE.max(now().saturating_duration_since(started) * LOOK_SHARE);
+        }
+    }
+
+    /// Events take orders back at once; this makes sure that none stays with a node that is not there.
+    fn look_after_deliveries(&self) {
+        let (nodes, open): (Vec<NodeId>, usize) = {
+            let deliveries = self.deliveries.lock();
+            (deliveries.nodes().collect(), deliveries.len())
+        };
+        self.context.metrics.group_orders_open.set(open as i64);
+        for node in nodes {
+            let is_live = self.routing.table().is_live(node);
+            if !is_live {
+                self.take_back_deliveries(node);
+            }
+        }
+    }
+
+    /// Has somebody else chosen for what came back, until the cluster stops.
+    pub(in crate::cluster) async fn run_returned_deliveries(&self) {
+        loop {
+            tokio::select! {
+                () = self.deliveries_returned.notified() => {}
+                () = self.context.stop.cancelled() => return,
+            }
+            loop {
+                let deliveries = self.take_returned_deliveries();
+                let members = self.context.inbound().and_then(|inbound| inbound.members());
+                let (false, Some(members)) = (deliveries.is_empty(), members) else { break };
+                members.dispatch_again(now(), deliveries);
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn take_settled(&self, intake: &mut Intake<'_>, settled: &SettledOrders) {
+        if intake.counts() {
+            self.on_settled(intake.from.node, settled);
+        }
+    }
+}
+
+impl Feature for SharedDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        let SharedFrame::GroupStates(states) = SharedFrame::decode(kind, body)?;
+        self.on_group_states(link.peer, states);
+        Ok(())
+    }
+
+    fn control_writer<'a>(&'a self, _: &'a Link, _: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {
+        Some(Box::new(StateWriter { driver: self, told: None }))
+    }
+
+    fn on_data(&self, intake: &mut Intake<'_>, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        match SharedData::decode(kind, body)? {
+            SharedData::Order(order) => take_delivery(intake, &order),
+            SharedData::Settled(settled) => self.take_settled(intake, &settled),
+        }
+        Ok(())
+    }
+
+    fn write_data(&self, link: &Link) -> bool {
+        self.tell_settled(link)
+    }
+
+    fn has_data(&self, link: &Link) -> bool {
+        receipts_of(link).has_news()
+    }
+
+    fn on_data_lost(&self, link: &Link) {
+        receipts_of(link).on_lost();
+    }
+}
+
+fn take_delivery(intake: &mut Intake<'_>, order: &Order<'_>) {
+    if !intake.counts() {
+        return;
+    }
+    intake.count_message();
+    let receipts = receipts_of(intake.link);
+    receipts.on_shared_delivery(order.number);
+    let receipt = Receipt::new(receipts, order.number);
+    let share = Arc::new(SubscriptionFilter::new(Some(order.share.clone()), order.filter.clone()));
+    let (id, least) = (intake.id(order.publish.seq), order.least);
+    intake.hand_over(|now, burst| {
+        burst.on_shared_delivery(now, id, &share, least, receipt, &order.publish.publication(now));
+    });
+}
+
+/// Sends one connection the states of this node's members as they change.
+struct StateWriter<'a> {
+    driver: &'a SharedDriver,
+    /// Up to where the peer was told how members of groups stand.
+    told: Option<u64>,
+}
+
+impl ControlWriter for StateWriter<'_> {
+    fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
+        let is_first = self.told.is_none();
+        let (states, told) = self.driver.group_states_since(self.told.unwrap_or(0));
+        if is_first || !states.is_empty() {
+            SharedFrame::GroupStates(GroupStates { is_first, states }).encode(out)?;
+        }
+        self.told = Some(told);
+        Ok(())
+    }
+}

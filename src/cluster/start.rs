@@ -1,0 +1,200 @@
+//! Binds the ports of a node, and starts the tasks of its features.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use tracing::{info, warn};
+
+use super::connections::accept::run_listener;
+use super::context::Context;
+use super::inbound::Inbound;
+use super::link::Link;
+use super::link::handshake::{Credentials, Hello, cluster_hash};
+use super::link::release::{Release, features_wanted};
+use super::membership::gossip::seal::Key;
+use super::membership::gossip::{Gossip, GossipError, GossipSettings};
+use super::settings::{Identity, Secret, Settings};
+use super::{Cluster, Entrance};
+use crate::metrics::Metrics;
+use crate::net::mesh::TcpListener;
+use crate::net::names;
+use crate::tasks::Tasks;
+
+/// Ports that are tried until one is free for TCP and UDP, when the system chooses.
+const PORT_ATTEMPTS_MAX: usize = 16;
+
+/// Why the cluster did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The TCP address could not be bound.
+    #[error("cannot bind {listen}/TCP for the mesh: {error}")]
+    Bind {
+        /// The address.
+        listen: SocketAddr,
+        /// What the system said.
+        error: std::io::Error,
+    },
+    /// The advertised address is none.
+    #[error("cluster.advertise \"{text}\" does not name an address: {error}")]
+    Advertise {
+        /// As configured.
+        text: String,
+        /// What resolving it gave.
+        error: std::io::Error,
+    },
+    /// Gossip did not start.
+    #[error(transparent)]
+    Gossip(#[from] GossipError),
+}
+
+impl Cluster {
+    /// Binds the TCP and the UDP port and begins to gossip. Nothing is forwarded or taken before
+    /// [`Cluster::start`].
+    ///
+    /// # Errors
+    /// An address cannot be bound or advertised.
+    pub async fn bind(
+        settings: Settings,
+        identity: Identity,
+        tasks: Tasks,
+        metrics: Arc<Metrics>,
+    ) -> Result<Arc<Self>, StartError> {
+        if settings.secret.is_none() {
+            warn!("no cluster secret: every process on this machine can join");
+        }
+        let mut attempts = 1;
+        let (listener, gossip, address) = loop {
+            let (listener, local_addr) = bind_tcp(settings.listen).await?;
+            let (address, resolved) = advertised_address(&settings, local_addr).await?;
+            let gossip_settings = GossipSettings {
+                cluster_name: settings.name.clone(),
+                listen: local_addr,
+                advertise: resolved,
+                seeds: settings.node_address.clone(),
+                interval: settings.gossip_interval,
+                key: key(&settings, "gossip"),
+            };
+            let (id, incarnation, name) = (identity.id, identity.incarnation, &identity.name);
+            let started =
+                Gossip::start(gossip_settings, id, incarnation, name, &address, &metrics, &tasks).await;
+            match started {
+                Ok(gossip) => break (listener, gossip, address),
+                // The system gave a TCP port whose UDP twin is taken.
+                Err(GossipError::Bind { .. })
+                    if settings.listen.port() == 0 && attempts < PORT_ATTEMPTS_MAX =>
+                {
+                    attempts += 1;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        };
+        let release = Release::THIS;
+        let entrance = Entrance { listener, address, membership: Arc::new(gossip) };
+        Self::with_entrance(settings, identity, release, tasks, metrics, entrance)
+    }
+
+    /// A cluster over any kind of membership, and of any release.
+    pub(super) fn with_entrance(
+        settings: Settings,
+        identity: Identity,
+        release: Release,
+        tasks: Tasks,
+        metrics: Arc<Metrics>,
+        entrance: Entrance,
+    ) -> Result<Arc<Self>, StartError> {
+        let listen = settings.listen;
+        let local_addr =
+            entrance.listener.local_addr().map_err(|error| StartError::Bind { listen, error })?;
+        let credentials = Credentials {
+            cluster_hash: cluster_hash(&settings.name),
+            key: *key(&settings, "mesh").bytes(),
+            versions: release.versions,
+            hello: Hello {
+                node: identity.id,
+                incarnation: identity.incarnation,
+                name: identity.name.clone(),
+                features: release.features & features_wanted(&settings),
+                data_of: settings.data_of,
+                plain_ports: 0,
+            },
+            has_secret: settings.secret.is_some(),
+        };
+        let cluster = Arc::new_cyclic(|this: &Weak<Self>| {
+            let cluster = Weak::clone(this);
+            let connect = move |link: &Arc<Link>| {
+                if let Some(cluster) = cluster.upgrade() {
+                    cluster.connections.connect(link);
+                }
+            };
+            let context = Context::new(settings, identity, credentials, tasks, metrics, Box::new(connect));
+            Self::compose(this, context, entrance, local_addr)
+        });
+        let advice = cluster.admin.secret_advice();
+        if !advice.is_empty() {
+            warn!("{advice}");
+        }
+        Ok(cluster)
+    }
+
+    /// Starts to accept and dial links. A second call does nothing.
+    pub fn start(self: &Arc<Self>, inbound: Arc<dyn Inbound>) {
+        let Some(listener) = self.listener.lock().take() else { return };
+        self.context.start_joining(inbound);
+        self.context.tasks.spawn("mesh-listener", run_listener(Arc::clone(&self.connections), listener));
+        self.spawn("mesh-barriers", |this| async move { this.membership.run_barrier_timer().await });
+        self.spawn("mesh-sync", |this| async move { this.routing.run_sync().await });
+        self.spawn("mesh-sweeps", |this| async move { this.routing.run_sweeps().await });
+        self.spawn("mesh-sessions", |this| async move { this.run_session_timer().await });
+        self.spawn("mesh-groups", |this| async move { this.shared.run_groups().await });
+        self.spawn("mesh-orders", |this| async move { this.shared.run_returned_deliveries().await });
+        self.spawn("mesh-depots", |this| async move {
+            this.forwarding.run_queues(|peer| this.on_ended(peer)).await
+        });
+        self.spawn(
+            "mesh-rounds",
+            |this| async move { this.rounds.run(|members| this.on_round(members)).await },
+        );
+        self.spawn("mesh-twins", |this| async move { this.twins.run().await });
+        info!(address = %self.address, node = %self.context.me().short(), "cluster started");
+    }
+
+    fn spawn<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        name: &'static str,
+        task: impl FnOnce(Arc<Self>) -> F,
+    ) {
+        self.context.tasks.spawn(name, task(Arc::clone(self)));
+    }
+}
+
+/// Binds the TCP port.
+async fn bind_tcp(listen: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
+    let failed = |error| StartError::Bind { listen, error };
+    let listener = TcpListener::bind(listen).await.map_err(failed)?;
+    let local_addr = listener.local_addr().map_err(failed)?;
+    Ok((listener, local_addr))
+}
+
+/// What peers dial, as text and as address.
+async fn advertised_address(
+    settings: &Settings,
+    local_addr: SocketAddr,
+) -> Result<(String, SocketAddr), StartError> {
+    let Some(text) = &settings.advertise else { return Ok((local_addr.to_string(), local_addr)) };
+    let failed = |error| StartError::Advertise { text: text.clone(), error };
+    let found = names::look_up(text).await.map_err(failed)?;
+    let none = || failed(std::io::Error::from(std::io::ErrorKind::NotFound));
+    let mut resolved = *found.first().ok_or_else(none)?;
+    if resolved.port() != 0 {
+        return Ok((text.clone(), resolved));
+    }
+    resolved.set_port(local_addr.port());
+    Ok((resolved.to_string(), resolved))
+}
+
+/// The key for one purpose. Without a secret the cluster's name stands in for it, which keeps clusters apart
+/// and protects nothing.
+fn key(settings: &Settings, purpose: &str) -> Key {
+    let secret = settings.secret.as_ref().map_or(&b"no secret"[..], Secret::expose);
+    Key::derive(&settings.name, secret, purpose)
+}

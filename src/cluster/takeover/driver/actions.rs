@@ -1,0 +1,219 @@
+//! Performs the actions of the takeover state machine.
+
+use std::time::{Duration, Instant};
+
+use tracing::debug;
+
+use super::TakeoverDriver;
+use crate::cluster::routing::suback_barrier::Reach;
+use crate::cluster::takeover::frame::SessionFrame;
+use crate::cluster::takeover::late_messages::flush_marker::Terms;
+use crate::cluster::takeover::sessions::{LAST_PACKETS_WAIT_MAX, NotInstalled};
+use crate::cluster::takeover::{Action, Claimed, Failure, Older, Takeover, TakeoverReply, TakeoverRequest};
+use crate::log_position::LogPosition;
+use crate::metrics::{DropReason, ReasonLabel};
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+
+/// How long a session waits for a peer that lives and does not take its routes, before the old node withdraws its own.
+const ROUTES_MAX: Duration = Duration::from_secs(30);
+
+impl TakeoverDriver {
+    pub(super) fn drive(&self, act: impl FnOnce(&mut Takeover, &mut Vec<Action>)) {
+        let mut actions = Vec::new();
+        act(&mut self.takeover.lock(), &mut actions);
+        self.perform_all(actions);
+    }
+
+    pub(super) fn perform_all(&self, actions: Vec<Action>) {
+        for action in actions {
+            self.perform(action);
+        }
+    }
+
+    pub(super) fn perform(&self, action: Action) {
+        match action {
+            Action::Send { to, frame } => self.context.links.send_session_frame(to, frame),
+            Action::SendSession { id, begin, snapshot } => {
+                if let Some(link) = self.context.links.get(id.to) {
+                    link.session_sender.send_session(id.request, begin, snapshot);
+                    link.wake_control();
+                }
+            }
+            Action::Yield(takeover_request) => self.yield_session(takeover_request),
+            Action::Keep { client, id } => {
+                self.context.with_sessions(|sessions| sessions.keep_session(now(), &client, id));
+                self.announce_session(&client);
+            }
+            Action::Withdraw { client, id, epoch } => self.withdraw_session(client, id, epoch),
+            Action::Install { request, client, epoch, arrived } => {
+                debug!(%client, "session arrived");
+                let installed = self
+                    .context
+                    .with_sessions(|sessions| sessions.install_session(now(), &client, epoch, arrived))
+                    .unwrap_or(Err(NotInstalled));
+                let Some(this) = self.this.upgrade() else { return };
+                let kept = move |driver: &Self| {
+                    let said = move || {
+                        this.drive(|takeover, out| takeover.on_installed(now(), request, false, out));
+                    };
+                    driver.context.with_sessions(|sessions| sessions.when_kept(&client, Box::new(said)));
+                };
+                match installed {
+                    Ok(Some(position)) => {
+                        self.await_routes_everywhere(position, now() + ROUTES_MAX, Box::new(kept));
+                    }
+                    Ok(None) => kept(self),
+                    Err(NotInstalled) => self.drive(|takeover, out| {
+                        takeover.on_installed(now(), request, true, out);
+                    }),
+                }
+            }
+            Action::HearPeers { from, request } => {
+                let Some(this) = self.this.upgrade() else { return };
+                // All have the routes of the session here by now, or had time for it.
+                let deadline = now() + self.context.settings.session_timeout / 2;
+                let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
+                let mut peers = self.late_messages.answering_peers();
+                peers.remove(&from);
+                let heard = move |_| {
+                    this.drive(|takeover, out| takeover.on_heard(now(), from, request, out));
+                };
+                self.late_messages.raise_flush_marker_for(peers, terms, Box::new(heard));
+            }
+            Action::AddTail { client, epoch, tail, giver } => {
+                let is_over =
+                    self.context.with_sessions(|sessions| sessions.has_ended_before(&client, epoch));
+                if is_over.unwrap_or_default() {
+                    // Its client has begun a new one since.
+                    self.perform(Action::GiveUp(tail));
+                    if let Some((from, request)) = giver {
+                        self.drive(|takeover, out| takeover.on_tail_kept(from, request, out));
+                    }
+                    return;
+                }
+                let left =
+                    self.context.with_sessions(|sessions| sessions.add_tail(now(), &client, *tail)).flatten();
+                if let Some(left) = &left {
+                    debug!(%client, messages = left.queue.len(), "messages have come too late for their session");
+                }
+                match (giver.zip(self.this.upgrade()), left) {
+                    // Whoever has sent them keeps them, on its disk if it has one.
+                    (Some(((from, request), _)), Some(_)) => self.drive(|takeover, out| {
+                        takeover.on_tail_unwanted(from, request, out);
+                    }),
+                    (Some(((from, request), this)), None) => {
+                        let kept = move || {
+                            this.drive(|takeover, out| takeover.on_tail_kept(from, request, out));
+                        };
+                        self.context.with_sessions(|sessions| sessions.when_kept(&client, Box::new(kept)));
+                    }
+                    (None, Some(left)) => self.send_late_messages(client, epoch, left),
+                    (None, None) => {}
+                }
+            }
+            Action::EndArrival { client, is_whole } => {
+                self.context.with_sessions(|sessions| sessions.end_arrival(&client, is_whole));
+            }
+            Action::Seek { client, epoch } => self.seek_session(client, epoch),
+            Action::GiveUp(messages) => {
+                self.context.metrics.dropped(DropReason::SessionEnded).inc_by(messages.queue.len() as u64);
+            }
+            Action::Tell { ticket, claimed } => {
+                let told = self.claimants.lock().remove(&ticket);
+                // Who waited may have gone.
+                let _: Option<Result<(), Claimed>> = told.map(|tell| tell.send(claimed));
+            }
+            Action::Compare { .. } if seeded_bugs::has(Bug::SessionsKept) => {}
+            Action::Compare { at, sessions } => {
+                let (mut newer, mut older) = (Vec::new(), Vec::new());
+                for (client, theirs) in sessions {
+                    self.context.with_sessions(|sessions| sessions.on_seen_elsewhere(now(), &client, theirs));
+                    match self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten() {
+                        Some(epoch) if theirs < epoch => {
+                            let is_over = self
+                                .context
+                                .with_sessions(|sessions| sessions.has_ended_before(&client, theirs));
+                            let by = self.context.with_sessions(|sessions| sessions.owner_of(&client));
+                            let (is_over, by) = (is_over.unwrap_or_default(), by.unwrap_or_default());
+                            newer.push(Older { client, epoch, is_over, by });
+                        }
+                        Some(ours) => older.push((client, ours)),
+                        None => {}
+                    }
+                }
+                // Then it is for the other node to fetch them.
+                for frame in SessionFrame::held(older) {
+                    self.context.links.send_session_frame(at, frame);
+                }
+                // Without a link it is compared anew when there is one.
+                if !newer.is_empty()
+                    && self.context.links.get(at).is_some_and(|link| link.session_sender.is_open())
+                {
+                    self.drive(|takeover, out| takeover.on_held_here(now(), at, newer, out));
+                }
+            }
+            Action::Announce { client } => self.announce_session(&client),
+            Action::Released { request, client } => self.session_registry.close_claim(request, &client),
+            Action::Failed(failure) => {
+                if failure == Failure::Timeout {
+                    *self.unanswered_at.lock() = Some(now());
+                }
+                let label = ReasonLabel { reason: failure.as_str() };
+                self.context.metrics.takeovers_failed.get_or_create(&label).inc();
+            }
+        }
+    }
+
+    /// Asks the broker for a session, as soon as all that has arrived on its client's connection is handled, and answers the peer
+    /// when all the others have received what the client had published. The peer gives up after its `session_timeout`: a half
+    /// of that is the longest for the first, and three quarters for both.
+    fn yield_session(&self, takeover_request: TakeoverRequest) {
+        debug!(client = %takeover_request.client, to = %takeover_request.id.to.short(), joins = takeover_request.joins, "session asked for");
+        let last_packets =
+            self.context.with_sessions(|sessions| sessions.last_packets(&takeover_request.client)).flatten();
+        let received_by = now() + self.context.settings.session_timeout * 3 / 4;
+        let Some((last_packets, this)) = last_packets.zip(self.this.upgrade()) else {
+            return self.yield_session_now(takeover_request, received_by);
+        };
+        let wait_max = LAST_PACKETS_WAIT_MAX.min(self.context.settings.session_timeout / 2);
+        self.context.tasks.spawn("mesh-yield", async move {
+            // When the time is up the connection is taken over all the same.
+            _ = tokio::time::timeout(wait_max, last_packets).await;
+            if this.takeover.lock().is_wanted(&takeover_request) {
+                this.yield_session_now(takeover_request, received_by);
+            }
+        });
+    }
+
+    fn yield_session_now(&self, takeover_request: TakeoverRequest, received_by: Instant) {
+        let reply = self.context.with_sessions(|sessions| sessions.yield_session(now(), &takeover_request));
+        let reply = reply.unwrap_or(TakeoverReply::Nothing);
+        let Some(this) = self.this.upgrade() else { return };
+        let client = takeover_request.client.clone();
+        let answer = move || {
+            this.drive(|takeover, out| takeover.on_takeover_reply(now(), takeover_request, reply, out))
+        };
+        self.publish_order.await_publishes(client, received_by, Box::new(answer));
+    }
+
+    /// Runs `then` when every peer has the routes of a session that has arrived, but for those that seem to be dead. The old node
+    /// withdraws its own routes then: who had neither would send the session nothing.
+    fn await_routes_everywhere(
+        &self,
+        position: LogPosition,
+        until: Instant,
+        then: Box<dyn FnOnce(&Self) + Send>,
+    ) {
+        let Some(this) = self.this.upgrade() else { return };
+        let done = move |reach: Reach| {
+            let is_worth_it = || this.membership.with_peers(|peers| peers.has_laggards(now(), position));
+            if reach.is_everybody() || until <= now() || this.context.stop.is_cancelled() || !is_worth_it() {
+                then(&this);
+            } else {
+                this.await_routes_everywhere(position, until, then);
+            }
+        };
+        self.membership.reach_peers(position, Box::new(done));
+    }
+}

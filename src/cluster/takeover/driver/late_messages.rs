@@ -1,0 +1,103 @@
+//! Sends a session that has left the messages that still arrive for it here.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::TakeoverDriver;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
+use crate::cluster::takeover::frame::SessionFrame;
+use crate::cluster::takeover::late_messages::driver::STRAGGLERS_MAX;
+use crate::cluster::takeover::late_messages::flush_marker::Terms;
+use crate::cluster::takeover::{Action, Failure, MoveId, Older};
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+use crate::session::{ClientId, Snapshot};
+
+impl TakeoverDriver {
+    /// The session is elsewhere: its routes go, then what is still on its way here is waited for, then what was collected
+    /// follows the session. What a peer without a link has yet to send follows later.
+    pub(super) fn withdraw_session(&self, client: ClientId, id: MoveId, epoch: Stamp) {
+        let withdrawn =
+            self.context.with_sessions(|sessions| sessions.withdraw_session(now(), &client, id, epoch));
+        let Some(position) = withdrawn.flatten() else {
+            self.drive(|takeover, out| {
+                takeover.on_withdrawn(now(), id, Snapshot::of_queue([]), out);
+            });
+            // The client may have come back here since: then two nodes have a session of it.
+            self.announce_session(&client);
+            return;
+        };
+        // What they have kept for this node is not on its way.
+        let missing = self.late_messages.missing();
+        self.after_routes(position, move |this| {
+            let late_messages = Arc::clone(&this.late_messages);
+            // What has come by then is there before the new node lets its client go on without it.
+            let deadline = now() + this.context.settings.session_timeout / 2;
+            let terms = Terms { position, is_patient: false, deadline };
+            late_messages.raise_flush_marker(
+                terms,
+                Box::new(move |is_complete| {
+                    let tail = if is_complete {
+                        this.late_messages.end_collecting(id, epoch, missing.clone())
+                    } else {
+                        let mut tail = this.late_messages.take_collected(id);
+                        tail.widen_dedup_window();
+                        tail
+                    };
+                    this.drive(|takeover, out| takeover.on_withdrawn(now(), id, tail, out));
+                    if !is_complete {
+                        this.await_stragglers(client, id, epoch, position, missing);
+                    }
+                }),
+            );
+        });
+    }
+
+    fn await_stragglers(
+        self: &Arc<Self>,
+        client: ClientId,
+        id: MoveId,
+        epoch: Stamp,
+        position: LogPosition,
+        missing: BTreeSet<NodeId>,
+    ) {
+        let this = Arc::clone(self);
+        let terms = Terms { position, is_patient: true, deadline: now() + STRAGGLERS_MAX };
+        let done = move |_| {
+            let late = this.late_messages.end_collecting(id, epoch, missing);
+            this.send_late_messages(client, epoch, late);
+        };
+        self.late_messages.raise_flush_marker(terms, Box::new(done));
+    }
+
+    /// These messages have come for a session that was here under this epoch: they look for it, wherever it is.
+    pub fn send_late_messages(&self, client: ClientId, epoch: Stamp, messages: Snapshot) {
+        if !messages.queue.is_empty() {
+            self.perform(Action::Failed(Failure::PeerDown));
+        }
+        self.drive(|takeover, _| takeover.on_late_messages(now(), client, epoch, messages));
+    }
+
+    /// Messages look for the session that they were put into, which had this epoch then.
+    pub(super) fn seek_session(&self, client: ClientId, epoch: Stamp) {
+        let is_here = self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten().is_some();
+        if is_here {
+            let is_over = self.context.with_sessions(|sessions| sessions.has_ended_before(&client, epoch));
+            let by = self.context.with_sessions(|sessions| sessions.owner_of(&client));
+            let (is_over, by) = (is_over.unwrap_or_default(), by.unwrap_or_default());
+            let older = Older { client, epoch, is_over, by };
+            self.drive(|takeover, out| takeover.on_found(older, out));
+            return;
+        }
+        for peer in self.context.links.peers_with_sessions() {
+            self.context.links.send_session_frame(peer, SessionFrame::Held(vec![(client.clone(), epoch)]));
+        }
+    }
+
+    /// Runs `then` when every peer has the routes, whatever SUBACKs wait for, or when their time is up.
+    fn after_routes(&self, position: LogPosition, then: impl FnOnce(Arc<Self>) + Send + 'static) {
+        let Some(this) = self.this.upgrade() else { return };
+        self.membership.reach_peers(position, Box::new(move |_| then(this)));
+    }
+}

@@ -1,0 +1,472 @@
+//! Drives the moves of sessions: frames to links, orders to the broker, and the waits between them.
+
+mod actions;
+mod late_messages;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tracing::debug;
+
+use super::frame::SessionFrame;
+use super::late_messages::driver::LateMessageDriver;
+use super::publishers::driver::PublishOrder;
+use super::pulse::Pulse;
+use super::session_registry::Start;
+use super::session_registry::driver::RegistryDriver;
+use super::sessions::Claimant;
+use super::{Claimed, Demand, OLD_MIN, Search, Takeover, Ticket};
+use crate::cluster::context::Context;
+use crate::cluster::feature::{ControlWriter, Feature};
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::session_sender::Missing;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::peers::PeerState;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::driver::RoutingDriver;
+use crate::cluster::stamp::Stamp;
+use crate::cluster::wills::driver::WillDriver;
+use crate::net::clock::now;
+use crate::session::ClientId;
+
+/// So long after a claim that a peer has not answered a session may have been begun without asking it.
+const UNANSWERED_MAX: Duration = Duration::from_secs(10);
+
+/// Moves sessions between this node and its peers.
+pub struct TakeoverDriver {
+    /// For the callbacks and tasks that this driver starts.
+    this: Weak<Self>,
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    routing: Arc<RoutingDriver>,
+    session_registry: Arc<RegistryDriver>,
+    publish_order: Arc<PublishOrder>,
+    late_messages: Arc<LateMessageDriver>,
+    wills: Arc<WillDriver>,
+    takeover: Mutex<Takeover>,
+    /// Held alone.
+    pulse: Mutex<Pulse>,
+    /// Who waits for a claim. Locked after `takeover` where both are.
+    claimants: Mutex<BTreeMap<Ticket, oneshot::Sender<Claimed>>>,
+    /// When a peer last let a claim wait in vain.
+    unanswered_at: Mutex<Option<Instant>>,
+}
+
+impl TakeoverDriver {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        routing: &Arc<RoutingDriver>,
+        session_registry: &Arc<RegistryDriver>,
+        publish_order: &Arc<PublishOrder>,
+        late_messages: &Arc<LateMessageDriver>,
+        wills: &Arc<WillDriver>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            routing: Arc::clone(routing),
+            session_registry: Arc::clone(session_registry),
+            publish_order: Arc::clone(publish_order),
+            late_messages: Arc::clone(late_messages),
+            wills: Arc::clone(wills),
+            takeover: Mutex::new(Takeover::new(
+                context.settings.session_timeout,
+                context.identity.incarnation,
+            )),
+            pulse: Mutex::new(Pulse::new(now())),
+            claimants: Mutex::default(),
+            unanswered_at: Mutex::default(),
+        })
+    }
+
+    /// Whether sessions move between nodes at all.
+    #[must_use]
+    pub fn moves_sessions(&self) -> bool {
+        self.context.settings.sessions
+    }
+
+    /// Asks peers for the session of a client that connects here and is not known here. `None` when there is nobody to
+    /// ask.
+    #[must_use]
+    pub fn claim(&self, client: &ClientId, demand: Demand) -> Option<Claim> {
+        self.claim_for(client, demand, Claimant::default())
+    }
+
+    /// The same for a client that does not just wait.
+    #[must_use]
+    pub fn claim_for(&self, client: &ClientId, demand: Demand, claimant: Claimant) -> Option<Claim> {
+        let driver = self.this.upgrade()?;
+        let (tell, told) = oneshot::channel();
+        let ticket = self.begin_claim(client, demand, claimant, tell)?;
+        Some(Claim { driver, ticket, told })
+    }
+
+    /// Whether a claim asks anybody.
+    #[must_use]
+    pub fn has_peers_to_ask(&self) -> bool {
+        self.context.settings.sessions
+            && !(self.context.links.peers_with_sessions().is_empty() && self.peers_expected_back().is_empty())
+    }
+
+    /// Whether every node that has sessions can be asked for them, and has answered lately. One that has left has some if it is to
+    /// come back with them.
+    #[must_use]
+    pub fn hears_everybody(&self, now: Instant) -> bool {
+        let is_late = |at: Instant| now.saturating_duration_since(at) < UNANSWERED_MAX;
+        let was_unanswered = self.unanswered_at.lock().is_some_and(is_late);
+        !was_unanswered
+            && self.routing.offline_interest().is_empty()
+            && self.membership.with_peers(|peers| {
+                peers.iter().all(|(_, peer)| peer.state() == PeerState::Left || peer.link_up)
+            })
+    }
+
+    /// Whether what is found now on a connection that `came` then may be old: its client may be connected elsewhere by now.
+    #[must_use]
+    pub fn may_be_old(&self, now: Instant, came: Instant) -> bool {
+        self.earliest(now, came) + OLD_MIN <= now
+    }
+
+    /// A client has connected here, or has a session here that was elsewhere: a Will that was held for it is void.
+    pub fn note_connected(&self, client: &ClientId, epoch: Stamp) {
+        self.wills.on_claim(client, epoch, self.context.me());
+        self.drive(|takeover, out| takeover.on_connected(now(), client, epoch, out));
+    }
+
+    /// Tells every peer that this node has the client's session: who has one, too, and an older one, hands it over; who
+    /// has a newer one fetches this one.
+    pub fn announce_session(&self, client: &ClientId) {
+        let epoch = self.context.with_sessions(|sessions| sessions.epoch_of(client)).flatten();
+        let Some(epoch) = epoch else { return };
+        for peer in self.context.links.peers_with_sessions() {
+            self.context.links.send_session_frame(peer, SessionFrame::Held(vec![(client.clone(), epoch)]));
+        }
+    }
+
+    /// This node takes no clients any more: it is not ready, peers give it no sessions and send it no clients, and
+    /// whoever asks it for a session that has left hears where it went. Cannot be taken back.
+    pub fn start_draining(&self) {
+        self.membership.set_draining();
+        self.drive(|takeover, _| takeover.on_draining());
+    }
+
+    /// Offers sessions, with their epochs, to a peer, which fetches them as soon as it can. What it does not fetch stays
+    /// here.
+    pub fn offer_sessions(&self, to: NodeId, sessions: Vec<(ClientId, Stamp)>) {
+        if let Some(link) = self.context.links.get(to) {
+            for frame in SessionFrame::offers(sessions) {
+                // What the link does not take is offered again.
+                let _: bool = link.session_sender.send(frame);
+            }
+            link.wake_control();
+        }
+    }
+
+    /// Whether sessions are on their way from here or to here.
+    #[must_use]
+    pub fn is_moving_sessions(&self) -> bool {
+        !self.takeover.lock().is_idle() || !self.late_messages.is_idle()
+    }
+
+    /// From now on peers hear that this node leaves, and nobody gets a session from here. With `force` even if one is on its way
+    /// elsewhere; without, false is returned then and nothing done.
+    pub(in crate::cluster) fn start_leaving(&self, force: bool) -> bool {
+        {
+            // A request is looked at with the same lock held.
+            let takeover = self.takeover.lock();
+            if takeover.has_departures() && !force {
+                return false;
+            }
+            self.membership.set_leaving();
+        }
+        self.context.links.wake_control();
+        true
+    }
+
+    /// A peer is down; or, when its life `is_over`, has left or lives anew, and what it had of sessions is gone.
+    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
+        self.late_messages.on_peer_gone(peer, is_over);
+        self.session_registry.on_peer_gone(peer);
+        self.drive(|takeover, out| takeover.on_gone(now(), peer, is_over, out));
+    }
+
+    /// The session registry names peers to ask for a claim.
+    pub(in crate::cluster) fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool) {
+        self.drive(|takeover, out| takeover.on_located(now(), request, peers, is_done, out));
+    }
+
+    /// Notes that the process runs, so that a pause of it is noticed.
+    pub(in crate::cluster) fn beat(&self) {
+        self.pulse.lock().beat(now());
+    }
+
+    /// Ends the claims and departures whose time is up.
+    pub(in crate::cluster) fn on_tick(&self) {
+        if !self.takeover.lock().is_idle() {
+            self.drive(|takeover, out| takeover.on_timeout(now(), out));
+        }
+    }
+
+    /// Starts a claim, when there is somebody to ask.
+    fn begin_claim(
+        &self,
+        client: &ClientId,
+        demand: Demand,
+        claimant: Claimant,
+        tell: oneshot::Sender<Claimed>,
+    ) -> Option<Ticket> {
+        if !self.context.settings.sessions {
+            return None;
+        }
+        let (peers, absent) = (self.context.links.peers_with_sessions(), self.peers_expected_back());
+        if peers.is_empty() && absent.is_empty() && self.takeover.lock().is_idle() {
+            return None;
+        }
+        absent.iter().filter_map(|peer| self.context.links.get(*peer)).for_each(|link| link.hurry());
+        let left = self.left(claimant);
+        let ago = left.map_or(Duration::ZERO, |left| now().saturating_duration_since(left));
+        let epoch = if ago < OLD_MIN { self.context.stamp() } else { self.context.stamp_from(ago) };
+        let (mut actions, mut asked) = (Vec::new(), Vec::new());
+        let search = |request| {
+            let Start { asks_everybody, is_locating } =
+                self.session_registry.locate(request, client, epoch, &mut asked);
+            let linked = if asks_everybody { peers } else { Vec::new() };
+            // Registrars know only who has a link. The others are asked when theirs is back.
+            Search { peers: [linked, absent].concat(), is_locating }
+        };
+        let ticket = {
+            let mut takeover = self.takeover.lock();
+            let ticket = takeover.claim(now(), client, demand, epoch, search, &mut actions);
+            takeover.note_claimant(now(), ticket, claimant.has_said_more, left);
+            // Before anybody can be told, with the lock held: an answer may come at once.
+            self.claimants.lock().insert(ticket, tell);
+            ticket
+        };
+        self.perform_all(actions);
+        self.session_registry.perform_all(asked);
+        Some(ticket)
+    }
+
+    fn epoch_of_claim(&self, ticket: Ticket) -> Option<Stamp> {
+        self.takeover.lock().epoch_of(ticket)
+    }
+
+    /// The client that waits for a claim has said more, or left.
+    pub(in crate::cluster) fn note_claimant(&self, ticket: Ticket, claimant: Claimant) {
+        let left = self.left(claimant);
+        self.takeover.lock().note_claimant(now(), ticket, claimant.has_said_more, left);
+    }
+
+    /// Until when a client that has closed its side was certainly here.
+    fn left(&self, claimant: Claimant) -> Option<Instant> {
+        Some(self.earliest(now(), claimant.has_left?))
+    }
+
+    /// When something may have arrived that is found now on a connection that `came` then.
+    fn earliest(&self, now: Instant, came: Instant) -> Instant {
+        self.pulse.lock().earliest(now).min(came)
+    }
+
+    fn finish_claim(&self, ticket: Ticket) {
+        self.claimants.lock().remove(&ticket);
+        self.drive(|takeover, out| takeover.finish(now(), ticket, out));
+    }
+
+    pub(in crate::cluster) fn on_frame(&self, from: NodeId, frame: SessionFrame) {
+        match frame {
+            SessionFrame::Fence { number } => self.answer_flush_marker(from, number),
+            SessionFrame::Fenced { number, numbering, through } => {
+                self.late_messages.on_answer(from, number, (numbering, through));
+            }
+            SessionFrame::Offer(sessions) => self.on_offered_sessions(from, sessions),
+            // It went to a node that is gone.
+            SessionFrame::Moved { request, to } if !self.may_answer(to) => {
+                self.on_frame(from, SessionFrame::Unknown { request });
+            }
+            frame => {
+                if !self.observe_epochs(from, &frame) {
+                    return self.turn_down(from, &frame);
+                }
+                if let SessionFrame::Req { client, epoch, joins: false, .. } = &frame {
+                    self.wills.on_claim(client, *epoch, from);
+                }
+                let is_request = matches!(frame, SessionFrame::Req { .. });
+                self.drive(|takeover, out| {
+                    // Whoever asks a node that leaves is about to hear that, and goes on without it.
+                    if !(is_request && self.membership.is_leaving()) {
+                        takeover.on_frame(now(), from, frame, out);
+                    }
+                });
+            }
+        }
+    }
+
+    /// A peer gives sessions away. Nothing is answered: what is not fetched it offers again, to somebody else.
+    fn on_offered_sessions(&self, from: NodeId, sessions: Vec<(ClientId, Stamp)>) {
+        if self.membership.is_draining() || self.membership.is_leaving() || !self.context.settings.sessions {
+            return;
+        }
+        debug!(from = %from.short(), sessions = sessions.len(), "sessions offered");
+        let frame = SessionFrame::Offer(sessions);
+        if !self.observe_epochs(from, &frame) {
+            return;
+        }
+        let SessionFrame::Offer(sessions) = frame else { return };
+        let epoch = self.context.stamp();
+        let clients = sessions.into_iter().map(|(client, _)| client);
+        self.drive(|takeover, out| takeover.on_offered(now(), from, epoch, clients, out));
+    }
+
+    /// A control stream to or from a peer that moves sessions is new. `is_ours` when this node dialed it.
+    fn on_session_link(&self, peer: NodeId, is_ours: bool) {
+        if !self.context.settings.sessions {
+            return;
+        }
+        self.late_messages.ask_again(peer);
+        self.drive(|takeover, out| takeover.on_link(peer, out));
+        // Whatever happened while there was none: both ends say what they have, and the lower epoch yields.
+        if is_ours
+            && let Some(held) = self.context.with_sessions(|sessions| sessions.held())
+            && let Some(link) = self.context.links.get(peer)
+        {
+            link.session_sender.send_list(SessionFrame::held(held));
+            link.wake_control();
+        }
+    }
+
+    fn answer_flush_marker(&self, from: NodeId, number: u64) {
+        if let Some(link) = self.context.links.get(from) {
+            link.queue.add_flush_marker(number);
+            self.context.links.answer_flush_markers(&link);
+        }
+    }
+
+    /// What a broken clock has written is not acted on. Whoever asks for a session goes on without it, and at once.
+    fn turn_down(&self, from: NodeId, frame: &SessionFrame) {
+        if let SessionFrame::Req { request, .. } = frame {
+            self.context.links.send_session_frame(from, SessionFrame::Unknown { request: *request });
+        }
+    }
+
+    /// False when a broken clock has written one of them.
+    fn observe_epochs(&self, from: NodeId, frame: &SessionFrame) -> bool {
+        let epoch = match frame {
+            SessionFrame::Req { epoch, .. }
+            | SessionFrame::Newer { epoch, .. }
+            | SessionFrame::Done { epoch, .. } => Some(*epoch),
+            SessionFrame::Begin { epoch, .. } => *epoch,
+            SessionFrame::Held(sessions) | SessionFrame::Offer(sessions) => {
+                sessions.iter().map(|(_, epoch)| *epoch).max()
+            }
+            _ => None,
+        };
+        epoch.is_none_or(|epoch| self.context.observe(from, epoch))
+    }
+
+    fn may_answer(&self, peer: NodeId) -> bool {
+        let is_linked = self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open());
+        is_linked || self.peers_expected_back().contains(&peer)
+    }
+
+    /// Those that may have sessions and cannot be asked in this moment, but perhaps in the next.
+    fn peers_expected_back(&self) -> Vec<NodeId> {
+        let expected: Vec<NodeId> = self.membership.with_peers(|peers| peers.expected_back(now()).collect());
+
+        let is_awaited = |link: Arc<Link>| !link.session_sender.is_open() && link.may_move_sessions();
+        expected.into_iter().filter(|peer| self.context.links.get(*peer).is_none_or(is_awaited)).collect()
+    }
+
+    /// Has read what sessions on their way over this link need next and have only on the disk.
+    fn read_missing(&self, link: &Link) {
+        for Missing { reading, session, places } in link.session_sender.take_missing() {
+            let Some(link) = self.context.links.get(link.peer) else { return };
+            let supply = move |read| {
+                link.session_sender.supply(reading, read);
+                link.wake_control();
+            };
+            self.context.with_sessions(|sessions| sessions.read_waiting(session, places, Box::new(supply)));
+        }
+    }
+}
+
+impl Feature for TakeoverDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        self.on_frame(link.peer, SessionFrame::decode(kind, body)?);
+        Ok(())
+    }
+
+    fn control_writer<'a>(&'a self, link: &'a Link, _: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {
+        Some(Box::new(SessionWriter { driver: self, link }))
+    }
+
+    fn on_control_accepted(&self, peer: NodeId) {
+        self.on_session_link(peer, false);
+    }
+
+    fn on_nobody_there(&self, peer: NodeId) {
+        self.drive(|takeover, out| takeover.on_nobody_there(now(), peer, out));
+    }
+
+    fn on_sessions_open(&self, peer: NodeId) {
+        self.on_session_link(peer, true);
+    }
+}
+
+/// Writes the frames and sessions that wait in a link's session sender.
+struct SessionWriter<'a> {
+    driver: &'a TakeoverDriver,
+    link: &'a Link,
+}
+
+impl ControlWriter for SessionWriter<'_> {
+    fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
+        let frames = self.link.session_sender.encode_next(now(), out)?;
+        self.driver.context.metrics.session_frames.inc_by(frames);
+        self.driver.read_missing(self.link);
+        Ok(())
+    }
+}
+
+/// A claim under way: peers are being asked for a client's session. Dropping it ends it: keep it until the client is
+/// connected, so that a node that wants the session meanwhile gets it afterwards.
+pub struct Claim {
+    driver: Arc<TakeoverDriver>,
+    ticket: Ticket,
+    told: oneshot::Receiver<Claimed>,
+}
+
+impl Claim {
+    /// The epoch under which peers are asked; `None` when it is over.
+    #[must_use]
+    pub fn epoch(&self) -> Option<Stamp> {
+        self.driver.epoch_of_claim(self.ticket)
+    }
+
+    /// The client has said more, or left.
+    pub fn note(&self, claimant: Claimant) {
+        self.driver.note_claimant(self.ticket, claimant);
+    }
+
+    /// How it ends. Cancelling it loses nothing.
+    pub async fn settled(&mut self) -> Claimed {
+        // Who tells is gone only when the node stops.
+        (&mut self.told).await.unwrap_or(Claimed::Lost)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.driver.finish_claim(self.ticket);
+    }
+}

@@ -1,0 +1,318 @@
+//! Frames by which sessions move: questions for a session, the session in pieces, and who owns it now.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::frame::feature_bits::{FEATURE_OWNERS, FEATURE_SESSIONS};
+use crate::cluster::frame::{
+    CLIENT_ID_BYTES_MAX, CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append,
+    client_id, get, put, write,
+};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
+use crate::session::ClientId;
+
+/// The kinds of these frames.
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(REQ..=FENCED, "session").needing(FEATURE_SESSIONS),
+    Kinds::control(OFFER..=MOVED, "session").needing(FEATURE_SESSIONS),
+    Kinds::control(REQ_BY..=NOT_THEIRS, "session").needing(FEATURE_OWNERS),
+];
+
+/// Encoded bytes of one list of sessions, but for the last entry.
+const LIST_BYTES_MAX: usize = 64 * 1_024;
+const _: () = assert!(LIST_BYTES_MAX + 2 * CLIENT_ID_BYTES_MAX < CONTROL_FRAME_LEN_MAX);
+
+const REQ: u8 = 0x10;
+const UNKNOWN: u8 = 0x11;
+const NEWER: u8 = 0x12;
+const BEGIN: u8 = 0x13;
+const PIECE: u8 = 0x14;
+const END: u8 = 0x15;
+const DONE: u8 = 0x16;
+const CLOSED: u8 = 0x17;
+const REFUSE: u8 = 0x18;
+const HELD: u8 = 0x19;
+const FENCE: u8 = 0x1a;
+const FENCED: u8 = 0x1b;
+const OFFER: u8 = 0x28;
+const MOVED: u8 = 0x29;
+const REQ_BY: u8 = 0x2a;
+const NOT_THEIRS: u8 = 0x2b;
+
+/// Who wants to have a session.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Applicant {
+    /// Nobody has said it: a node of an earlier release, or one that takes a session over without a client.
+    #[default]
+    Unsaid,
+    /// A client that has not proven who it is.
+    Anonymous,
+    /// A client that has proven to be this user.
+    User(Arc<str>),
+}
+
+impl Applicant {
+    /// Whether these are certainly not the same.
+    #[must_use]
+    pub fn is_another_than(&self, other: &Self) -> bool {
+        *self != Self::Unsaid && *other != Self::Unsaid && self != other
+    }
+
+    /// The user that a client has proven to be.
+    #[must_use]
+    pub fn user(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::User(user) => Some(user),
+            Self::Unsaid | Self::Anonymous => None,
+        }
+    }
+}
+
+/// What nodes say to each other about sessions. A request is named by the node that asks; the answers repeat it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SessionFrame {
+    /// SESSION REQ: the sender wants to have the session of this client.
+    Req {
+        /// Names the request among all of the sender's present life.
+        request: u64,
+        /// Whose session.
+        client: ClientId,
+        /// Its client asked for a new session: end the old one.
+        clean: bool,
+        /// The sender has a session of the client already, of this epoch: an older one is to join it.
+        joins: bool,
+        /// The epoch that the session gets there.
+        epoch: Stamp,
+        /// For whom. Only peers whose hello has the feature bit are told.
+        by: Applicant,
+    },
+    /// There is no such session here, or no more.
+    Unknown {
+        /// Of the receiver.
+        request: u64,
+    },
+    /// The session is, or is about to be, here, under a higher epoch.
+    Newer {
+        /// Of the receiver.
+        request: u64,
+        /// That epoch.
+        epoch: Stamp,
+    },
+    /// SESSION RESP begins, or the tail of a session does.
+    Begin {
+        /// Of the receiver.
+        request: u64,
+        /// The epoch of the session that is sent; `None` for a tail.
+        epoch: Option<Stamp>,
+    },
+    /// A piece of the session, or of what was added to it since.
+    Piece {
+        /// Of the receiver.
+        request: u64,
+        /// See `session::Snapshot`.
+        bytes: Vec<u8>,
+    },
+    /// The session is complete; or, after `Done`, what was added to it since.
+    End {
+        /// Of the receiver.
+        request: u64,
+        /// Nothing more follows.
+        is_last: bool,
+    },
+    /// The sender owns the session now, and every peer knows its routes.
+    Done {
+        /// Of the sender.
+        request: u64,
+        /// Whose session.
+        client: ClientId,
+        /// The epoch under which the receiver had it.
+        epoch: Stamp,
+    },
+    /// The sender has everything: the receiver may forget the request.
+    Closed {
+        /// Of the sender.
+        request: u64,
+    },
+    /// The sender does not want the session any more: the receiver keeps it.
+    Refuse {
+        /// Of the sender.
+        request: u64,
+    },
+    /// Sessions that the sender has, and their epochs.
+    Held(Vec<(ClientId, Stamp)>),
+    /// How many publishes has the receiver for the sender?
+    Fence {
+        /// Named by the sender.
+        number: u64,
+    },
+    /// So many, up to now.
+    Fenced {
+        /// Of the receiver.
+        number: u64,
+        /// The numbering of the sender's data stream to the receiver.
+        numbering: u64,
+        /// The number of the last publish on it, sent or not.
+        through: u64,
+    },
+    /// Sessions that the sender has and wants to give away, since it is drained, and their epochs.
+    Offer(Vec<(ClientId, Stamp)>),
+    /// The session belongs to another user than the one who wants it. The answer to a request that says who that is.
+    NotTheirs {
+        /// Of the receiver.
+        request: u64,
+    },
+    /// The sender had the session, was drained and has given it to another node: ask there. In place of `Unknown`.
+    Moved {
+        /// Of the receiver.
+        request: u64,
+        /// Who has the session.
+        to: NodeId,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireReq<'a> {
+    request: u64,
+    client: &'a str,
+    clean: bool,
+    joins: bool,
+    epoch: Stamp,
+}
+
+impl WireReq<'_> {
+    fn by(self, by: Applicant) -> Result<SessionFrame, FrameError> {
+        let Self { request, client, clean, joins, epoch } = self;
+        Ok(SessionFrame::Req { request, client: client_id(client)?, clean, joins, epoch, by })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireReqBy<'a> {
+    #[serde(borrow)]
+    req: WireReq<'a>,
+    user: Option<&'a str>,
+}
+
+impl ControlFrame for SessionFrame {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        match self {
+            Self::Req { request, client, clean, joins, epoch, by } => {
+                let (request, clean, joins, epoch) = (*request, *clean, *joins, *epoch);
+                let req = WireReq { request, client: client.as_str(), clean, joins, epoch };
+                match by {
+                    Applicant::Unsaid => put(out, REQ, &req),
+                    Applicant::Anonymous => put(out, REQ_BY, &WireReqBy { req, user: None }),
+                    Applicant::User(user) => put(out, REQ_BY, &WireReqBy { req, user: Some(&**user) }),
+                }
+            }
+            Self::NotTheirs { request } => put(out, NOT_THEIRS, request),
+            Self::Unknown { request } => put(out, UNKNOWN, request),
+            Self::Newer { request, epoch } => put(out, NEWER, &(request, epoch)),
+            Self::Begin { request, epoch } => put(out, BEGIN, &(request, epoch)),
+            Self::Piece { request, bytes } => append(out, PIECE, CONTROL_FRAME_LEN_MAX, |out| {
+                write(out, request)?;
+                out.extend_from_slice(bytes);
+                Ok(())
+            }),
+            Self::End { request, is_last } => put(out, END, &(request, is_last)),
+            Self::Done { request, client, epoch } => put(out, DONE, &(request, client.as_str(), epoch)),
+            Self::Closed { request } => put(out, CLOSED, request),
+            Self::Refuse { request } => put(out, REFUSE, request),
+            Self::Held(sessions) => put(out, HELD, &wire_list(sessions)),
+            Self::Fence { number } => put(out, FENCE, number),
+            Self::Fenced { number, numbering, through } => put(out, FENCED, &(number, numbering, through)),
+            Self::Offer(sessions) => put(out, OFFER, &wire_list(sessions)),
+            Self::Moved { request, to } => put(out, MOVED, &(request, to)),
+        }
+    }
+
+    fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
+        Ok(match kind {
+            REQ => get::<WireReq<'_>>(body)?.by(Applicant::Unsaid)?,
+            REQ_BY => {
+                let WireReqBy { req, user } = get(body)?;
+                req.by(user.map_or(Applicant::Anonymous, |user| Applicant::User(user.into())))?
+            }
+            NOT_THEIRS => Self::NotTheirs { request: get(body)? },
+            UNKNOWN => Self::Unknown { request: get(body)? },
+            NEWER => {
+                let (request, epoch) = get(body)?;
+                Self::Newer { request, epoch }
+            }
+            BEGIN => {
+                let (request, epoch) = get(body)?;
+                Self::Begin { request, epoch }
+            }
+            PIECE => {
+                let (request, bytes) =
+                    postcard::take_from_bytes(body).map_err(|_| FrameError::Body("not what its kind has"))?;
+                if PIECE_BYTES_MAX < bytes.len() {
+                    return Err(FrameError::Body("too long a piece"));
+                }
+                Self::Piece { request, bytes: bytes.to_vec() }
+            }
+            END => {
+                let (request, is_last) = get(body)?;
+                Self::End { request, is_last }
+            }
+            DONE => {
+                let (request, client, epoch) = get::<(u64, &str, Stamp)>(body)?;
+                Self::Done { request, client: client_id(client)?, epoch }
+            }
+            CLOSED => Self::Closed { request: get(body)? },
+            REFUSE => Self::Refuse { request: get(body)? },
+            HELD => Self::Held(list(body)?),
+            FENCE => Self::Fence { number: get(body)? },
+            FENCED => {
+                let (number, numbering, through) = get(body)?;
+                Self::Fenced { number, numbering, through }
+            }
+            OFFER => Self::Offer(list(body)?),
+            MOVED => {
+                let (request, to) = get(body)?;
+                Self::Moved { request, to }
+            }
+            _ => return Err(FrameError::Kind(kind)),
+        })
+    }
+}
+
+impl SessionFrame {
+    /// The list of sessions in frames of bounded length.
+    pub fn held(sessions: impl IntoIterator<Item = (ClientId, Stamp)>) -> impl Iterator<Item = Self> {
+        in_chunks(sessions).map(Self::Held)
+    }
+
+    /// The same as offers.
+    pub fn offers(sessions: impl IntoIterator<Item = (ClientId, Stamp)>) -> impl Iterator<Item = Self> {
+        in_chunks(sessions).map(Self::Offer)
+    }
+}
+
+fn wire_list(sessions: &[(ClientId, Stamp)]) -> Vec<(&str, Stamp)> {
+    sessions.iter().map(|(client, epoch)| (client.as_str(), *epoch)).collect()
+}
+
+fn list(body: &[u8]) -> Result<Vec<(ClientId, Stamp)>, FrameError> {
+    let sessions = get::<Vec<(&str, Stamp)>>(body)?.into_iter();
+    sessions.map(|(client, epoch)| Ok((client_id(client)?, epoch))).collect()
+}
+
+/// A list of sessions in parts that fit into frames.
+pub(super) fn in_chunks(
+    sessions: impl IntoIterator<Item = (ClientId, Stamp)>,
+) -> impl Iterator<Item = Vec<(ClientId, Stamp)>> {
+    let mut sessions = sessions.into_iter();
+    std::iter::from_fn(move || {
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        while bytes < LIST_BYTES_MAX {
+            let Some((client, epoch)) = sessions.next() else { break };
+            // What a stamp and a length take at most.
+            bytes += client.as_str().len() + 32;
+            chunk.push((client, epoch));
+        }
+        (!chunk.is_empty()).then_some(chunk)
+    })
+}

@@ -1,0 +1,209 @@
+//! Drives the flush markers, and ends the collecting of messages for sessions that have left.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::flush_marker::{Done, FlushMarkers, Taken, Terms};
+use crate::cluster::context::Context;
+use crate::cluster::feature::Feature;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::peers::PeerState;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::driver::RoutingDriver;
+use crate::cluster::stamp::Stamp;
+use crate::cluster::takeover::MoveId;
+use crate::cluster::takeover::frame::SessionFrame;
+use crate::net::clock::now;
+use crate::session::Snapshot;
+
+/// How long messages are collected for a session that has left, from peers that have no link for so long.
+pub(in crate::cluster) const STRAGGLERS_MAX: Duration = Duration::from_secs(60);
+
+/// Finds out when peers have no more messages on their way to this node.
+pub(in crate::cluster) struct LateMessageDriver {
+    /// For the callbacks and tasks that this driver starts.
+    this: Weak<Self>,
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    routing: Arc<RoutingDriver>,
+    flush_markers: Mutex<FlushMarkers>,
+    /// Peers that were missing and are being asked whether they have sent everything that they had kept.
+    hearing: Mutex<BTreeSet<NodeId>>,
+}
+
+impl LateMessageDriver {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        routing: &Arc<RoutingDriver>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            routing: Arc::clone(routing),
+            flush_markers: Mutex::new(FlushMarkers::new(context.identity.incarnation)),
+            hearing: Mutex::default(),
+        })
+    }
+
+    pub(in crate::cluster) fn raise_flush_marker(&self, terms: Terms, done: Done) {
+        self.raise_flush_marker_for(self.answering_peers(), terms, done);
+    }
+
+    /// Those that answer a fence.
+    pub(in crate::cluster) fn answering_peers(&self) -> BTreeSet<NodeId> {
+        let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
+        let answers =
+            |peer: &NodeId| self.context.links.get(*peer).is_none_or(|link| link.may_move_sessions());
+        peers.into_iter().filter(answers).collect()
+    }
+
+    pub(in crate::cluster) fn raise_flush_marker_for(
+        &self,
+        peers: BTreeSet<NodeId>,
+        terms: Terms,
+        done: Done,
+    ) {
+        let refused = self.flush_markers.lock().raise(peers, terms, done);
+        if let Some(done) = refused {
+            done(false);
+        }
+        if !terms.is_patient {
+            self.ask_for_flush_markers(false);
+            self.look_at_flush_markers();
+        }
+    }
+
+    /// A peer answers a flush marker with the last frame that it had for this node.
+    pub(in crate::cluster) fn on_answer(&self, from: NodeId, number: u64, through: Taken) {
+        self.flush_markers.lock().on_answer(from, number, through);
+        self.look_at_flush_markers();
+    }
+
+    /// Asks a peer again, since a flush marker or its answer may have been lost with a connection.
+    pub(in crate::cluster) fn ask_again(&self, peer: NodeId) {
+        self.flush_markers.lock().ask_again(peer);
+    }
+
+    /// A peer is down, or its life `is_over`.
+    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
+        match is_over {
+            true => self.flush_markers.lock().on_gone(peer),
+            false => self.flush_markers.lock().on_down(peer),
+        }
+    }
+
+    /// Sends the flush markers that can be sent, and ends those that are answered or overdue.
+    pub(in crate::cluster) fn on_tick(&self, looks_at_all: bool) {
+        self.ask_for_flush_markers(looks_at_all);
+        self.take_up_flush_markers(looks_at_all);
+    }
+
+    pub(in crate::cluster) fn is_idle(&self) -> bool {
+        self.flush_markers.lock().is_empty()
+    }
+
+    pub(in crate::cluster) fn take_collected(&self, id: MoveId) -> Snapshot {
+        let collected = self.context.with_sessions(|sessions| sessions.take_collected(id));
+        collected.unwrap_or_else(|| Snapshot::of_queue([]))
+    }
+
+    pub(in crate::cluster) fn end_collecting(
+        &self,
+        id: MoveId,
+        epoch: Stamp,
+        mut missing: BTreeSet<NodeId>,
+    ) -> Snapshot {
+        missing.append(&mut self.missing());
+        let collected = self.context.with_sessions(|sessions| sessions.end_collecting(id, epoch, missing));
+        collected.unwrap_or_else(|| Snapshot::of_queue([]))
+    }
+
+    /// Peers that are gone, and may have kept messages for this node. One that is only out of reach of this node sends others theirs.
+    pub(in crate::cluster) fn missing(&self) -> BTreeSet<NodeId> {
+        let mut missing: BTreeSet<NodeId> = self.routing.offline_interest().ids().collect();
+        self.membership.with_peers(|peers| {
+            missing.extend(peers.iter().filter(|(_, peer)| peer.state().is_gone()).map(|(id, _)| id));
+        });
+        missing
+    }
+
+    /// Asks those who were missing, and are back, whether they have sent everything that they had kept for this node.
+    pub(in crate::cluster) fn hear_out(&self) {
+        for peer in self.context.with_sessions(|sessions| sessions.missing()).unwrap_or_default() {
+            let is_known = self.membership.with_peers(|peers| peers.get(peer).is_some())
+                || self.routing.offline_interest().contains(peer);
+            let may_answer = self.context.links.get(peer).is_none_or(|link| link.may_move_sessions());
+            if !is_known || !may_answer {
+                self.context.with_sessions(|sessions| sessions.on_heard_out(peer));
+                continue;
+            }
+            let life = move |this: &Self| {
+                this.membership.with_peers(|peers| {
+                    peers.get(peer).filter(|it| it.state() == PeerState::Live).map(|it| it.incarnation)
+                })
+            };
+            let (Some(incarnation), Some(this)) = (life(self), self.this.upgrade()) else { continue };
+            if !self.hearing.lock().insert(peer) {
+                continue;
+            }
+            let position = self.routing.own_digest().position;
+            let terms = Terms { position, is_patient: false, deadline: now() + STRAGGLERS_MAX };
+            let done = move |is_complete| {
+                this.hearing.lock().remove(&peer);
+                if is_complete && life(&this) == Some(incarnation) {
+                    this.context.with_sessions(|sessions| sessions.on_heard_out(peer));
+                }
+            };
+            self.raise_flush_marker_for(BTreeSet::from([peer]), terms, Box::new(done));
+        }
+    }
+
+    /// Asks whoever is to be asked and can be.
+    fn ask_for_flush_markers(&self, looks_at_all: bool) {
+        if !self.flush_markers.lock().has_any(looks_at_all) {
+            return;
+        }
+        let linked = self.context.links.peers_with_sessions();
+        let linked = self.membership.with_peers(|peers| {
+            linked.into_iter().filter_map(|peer| Some((peer, peers.get(peer)?.acked))).collect()
+        });
+        let asked = self.flush_markers.lock().ask(looks_at_all, &linked);
+        for (peer, number) in asked {
+            self.context.links.send_session_frame(peer, SessionFrame::Fence { number });
+        }
+    }
+
+    /// More publishes may have been taken, or time is up: whoever waits only for that goes on.
+    fn look_at_flush_markers(&self) {
+        self.take_up_flush_markers(false);
+    }
+
+    fn take_up_flush_markers(&self, looks_at_all: bool) {
+        if !self.flush_markers.lock().has_any(looks_at_all) {
+            return;
+        }
+        let expected: Vec<NodeId> = self.membership.with_peers(|peers| peers.expected_back(now()).collect());
+        let up = self.flush_markers.lock().take_up(
+            now(),
+            looks_at_all,
+            |peer| self.context.links.get(peer)?.taken(),
+            |peer| expected.contains(&peer),
+        );
+        up.into_iter().for_each(|(done, is_complete)| done(is_complete));
+    }
+}
+
+impl Feature for LateMessageDriver {
+    fn on_sessions_closed(&self, peer: NodeId) {
+        self.ask_again(peer);
+    }
+
+    fn on_data_taken(&self) {
+        self.look_at_flush_markers();
+    }
+}

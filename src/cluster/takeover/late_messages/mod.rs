@@ -1,0 +1,102 @@
+//! Messages that a session has left behind: it went on before they came, to another node even. They look for it and join
+//! it, as a session joins a newer one of its client.
+//!
+//! [`flush_marker`] tells when no more messages are on their way, and [`tails`] remembers which of them have followed a session.
+//! docs/internals/late-messages.md says which rule covers which time window.
+
+pub(in crate::cluster) mod driver;
+pub(in crate::cluster) mod flush_marker;
+pub(in crate::cluster) mod tails;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::frame::Applicant;
+use super::{Action, Older, Takeover};
+use crate::cluster::stamp::Stamp;
+use crate::message::MessageId;
+use crate::session::{ClientId, Snapshot};
+
+/// How often the other nodes are told of them.
+const SEEK_PAUSE: Duration = Duration::from_secs(1);
+/// For how long. A client whose session has ended wants them no more.
+const SEEK_MAX: Duration = Duration::from_secs(300);
+
+/// Of one client.
+#[derive(Debug)]
+pub(super) struct LateMessages {
+    /// Of the session that they were put into.
+    epoch: Stamp,
+    /// Whose they are, where that is known.
+    of: Applicant,
+    messages: Box<Snapshot>,
+    seek_at: Instant,
+    until: Instant,
+}
+
+impl Takeover {
+    /// These messages were for a session of this epoch, which is not here any more.
+    pub fn on_late_messages(&mut self, now: Instant, client: ClientId, epoch: Stamp, messages: Snapshot) {
+        let of = messages.user.clone().map_or(Applicant::Unsaid, Applicant::User);
+        self.on_late_messages_of(now, client, epoch, of, messages);
+    }
+
+    /// The same for those of a session of this user.
+    pub(super) fn on_late_messages_of(
+        &mut self,
+        now: Instant,
+        client: ClientId,
+        epoch: Stamp,
+        mut of: Applicant,
+        mut messages: Snapshot,
+    ) {
+        if messages.queue.is_empty() {
+            return;
+        }
+        if let Some(before) = self.late_messages.remove(&client) {
+            let known: BTreeSet<MessageId> = before.messages.queue.iter().filter_map(|it| it.id).collect();
+            messages.queue.retain(|queued| queued.id.is_none_or(|id| !known.contains(&id)));
+            if of == Applicant::Unsaid {
+                of = before.of;
+            }
+            let later = std::mem::replace(&mut messages, *before.messages);
+            messages.queue.extend(later.queue);
+            messages.remains.extend(later.remains);
+        }
+        let messages = Box::new(messages);
+        let late_messages = LateMessages { epoch, of, messages, seek_at: now, until: now + SEEK_MAX };
+        self.late_messages.insert(client, late_messages);
+    }
+
+    /// The broker has a newer session of the client.
+    pub fn on_found(&mut self, older: Older, out: &mut Vec<Action>) {
+        let Older { client, epoch, is_over, by } = older;
+        let Some((_, messages)) = self.take_late_messages(&client, &by) else { return };
+        if is_over {
+            out.push(Action::GiveUp(messages));
+        } else {
+            out.push(Action::AddTail { client, epoch, tail: messages, giver: None });
+        }
+    }
+
+    /// A peer has a newer session of the client and asks for what is here.
+    pub(super) fn take_late_messages(
+        &mut self,
+        client: &ClientId,
+        by: &Applicant,
+    ) -> Option<(Stamp, Box<Snapshot>)> {
+        let of = &self.late_messages.get(client)?.of;
+        let is_anothers = matches!(of, Applicant::User(_)) && *by != Applicant::Unsaid && of != by;
+        let taken = if is_anothers { None } else { self.late_messages.remove(client) };
+        taken.map(|it| (it.epoch, it.messages))
+    }
+
+    pub(super) fn seek(&mut self, now: Instant, out: &mut Vec<Action>) {
+        let over = self.late_messages.extract_if(.., |_, it| it.until <= now);
+        out.extend(over.map(|(_, it)| Action::GiveUp(it.messages)));
+        for (client, it) in self.late_messages.iter_mut().filter(|(_, it)| it.seek_at <= now) {
+            it.seek_at = now + SEEK_PAUSE;
+            out.push(Action::Seek { client: client.clone(), epoch: it.epoch });
+        }
+    }
+}

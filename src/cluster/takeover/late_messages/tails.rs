@@ -1,0 +1,60 @@
+//! What has come behind sessions: their old nodes offer it until they hear that it is kept.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+use crate::cluster::node_id::NodeId;
+use crate::cluster::takeover::frame::SessionFrame;
+use crate::cluster::takeover::{Action, DEPARTURE_MAX, Takeover};
+
+/// Tails that were taken lately, by who has sent them and this node's request; with each, whether it outlives this node.
+#[derive(Debug, Default)]
+pub(in crate::cluster::takeover) struct Tails {
+    taken: BTreeMap<(NodeId, u64), bool>,
+    /// In the order in which they came, to be forgotten.
+    order: VecDeque<(Instant, (NodeId, u64))>,
+}
+
+impl Tails {
+    pub(in crate::cluster::takeover) fn note(&mut self, now: Instant, from: NodeId, request: u64) {
+        while let Some((_, old)) = self.order.pop_front_if(|(at, _)| *at + DEPARTURE_MAX <= now) {
+            self.taken.remove(&old);
+        }
+        self.taken.insert((from, request), false);
+        self.order.push_back((now, (from, request)));
+    }
+
+    pub(in crate::cluster::takeover) fn has(&self, from: NodeId, request: u64) -> bool {
+        self.taken.contains_key(&(from, request))
+    }
+}
+
+impl Takeover {
+    /// What has come behind a session outlives this node: its old node may forget it.
+    pub fn on_tail_kept(&mut self, from: NodeId, request: u64, out: &mut Vec<Action>) {
+        if let Some(is_kept) = self.tails.taken.get_mut(&(from, request)) {
+            *is_kept = true;
+        }
+        out.push(Action::Send { to: from, frame: SessionFrame::Closed { request } });
+    }
+
+    /// The session is not here any more: what has come behind it stays where it was.
+    pub fn on_tail_unwanted(&mut self, from: NodeId, request: u64, out: &mut Vec<Action>) {
+        self.tails.taken.remove(&(from, request));
+        out.push(Action::Send { to: from, frame: SessionFrame::Refuse { request } });
+    }
+
+    /// A tail was offered for which nobody waits.
+    pub(in crate::cluster::takeover) fn on_tail_again(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        out: &mut Vec<Action>,
+    ) {
+        match self.tails.taken.get(&(from, request)) {
+            Some(true) => out.push(Action::Send { to: from, frame: SessionFrame::Closed { request } }),
+            Some(false) => {} // The answer comes when it is kept.
+            None => out.push(Action::Send { to: from, frame: SessionFrame::Refuse { request } }),
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Drives the checkpoints by which this node knows that all peers have received what a client had published here.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{Done, LinkProgress, Progress, Publishers};
+use crate::cluster::context::Context;
+use crate::cluster::feature::Feature;
+use crate::cluster::link::Link;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
+use crate::cluster::takeover::session_registry::driver::RegistryDriver;
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+use crate::session::ClientId;
+
+/// Keeps a client's publishes in order when it reconnects at another node.
+pub struct PublishOrder {
+    context: Arc<Context>,
+    session_registry: Arc<RegistryDriver>,
+    /// The number of the newest checkpoint. Every publish looks at it.
+    newest: AtomicU64,
+    /// Messages that had been named at that time.
+    named: AtomicU64,
+    /// No other lock is taken while this one is held.
+    publishers: Mutex<Publishers>,
+    /// Whether somebody waits, for those who look without the lock. Written with it.
+    is_awaited: AtomicBool,
+    /// Rung when somebody who waits may go on, and whoever knows that has no time for it.
+    changed: Notify,
+}
+
+impl PublishOrder {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        session_registry: &Arc<RegistryDriver>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            session_registry: Arc::clone(session_registry),
+            newest: AtomicU64::default(),
+            named: AtomicU64::default(),
+            publishers: Mutex::default(),
+            is_awaited: AtomicBool::default(),
+            changed: Notify::default(),
+        })
+    }
+
+    /// The checkpoint that covers everything that was forwarded until now, for [`Self::end_parting`].
+    #[must_use]
+    pub fn next_checkpoint(&self) -> u64 {
+        self.newest.load(Ordering::Relaxed) + 1
+    }
+
+    /// A connection or a session of the client ends here. If the client comes to another node, that one does not let it in
+    /// before all live peers have received what it has published here, and what is published for it until
+    /// [`Self::end_parting`].
+    pub fn begin_parting(&self, client: &ClientId) {
+        self.change(|publishers| publishers.begin(client));
+    }
+
+    /// The client's Will was forwarded.
+    pub fn note_publish(&self, client: &ClientId) {
+        let covered_by = self.next_checkpoint();
+        self.change(|publishers| publishers.note(client, covered_by));
+    }
+
+    /// The end of what [`Self::begin_parting`] has begun. `covered_by` is what [`Self::next_checkpoint`] was after the
+    /// client's last publish; 0 when there was none.
+    ///
+    /// May be called inside a transaction of the broker.
+    pub fn end_parting(&self, client: &ClientId, covered_by: u64) {
+        let (ended, is_awaited) =
+            self.change(|publishers| (publishers.end(client, covered_by), publishers.is_awaited()));
+        self.forget_ended(ended);
+        if is_awaited {
+            self.changed.notify_one();
+        }
+    }
+
+    /// The session that was here under this epoch has ended or gone elsewhere.
+    pub fn forget_session(&self, client: &ClientId, epoch: Stamp) {
+        if !self.ends_later(client, epoch) {
+            self.session_registry.forget_session_now(client, epoch);
+        }
+    }
+
+    /// Whether the registrars are to be told later that the client's session has ended.
+    fn ends_later(&self, client: &ClientId, epoch: Stamp) -> bool {
+        self.change(|publishers| publishers.end_later(client, epoch))
+    }
+
+    /// Calls `done` when all live peers have received what the client has published here; at once if they have.
+    pub(in crate::cluster) fn await_publishes(&self, client: ClientId, deadline: Instant, done: Done) {
+        if seeded_bugs::has(Bug::EarlyWelcome) {
+            return done();
+        }
+        self.change(|publishers| publishers.wait(client, deadline, done));
+        self.go_on_awaiting_publishes();
+    }
+
+    /// A peer has received more, or a deadline may be over.
+    pub(in crate::cluster) fn look_at_awaited_publishes(&self) {
+        if self.is_awaited.load(Ordering::Acquire) {
+            self.go_on_awaiting_publishes();
+        }
+    }
+
+    fn go_on_awaiting_publishes(&self) {
+        let newest = self.newest.load(Ordering::Acquire);
+        if self.change(|publishers| publishers.needs_checkpoint(newest)) {
+            self.make_checkpoint();
+        }
+        self.look_at_publishers();
+    }
+
+    /// To be called now and then: a client that has published nothing for a while is not held up by the messages of others.
+    pub(in crate::cluster) fn keep_checkpoints(&self) {
+        let named = self.context.messages_named();
+        if self.named.swap(named, Ordering::Relaxed) != named || !self.publishers.lock().is_empty() {
+            self.make_checkpoint();
+            self.look_at_publishers();
+        }
+    }
+
+    /// Whether all live peers have received what this checkpoint covers.
+    pub(in crate::cluster) fn has_reached(&self, checkpoint: u64) -> bool {
+        self.look_at_publishers();
+        self.publishers.lock().has_reached(checkpoint)
+    }
+
+    /// Covers everything that was put on the links until now.
+    pub(in crate::cluster) fn make_checkpoint(&self) -> u64 {
+        // Before the links are looked at: who sees the number later than that has published later.
+        let number = self.newest.fetch_add(1, Ordering::AcqRel) + 1;
+        let links: Vec<_> = self.context.links.all();
+        let links: Vec<(NodeId, LinkProgress)> =
+            links.iter().filter_map(|link| Some((link.peer, progress(link)?))).collect();
+        self.change(|publishers| publishers.add_checkpoint(number, links));
+        number
+    }
+
+    fn look_at_publishers(&self) {
+        let awaited = self.publishers.lock().awaited_peers().into_iter();
+        let links = awaited
+            .map(|peer| (peer, self.context.links.get(peer).and_then(|link| progress(&link))))
+            .collect();
+        let Progress { done, ended } = self.change(|publishers| publishers.look(now(), &links));
+        self.forget_ended(ended);
+        done.into_iter().for_each(|done| done());
+    }
+
+    fn forget_ended(&self, ended: Vec<(ClientId, Stamp)>) {
+        for (client, epoch) in ended {
+            self.session_registry.forget_session_now(&client, epoch);
+        }
+    }
+
+    /// Waits until [`Self::look_at_awaited_publishes`] is due.
+    pub(in crate::cluster) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Publishers) -> T) -> T {
+        let mut publishers = self.publishers.lock();
+        let result = change(&mut publishers);
+        self.is_awaited.store(publishers.is_awaited(), Ordering::Release);
+        result
+    }
+}
+
+impl Feature for PublishOrder {
+    fn on_data_acked(&self) {
+        self.look_at_awaited_publishes();
+    }
+}
+
+/// `None` when the peer cannot be sent anything at present.
+fn progress(link: &Link) -> Option<LinkProgress> {
+    if !link.session_sender.is_open() {
+        return None;
+    }
+    // First: what is taken out of there is on the link then.
+    let unsent = {
+        let spool = link.queue.spool();
+        spool.first_unsent().map(|first| (first, spool.newest()))
+    };
+    let (last, received) = link.outbox.with(|buffer| (buffer.last(), buffer.gone()));
+    Some(LinkProgress { numbering: link.numbering(), last, received, unsent })
+}

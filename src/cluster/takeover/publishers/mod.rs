@@ -1,0 +1,501 @@
+//! Clients whose last publishes may still be on their way from this node to others. Sans-io.
+//!
+//! A client that has come to another node is let in there once every live peer has received what it had published here,
+//! its Will included. So no subscriber gets an old message after a newer one. Nothing is noted for a single publish: the
+//! node makes *checkpoints*, each of which notes for every link how far its publishes go. The next checkpoint after a
+//! publish covers it, and once that checkpoint is reached on every link, all peers have received the publish.
+
+pub mod driver;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Instant;
+
+use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
+use crate::log_position::LogPosition;
+use crate::session::ClientId;
+
+/// Clients that are remembered after the end of their connections. The longest gone make room for others.
+const PARTED_MAX: usize = 1 << 16;
+/// Checkpoints that are not reached yet. Fewer do as well: those that are left cover more.
+const CHECKPOINTS_MAX: usize = 64;
+
+/// Runs when all peers have received a client's publishes, or have had their time.
+pub(in crate::cluster) type Done = Box<dyn FnOnce() + Send>;
+
+/// How far the publishes to one peer are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) struct LinkProgress {
+    /// Names the numbering of the link's publishes.
+    pub(in crate::cluster) numbering: u64,
+    /// The number of the last publish on the link.
+    pub(in crate::cluster) last: u64,
+    /// The peer has received every publish up to this number.
+    pub(in crate::cluster) received: u64,
+    /// The first and the last of the messages that wait for room on the link.
+    pub(in crate::cluster) unsent: Option<(LogPosition, LogPosition)>,
+}
+
+/// Publishes to one peer that a checkpoint covers and that the peer has not received.
+#[derive(Debug)]
+struct Awaited {
+    numbering: u64,
+    through: u64,
+    /// Up to here messages have to be put on the link first.
+    unsent: Option<LogPosition>,
+}
+
+#[derive(Debug)]
+struct Checkpoint {
+    number: u64,
+    awaited: BTreeMap<NodeId, Awaited>,
+}
+
+/// A client whose connection or session here has ended, or is ending.
+#[derive(Debug, Default)]
+struct Parted {
+    /// The checkpoint that covers its last publish.
+    covered_by: u64,
+    /// How many threads may publish something more for it, such as its Will.
+    publishing: usize,
+    /// The epoch of its session, when that has ended and the registrars are still to be told.
+    ended: Option<Stamp>,
+}
+
+struct Waiting {
+    client: ClientId,
+    deadline: Instant,
+    done: Done,
+}
+
+/// What a look at the links has brought.
+#[derive(Default)]
+pub(in crate::cluster) struct Progress {
+    /// To be called, without a lock.
+    pub(in crate::cluster) done: Vec<Done>,
+    /// Sessions that the registrars can forget.
+    pub(in crate::cluster) ended: Vec<(ClientId, Stamp)>,
+}
+
+/// The clients that have left this node lately, and who waits for what they had published.
+#[derive(Default)]
+pub(in crate::cluster) struct Publishers {
+    checkpoints: VecDeque<Checkpoint>,
+    /// All peers have received what this checkpoint covers, and all before it.
+    reached: u64,
+    parted: BTreeMap<ClientId, Parted>,
+    /// Those of them for whom nobody publishes any more, by the checkpoint.
+    settled: BTreeSet<(u64, ClientId)>,
+    /// Covers the last publishes of all clients that had to make room.
+    forgotten: u64,
+    waiting: Vec<Waiting>,
+}
+
+impl Awaited {
+    fn new(link: &LinkProgress) -> Option<Self> {
+        let LinkProgress { numbering, last, received, unsent } = *link;
+        let is_on_its_way = received < last || unsent.is_some();
+        is_on_its_way.then(|| Self { numbering, through: last, unsent: unsent.map(|(_, newest)| newest) })
+    }
+
+    fn has_come(&mut self, link: Option<LinkProgress>) -> bool {
+        // Without its link a peer is waited for by nobody.
+        let Some(link) = link.filter(|link| link.numbering == self.numbering) else { return true };
+        if let Some(newest) = self.unsent {
+            if link.unsent.is_some_and(|(first, _)| first <= newest) {
+                return false;
+            }
+            (self.unsent, self.through) = (None, link.last);
+        }
+        self.through <= link.received
+    }
+}
+
+impl Publishers {
+    /// Somebody may publish for the client whose connection or session ends. Until [`Publishers::end`] nobody knows which
+    /// publish is its last.
+    pub(in crate::cluster) fn begin(&mut self, client: &ClientId) {
+        self.change(client, |known| known.publishing += 1);
+    }
+
+    /// Something was published for the client.
+    pub(in crate::cluster) fn note(&mut self, client: &ClientId, covered_by: u64) {
+        self.change(client, |known| known.covered_by = known.covered_by.max(covered_by));
+    }
+
+    /// The end of what [`Publishers::begin`] has begun. `covered_by` is for what the client itself has published, 0 for
+    /// nothing. Returns sessions that the registrars can forget.
+    pub(in crate::cluster) fn end(&mut self, client: &ClientId, covered_by: u64) -> Vec<(ClientId, Stamp)> {
+        self.change(client, |known| {
+            known.covered_by = known.covered_by.max(covered_by);
+            known.publishing = known.publishing.saturating_sub(1);
+        });
+        let mut ended = self.settle();
+        while PARTED_MAX < self.settled.len()
+            && let Some((covered_by, client)) = self.settled.pop_first()
+        {
+            self.forgotten = self.forgotten.max(covered_by);
+            ended.extend(self.forget(&client));
+        }
+        ended
+    }
+
+    fn change(&mut self, client: &ClientId, change: impl FnOnce(&mut Parted)) {
+        let known = self.parted.entry(client.clone()).or_default();
+        let before = known.covered_by;
+        change(known);
+        let (covered_by, is_settled) = (known.covered_by, known.publishing == 0);
+        self.settled.remove(&(before, client.clone()));
+        if is_settled {
+            self.settled.insert((covered_by, client.clone()));
+        }
+    }
+
+    /// The client's session has ended. False when the registrars are to be told at once; else a later call names it: until
+    /// then whoever looks for the client has to ask this node.
+    pub(in crate::cluster) fn end_later(&mut self, client: &ClientId, epoch: Stamp) -> bool {
+        let Some(known) = self.parted.get_mut(client) else { return false };
+        known.ended = known.ended.max(Some(epoch));
+        true
+    }
+
+    fn forget(&mut self, client: &ClientId) -> Option<(ClientId, Stamp)> {
+        let ended = self.parted.remove(client)?.ended?;
+        Some((client.clone(), ended))
+    }
+
+    /// Forgets the clients whose publishes were all received.
+    fn settle(&mut self) -> Vec<(ClientId, Stamp)> {
+        let reached = self.reached;
+        let mut ended = Vec::new();
+        while self.settled.first().is_some_and(|(covered_by, _)| *covered_by <= reached)
+            && let Some((_, client)) = self.settled.pop_first()
+        {
+            ended.extend(self.forget(&client));
+        }
+        ended
+    }
+
+    /// Calls `done` from a later [`Publishers::look`], when all peers have received what the client has published here, or
+    /// at the deadline.
+    pub(in crate::cluster) fn wait(&mut self, client: ClientId, deadline: Instant, done: Done) {
+        self.waiting.push(Waiting { client, deadline, done });
+    }
+
+    /// Whether somebody waits.
+    pub(in crate::cluster) fn is_awaited(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether there are clients whose publishes may be under way.
+    pub(in crate::cluster) fn is_empty(&self) -> bool {
+        self.parted.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Whether all peers have received what this checkpoint covers.
+    pub(in crate::cluster) fn has_reached(&self, number: u64) -> bool {
+        number <= self.reached
+    }
+
+    fn has_received(&self, client: &ClientId) -> bool {
+        match self.parted.get(client) {
+            Some(known) => known.publishing == 0 && known.covered_by <= self.reached,
+            None => self.forgotten <= self.reached,
+        }
+    }
+
+    /// Whether somebody waits for a publish that no checkpoint covers yet.
+    pub(in crate::cluster) fn needs_checkpoint(&self, newest: u64) -> bool {
+        self.waiting.iter().any(|waiting| {
+            let known = self.parted.get(&waiting.client);
+            let covered_by = known.map_or(self.forgotten, |known| known.covered_by);
+            newest < covered_by && known.is_none_or(|known| known.publishing == 0)
+        })
+    }
+
+    /// A new checkpoint. Its number was taken before the links were looked at.
+    pub(in crate::cluster) fn add_checkpoint(
+        &mut self,
+        number: u64,
+        links: impl IntoIterator<Item = (NodeId, LinkProgress)>,
+    ) {
+        let awaited = |(peer, link): (NodeId, LinkProgress)| Some((peer, Awaited::new(&link)?));
+        let checkpoint = Checkpoint { number, awaited: links.into_iter().filter_map(awaited).collect() };
+        if CHECKPOINTS_MAX <= self.checkpoints.len() {
+            let mut at = 0;
+            self.checkpoints.retain(|_| {
+                at += 1;
+                at % 2 == 0
+            });
+        }
+        // Two threads may make one at the same time.
+        let place = self.checkpoints.partition_point(|known| known.number < number);
+        self.checkpoints.insert(place, checkpoint);
+    }
+
+    /// Peers that have not received everything that some checkpoint covers.
+    pub(in crate::cluster) fn awaited_peers(&self) -> BTreeSet<NodeId> {
+        self.checkpoints.iter().flat_map(|checkpoint| checkpoint.awaited.keys()).copied().collect()
+    }
+
+    /// Goes on with what these peers have received: those of [`Publishers::awaited_peers`], `None` for one without a link.
+    pub(in crate::cluster) fn look(
+        &mut self,
+        now: Instant,
+        links: &BTreeMap<NodeId, Option<LinkProgress>>,
+    ) -> Progress {
+        while let Some(first) = self.checkpoints.front_mut() {
+            first.awaited.retain(|peer, awaited| links.get(peer).is_none_or(|link| !awaited.has_come(*link)));
+            if !first.awaited.is_empty() {
+                break;
+            }
+            self.reached = self.reached.max(first.number);
+            self.checkpoints.pop_front();
+        }
+        let mut waiting = std::mem::take(&mut self.waiting);
+        let over = waiting.extract_if(.., |it| it.deadline <= now || self.has_received(&it.client));
+        let done = over.map(|it| it.done).collect();
+        self.waiting = waiting;
+        Progress { done, ended: self.settle() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::Duration;
+
+    use super::*;
+    use crate::net::clock;
+
+    fn client(name: &str) -> ClientId {
+        ClientId::parse(name, 64).unwrap()
+    }
+
+    /// This node, with links to two others.
+    struct Node {
+        publishers: Publishers,
+        newest: u64,
+        links: RefCell<BTreeMap<NodeId, LinkProgress>>,
+        now: Instant,
+    }
+
+    impl Node {
+        fn new() -> Self {
+            let link = |id| {
+                let link = LinkProgress { numbering: 7, last: 0, received: 0, unsent: None };
+                (NodeId::new(id), link)
+            };
+            let links = RefCell::new([1, 2].map(link).into());
+            Self { publishers: Publishers::default(), newest: 0, links, now: clock::now() }
+        }
+
+        fn with_link(&self, peer: u128, act: impl FnOnce(&mut LinkProgress)) {
+            act(self.links.borrow_mut().get_mut(&NodeId::new(peer)).unwrap());
+        }
+
+        /// Puts a publish on the links and returns the checkpoint that covers it.
+        fn publish(&self) -> u64 {
+            self.links.borrow_mut().values_mut().for_each(|link| link.last += 1);
+            self.newest + 1
+        }
+
+        /// The connection of the client ends, whose last publish this checkpoint covers.
+        fn part(&mut self, name: &str, covered_by: u64) {
+            self.publishers.begin(&client(name));
+            assert!(self.publishers.end(&client(name), covered_by).is_empty());
+        }
+
+        fn make_checkpoint(&mut self) {
+            self.newest += 1;
+            let links: Vec<_> = self.links.borrow().iter().map(|(peer, link)| (*peer, *link)).collect();
+            self.publishers.add_checkpoint(self.newest, links);
+        }
+
+        fn look(&mut self) -> Vec<(ClientId, Stamp)> {
+            if self.publishers.needs_checkpoint(self.newest) {
+                self.make_checkpoint();
+            }
+            let awaited = self.publishers.awaited_peers().into_iter();
+            let links = awaited.map(|peer| (peer, self.links.borrow().get(&peer).copied())).collect();
+            let Progress { done, ended } = self.publishers.look(self.now, &links);
+            done.into_iter().for_each(|done| done());
+            ended
+        }
+
+        /// Another node asks for the client.
+        fn ask_for(&mut self, name: &str) -> Arc<AtomicBool> {
+            let is_answered = Arc::new(AtomicBool::new(false));
+            let answer = Arc::clone(&is_answered);
+            let done = Box::new(move || answer.store(true, Ordering::Relaxed));
+            self.publishers.wait(client(name), self.now + Duration::from_secs(1), done);
+            is_answered
+        }
+
+        #[track_caller]
+        fn check(&mut self, is_answered: &AtomicBool, expected: bool) {
+            self.look();
+            assert_eq!(is_answered.load(Ordering::Relaxed), expected);
+        }
+    }
+
+    #[test]
+    fn a_client_is_given_away_when_all_peers_have_received_what_it_published() {
+        let mut node = Node::new();
+        let covered_by = node.publish();
+        node.part("device", covered_by);
+        let answer = node.ask_for("device");
+        node.check(&answer, false);
+        // What others publish after that is not waited for.
+        node.publish();
+        node.with_link(1, |link| link.received = 1);
+        node.check(&answer, false);
+        node.with_link(2, |link| link.received = 1);
+        node.check(&answer, true);
+        assert!(node.publishers.is_empty());
+    }
+
+    #[test]
+    fn nobody_waits_for_a_client_that_has_published_nothing_or_long_ago() {
+        let mut node = Node::new();
+        let old = node.publish();
+        node.with_link(1, |link| link.received = 1);
+        node.with_link(2, |link| link.received = 1);
+        node.make_checkpoint();
+        node.look();
+        node.publish();
+        for (name, covered_by) in [("silent", 0), ("old", old)] {
+            node.part(name, covered_by);
+            let answer = node.ask_for(name);
+            node.check(&answer, true);
+        }
+        let answer = node.ask_for("stranger");
+        node.check(&answer, true);
+    }
+
+    #[test]
+    fn a_will_that_is_being_published_is_waited_for() {
+        let mut node = Node::new();
+        node.publishers.begin(&client("device"));
+        let answer = node.ask_for("device");
+        node.check(&answer, false);
+        let covered_by = node.publish();
+        node.publishers.note(&client("device"), covered_by);
+        assert!(node.publishers.end(&client("device"), 0).is_empty());
+        node.check(&answer, false);
+        node.with_link(1, |link| link.received = 1);
+        node.with_link(2, |link| link.received = 1);
+        node.check(&answer, true);
+    }
+
+    #[test]
+    fn a_peer_without_its_link_is_not_waited_for_and_one_that_is_slow_not_for_long() {
+        for is_gone in [true, false] {
+            let mut node = Node::new();
+            let covered_by = node.publish();
+            node.part("device", covered_by);
+            node.with_link(1, |link| link.received = 1);
+            let answer = node.ask_for("device");
+            node.check(&answer, false);
+            if is_gone {
+                node.links.borrow_mut().remove(&NodeId::new(2));
+            } else {
+                node.now += Duration::from_secs(1);
+            }
+            node.check(&answer, true);
+        }
+        // Another numbering is another life of the link.
+        let mut node = Node::new();
+        let covered_by = node.publish();
+        node.part("device", covered_by);
+        let answer = node.ask_for("device");
+        node.check(&answer, false);
+        for peer in [1, 2] {
+            node.with_link(peer, |link| {
+                *link = LinkProgress { numbering: 8, last: 1, received: 0, unsent: None }
+            });
+        }
+        node.check(&answer, true);
+    }
+
+    #[test]
+    fn messages_that_wait_for_room_on_a_link_are_waited_for() {
+        let mark = |number| LogPosition { incarnation: 1, seq: number };
+        let mut node = Node::new();
+        node.with_link(1, |link| link.unsent = Some((mark(3), mark(5))));
+        node.part("device", 1);
+        let answer = node.ask_for("device");
+        node.check(&answer, false);
+        // All of them are on the link, with a later one behind them.
+        node.with_link(1, |link| (link.last, link.received, link.unsent) = (3, 2, Some((mark(6), mark(6)))));
+        node.check(&answer, false);
+        node.with_link(1, |link| link.received = 3);
+        node.check(&answer, true);
+    }
+
+    /// Else nobody would ask this node for the client: where there is a directory, claims ask those who are in it.
+    #[test]
+    fn registrars_hear_of_the_end_of_a_session_when_its_publishes_were_received() {
+        let stamp = |time| Stamp { time, node: NodeId::new(9) };
+        let mut node = Node::new();
+        assert!(!node.publishers.end_later(&client("device"), stamp(1)));
+        node.publishers.begin(&client("device"));
+        assert!(node.publishers.end_later(&client("device"), stamp(1)));
+        assert_eq!(
+            node.publishers.end(&client("device"), 0),
+            [(client("device"), stamp(1))],
+            "nothing is under way"
+        );
+
+        let covered_by = node.publish();
+        node.publishers.begin(&client("device"));
+        assert!(node.publishers.end_later(&client("device"), stamp(2)));
+        assert!(node.publishers.end(&client("device"), covered_by).is_empty());
+        node.make_checkpoint();
+        assert!(node.look().is_empty());
+        node.with_link(1, |link| link.received = 1);
+        node.with_link(2, |link| link.received = 1);
+        assert_eq!(node.look(), [(client("device"), stamp(2))]);
+    }
+
+    #[test]
+    fn clients_that_have_to_make_room_are_waited_for_with_the_others() {
+        let mut node = Node::new();
+        let covered_by = node.publish();
+        for number in 0..=PARTED_MAX {
+            node.part(&number.to_string(), covered_by);
+        }
+        assert_eq!(node.publishers.parted.len(), PARTED_MAX);
+        let first = node.publishers.settled.first().cloned();
+        assert!(first.is_some_and(|(_, first)| first != client("0")), "the first in their order have gone");
+        let answer = node.ask_for("0");
+        node.check(&answer, false);
+        node.with_link(1, |link| link.received = 1);
+        node.with_link(2, |link| link.received = 1);
+        node.check(&answer, true);
+    }
+
+    /// Whatever the links do: a client is given away only after everything that it had published, and checkpoints are bounded.
+    #[test]
+    fn checkpoints_that_are_left_out_are_covered_by_later_ones() {
+        let mut node = Node::new();
+        let covered: Vec<u64> = (0..1_000)
+            .map(|_| {
+                let covered_by = node.publish();
+                node.make_checkpoint();
+                covered_by
+            })
+            .collect();
+        assert!(node.publishers.checkpoints.len() <= CHECKPOINTS_MAX + 1);
+        for received in 0..=1_000_usize {
+            node.with_link(1, |link| link.received = 1_000);
+            node.with_link(2, |link| link.received = received as u64);
+            node.look();
+            let reached = covered.iter().take_while(|covered_by| node.publishers.has_reached(**covered_by));
+            assert!(reached.count() <= received, "{received}");
+        }
+        assert!(node.publishers.has_reached(covered[999]));
+    }
+}

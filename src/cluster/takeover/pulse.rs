@@ -1,0 +1,66 @@
+//! Whether this process has stood still lately: what it finds then may be old. Sans-io.
+
+use std::time::{Duration, Instant};
+
+/// Beats that are so far apart are a pause of the process, and not a busy moment.
+const PAUSE_MIN: Duration = Duration::from_millis(300);
+/// How long after a pause this node may still find what came during it.
+const FOUND_MAX: Duration = Duration::from_secs(1);
+
+/// Regular beats, and the last pause between two of them.
+#[derive(Debug)]
+pub(in crate::cluster) struct Pulse {
+    last: Instant,
+    pause: Option<Pause>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    since: Instant,
+    until: Instant,
+}
+
+impl Pulse {
+    pub(in crate::cluster) fn new(now: Instant) -> Self {
+        Self { last: now, pause: None }
+    }
+
+    /// To be called much more often than [`PAUSE_MIN`].
+    pub(in crate::cluster) fn beat(&mut self, now: Instant) {
+        if self.last + PAUSE_MIN <= now {
+            self.pause = Some(Pause { since: self.last, until: now });
+        }
+        self.last = now;
+    }
+
+    /// The earliest moment at which something can have come that this node finds now.
+    pub(in crate::cluster) fn earliest(&self, now: Instant) -> Instant {
+        let present = (self.last + PAUSE_MIN <= now).then_some(self.last);
+        let past = self.pause.filter(|pause| now < pause.until + FOUND_MAX).map(|pause| pause.since);
+        past.or(present).unwrap_or(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::clock;
+
+    #[test]
+    fn what_is_found_after_a_pause_may_have_come_at_its_beginning() {
+        let start = clock::now();
+        let at = |ms: u64| start + Duration::from_millis(ms);
+        let mut pulse = Pulse::new(start);
+        (1..=10).for_each(|beat| pulse.beat(at(beat * 20)));
+        assert_eq!(pulse.earliest(at(450)), at(450), "a busy moment");
+        // Whoever looks first after the pause, and whoever looks after the next beats.
+        assert_eq!(pulse.earliest(at(5_000)), at(200));
+        pulse.beat(at(5_000));
+        assert_eq!(pulse.earliest(at(5_000)), at(200));
+        pulse.beat(at(5_020));
+        assert_eq!(pulse.earliest(at(5_999)), at(200));
+        assert_eq!(pulse.earliest(at(6_000)), at(5_020), "the beats have stopped again");
+        (0..=50).for_each(|beat| pulse.beat(at(5_040 + beat * 20)));
+        assert_eq!(pulse.earliest(at(6_050)), at(6_050));
+    }
+}

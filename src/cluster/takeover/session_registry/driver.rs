@@ -1,0 +1,164 @@
+//! Drives the directory of sessions: frames to links, and what a registrar says to the claims.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::frame::RegistryFrame;
+use super::{Action, Located, SessionRegistry, Start};
+use crate::cluster::context::Context;
+use crate::cluster::feature::Feature;
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::node_id::{NodeId, first_number};
+use crate::cluster::stamp::Stamp;
+use crate::metrics::ReasonLabel;
+use crate::net::clock::now;
+use crate::session::ClientId;
+
+/// A registrar has this part of `cluster.session_timeout` for its answer; everybody is asked in the rest.
+const ANSWERS_PER_TIMEOUT: u32 = 4;
+
+/// Receives the registry's news for the features that are built on it. No lock is held during a call.
+pub(in crate::cluster) trait RegistryListener: Send + Sync {
+    /// The node `from` claims the client's session under this epoch.
+    fn on_claim_seen(&self, client: &ClientId, epoch: Stamp, from: NodeId);
+
+    /// These peers are to be asked for the session of a claim of this node; no more follow once it `is_done`.
+    fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool);
+}
+
+/// Tells registry nodes which sessions are here, and asks them where others are.
+pub struct RegistryDriver {
+    context: Arc<Context>,
+    /// Locked after `takeover` where both are.
+    registry: Mutex<SessionRegistry>,
+    listener: Weak<dyn RegistryListener>,
+}
+
+impl RegistryDriver {
+    pub(in crate::cluster) fn new(context: &Arc<Context>, listener: Weak<dyn RegistryListener>) -> Arc<Self> {
+        let settings = &context.settings;
+        let registry = SessionRegistry::new(
+            context.me(),
+            settings.directory_nodes_min,
+            settings.session_timeout / ANSWERS_PER_TIMEOUT,
+            first_number(context.identity.incarnation),
+        );
+        Arc::new(Self { context: Arc::clone(context), registry: Mutex::new(registry), listener })
+    }
+
+    /// A session is here that was not, under this epoch. The registrars of its client are told.
+    pub fn note_session(&self, client: &ClientId, epoch: Stamp) {
+        self.drive(|registry, out| registry.note(client, epoch, out));
+    }
+
+    pub(in crate::cluster) fn forget_session_now(&self, client: &ClientId, epoch: Stamp) {
+        self.drive(|registry, out| registry.forget(client, epoch, out));
+    }
+
+    /// Begins to locate a session for a claim. The caller passes `out` to [`Self::perform_all`] once it holds no lock.
+    pub(in crate::cluster) fn locate(
+        &self,
+        request: u64,
+        client: &ClientId,
+        epoch: Stamp,
+        out: &mut Vec<Action>,
+    ) -> Start {
+        self.registry.lock().ask(now(), request, client, epoch, out)
+    }
+
+    /// Voids the records of a peer that is down or whose life is over.
+    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId) {
+        self.registry.lock().on_gone(peer);
+    }
+
+    /// A claim of this node is over.
+    pub(in crate::cluster) fn close_claim(&self, request: u64, client: &ClientId) {
+        let is_here = self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or(false);
+        self.drive(|registry, out| registry.close(request, client, is_here, out));
+    }
+
+    /// Does what is due.
+    pub(in crate::cluster) fn on_tick(&self) {
+        let begun = self.registry.lock().begin_telling(now());
+        if let Some(number) = begun {
+            let sessions = self.context.with_sessions(|sessions| sessions.all()).unwrap_or_default();
+            self.drive(|registry, out| registry.tell(number, sessions, out));
+        }
+        self.drive(|registry, out| registry.on_timeout(now(), out));
+        let records = self.registry.lock().records();
+        self.context.metrics.directory_records.set(i64::try_from(records).unwrap_or(i64::MAX));
+    }
+
+    fn on_frame(&self, from: NodeId, frame: RegistryFrame) {
+        if let RegistryFrame::Where { client, epoch, .. } = &frame {
+            if !self.context.observe(from, *epoch) {
+                return; // It asks everybody when its time is up.
+            }
+            if let Some(listener) = self.listener.upgrade() {
+                listener.on_claim_seen(client, *epoch, from);
+            }
+        }
+        self.drive(|registry, out| registry.on_frame(from, frame, out));
+    }
+
+    fn drive(&self, act: impl FnOnce(&mut SessionRegistry, &mut Vec<Action>)) {
+        let mut actions = Vec::new();
+        act(&mut self.registry.lock(), &mut actions);
+        self.perform_all(actions);
+    }
+
+    pub(in crate::cluster) fn perform_all(&self, actions: Vec<Action>) {
+        for action in actions {
+            match action {
+                Action::Send { to, frame } => {
+                    if matches!(frame, RegistryFrame::Where { .. }) {
+                        self.context.metrics.directory_asked.inc();
+                    }
+                    self.context.links.send_or_reconnect(to, frame);
+                }
+                Action::Tell { to, number, view, sessions } => {
+                    if let Some(link) = self.context.links.get(to) {
+                        link.session_sender.send_list(RegistryFrame::telling(number, view, sessions));
+                        link.wake_control();
+                    }
+                }
+                Action::Located { request, at, is_done } => {
+                    let peers = match at {
+                        // Those without a link were asked at the beginning.
+                        Located::Everywhere => self.context.links.peers_with_sessions(),
+                        Located::At(peers) => peers,
+                    };
+                    if let Some(listener) = self.listener.upgrade() {
+                        listener.on_located(request, peers, is_done);
+                    }
+                }
+                Action::Fallback(reason) => {
+                    let label = ReasonLabel { reason: reason.as_str() };
+                    self.context.metrics.directory_fallbacks.get_or_create(&label).inc();
+                }
+            }
+        }
+    }
+}
+
+impl Feature for RegistryDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        self.on_frame(link.peer, RegistryFrame::decode(kind, body)?);
+        Ok(())
+    }
+
+    fn on_sessions_open(&self, peer: NodeId) {
+        self.drive(|registry, out| registry.on_open(now(), peer, true, out));
+    }
+
+    fn on_sessions_closed(&self, peer: NodeId) {
+        self.drive(|registry, out| registry.on_close(now(), peer, out));
+    }
+}

@@ -1,0 +1,104 @@
+//! What one node has told a registrar.
+
+use std::collections::BTreeMap;
+
+use super::RECORDS_MAX;
+use super::frame::RegistryFrame;
+use crate::cluster::stamp::Stamp;
+use crate::session::ClientId;
+
+/// The sessions of one node, as far as they were told.
+#[derive(Debug, Default)]
+pub(super) struct Heard {
+    /// The telling that this is from; all earlier ones are void.
+    number: u64,
+    /// The view in which all of it was told; 0 before it was.
+    view: u64,
+    records: BTreeMap<ClientId, Stamp>,
+    /// Sessions that ended while the others were being told, lest what was collected before brings them back.
+    ended: BTreeMap<ClientId, Stamp>,
+    /// There was no room for all.
+    is_cut: bool,
+}
+
+impl Heard {
+    pub(super) fn on_frame(&mut self, frame: RegistryFrame) {
+        let (RegistryFrame::View { number, .. }
+        | RegistryFrame::Records { number, .. }
+        | RegistryFrame::Gone { number, .. }) = &frame
+        else {
+            return;
+        };
+        if *number < self.number {
+            return;
+        }
+        if self.number < *number {
+            *self = Self { number: *number, ..Self::default() };
+        }
+        match frame {
+            RegistryFrame::View { view, .. } => {
+                self.view = view;
+                self.ended.clear();
+            }
+            RegistryFrame::Records { sessions, .. } => {
+                sessions.into_iter().for_each(|(client, epoch)| self.add(client, epoch));
+            }
+            RegistryFrame::Gone { client, epoch, .. } => self.remove(client, epoch),
+            _ => {}
+        }
+    }
+
+    fn add(&mut self, client: ClientId, epoch: Stamp) {
+        if self.ended.get(&client).is_some_and(|ended| epoch <= *ended) {
+            return;
+        }
+        if RECORDS_MAX <= self.records.len() && !self.records.contains_key(&client) {
+            self.is_cut = true;
+            return;
+        }
+        let known = self.records.entry(client).or_insert(epoch);
+        *known = epoch.max(*known);
+    }
+
+    fn remove(&mut self, client: ClientId, epoch: Stamp) {
+        if self.records.get(&client).is_some_and(|known| *known <= epoch) {
+            self.records.remove(&client);
+        }
+        if self.view != 0 {
+            return;
+        }
+        if self.ended.len() < RECORDS_MAX {
+            self.ended.insert(client, epoch);
+        } else {
+            self.is_cut = true;
+        }
+    }
+
+    pub(super) fn has(&self, client: &ClientId) -> bool {
+        self.records.contains_key(client)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Whether this is from that telling, in that view.
+    pub(super) fn is_in(&self, number: u64, view: u64) -> bool {
+        self.number == number && self.is_told(view)
+    }
+
+    /// Whether the node is in that view, and has said so after it had told everything.
+    pub(super) fn is_told(&self, view: u64) -> bool {
+        view != 0 && self.view == view
+    }
+
+    /// The same, and all of it is here.
+    pub(super) fn is_whole(&self, view: u64) -> bool {
+        self.is_told(view) && !self.is_cut
+    }
+
+    /// The number of the telling, when it is complete.
+    pub(super) fn told_number(&self) -> Option<u64> {
+        (self.view != 0).then_some(self.number)
+    }
+}

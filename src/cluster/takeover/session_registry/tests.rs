@@ -1,0 +1,197 @@
+//! Claims that ask registrars, in simulated flocks of many nodes whose links break and whose nodes come and go.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::cluster::takeover::Claimed;
+use crate::cluster::takeover::tests::world::{World, client, node};
+
+/// So many nodes with a directory, and a session at node 2.
+fn flock(nodes: u128) -> World {
+    let mut world = World::with_registry(nodes, 3);
+    world.hold(2);
+    world.settled()
+}
+
+/// Frames that travel because of a client that connects, until all is quiet.
+fn frames_of_a_claim(mut world: World, at: u128) -> usize {
+    world.connect(at, false);
+    world.run();
+    assert_eq!(world.site(at).told, [Claimed::Settled]);
+    assert_eq!(world.site(at).fallbacks, []);
+    // The last step finds nothing.
+    world.steps - 1
+}
+
+/// Two questions, two answers, and the move of the session or two records: whatever the number of nodes.
+#[test]
+fn a_claim_costs_the_same_in_flocks_of_every_size() {
+    for nodes in [3, 10, 50] {
+        let registry_nodes = first_nodes(2, &client(), (1..=nodes).map(node));
+        // Who asks itself sends no frame for that.
+        let asker = (1..=nodes).find(|id| *id != 2 && !registry_nodes.contains(&node(*id)));
+        let asker = asker.unwrap_or(1);
+        let spared = if registry_nodes.contains(&node(asker)) { 2 } else { 0 };
+        let unknown = frames_of_a_claim(World::with_registry(nodes, 3).settled(), asker);
+        assert_eq!(unknown, 4 - spared, "of {nodes} nodes nobody knows the client");
+        let owner_is_registry_node = usize::from(registry_nodes.contains(&node(2)));
+        let known = frames_of_a_claim(flock(nodes), asker);
+        // Request, session, done, tail, closed; and the old owner takes back its records.
+        assert_eq!(
+            known,
+            4 - spared + 5 + 2 - owner_is_registry_node,
+            "of {nodes} nodes one has the session"
+        );
+    }
+}
+
+#[test]
+fn a_small_flock_has_no_directory() {
+    let mut world = World::with_registry(3, 4);
+    world.hold(2);
+    world.pass(SETTLE_PAUSE);
+    assert!(!world.step(), "nothing is said");
+    world.connect(1, false);
+    world.run();
+    assert_eq!(world.holders(), [(1, vec!["one", "two"])]);
+    assert_eq!(world.site(1).fallbacks, []);
+}
+
+/// Whatever has been said of a view that is coming about: everybody is asked until it is settled.
+#[test]
+fn a_claim_before_the_directory_is_whole_finds_the_session() {
+    for step in 0..60 {
+        let mut world = World::with_registry(4, 3);
+        world.hold(2);
+        world.pass(SETTLE_PAUSE);
+        for _ in 0..step {
+            world.step();
+        }
+        world.connect(1, false);
+        world.settle();
+        assert_eq!(world.holders(), [(1, vec!["one", "two"])], "after {step} steps");
+    }
+}
+
+#[test]
+fn a_claim_while_a_node_joins_or_dies_finds_the_session() {
+    for step in 0..40 {
+        for dies in [false, true] {
+            let mut world = flock(5);
+            world.connect(1, false);
+            for _ in 0..step / 2 {
+                world.step();
+            }
+            if dies {
+                world.kill(4)
+            } else {
+                world.join(6)
+            }
+            for _ in 0..step / 2 {
+                world.step();
+            }
+            world.pass(SETTLE_PAUSE);
+            world.connect(3, false);
+            world.settle();
+            assert_eq!(world.holders(), [(3, vec!["one", "two"])], "{dies} after {step} steps");
+        }
+    }
+}
+
+/// A registrar that is silent costs a part of the time that a claim has, and no session.
+#[test]
+fn a_registrar_that_says_nothing_is_gone_without() {
+    let mut world = flock(5);
+    let registry_nodes = first_nodes(2, &client(), (1..=5).map(node));
+    let asker = (1..=5).find(|id| *id != 2 && !registry_nodes.contains(&node(*id))).unwrap();
+    world.connect(asker, false);
+    for registry_node in &registry_nodes {
+        world.links.remove(&(node(asker), *registry_node));
+    }
+    world.run();
+    assert_eq!(world.site(asker).told, []);
+    world.pass(Duration::from_millis(500));
+    world.run();
+    assert_eq!(world.site(asker).fallbacks, [Fallback::Late]);
+    assert_eq!(world.site(asker).told, [Claimed::Settled]);
+    assert_eq!(world.holders(), [(asker, vec!["one", "two"])]);
+}
+
+#[test]
+fn a_registrar_keeps_no_record_of_what_is_gone() {
+    let mut world = flock(4);
+    assert!(world.sites.values().any(|site| site.registry.records() == 1));
+    for at in [1, 3, 4, 2, 1] {
+        world.connect(at, false);
+        world.settle();
+    }
+    let records: usize = world.sites.values().map(|site| site.registry.records()).sum();
+    assert_eq!(records, REGISTRY_NODES, "of one session");
+    world.kill(1);
+    world.settle();
+    assert!(world.sites.values().all(|site| site.registry.records() == 0));
+}
+
+/// A node that does not know of directories is asked as ever, and so is everybody while it is there.
+#[test]
+fn a_peer_without_a_directory_keeps_the_others_from_using_it() {
+    let mut registry = SessionRegistry::new(node(1), 2, Duration::from_secs(1), 0);
+    let mut out = Vec::new();
+    let now = crate::net::clock::now();
+    registry.on_open(now, node(2), true, &mut out);
+    assert!(registry.is_used());
+    registry.on_open(now, node(3), false, &mut out);
+    assert!(!registry.is_used());
+    assert_eq!(registry.begin_telling(now + SETTLE_PAUSE), None);
+    let start = registry.ask(now, 1, &client(), Stamp { time: 1, node: node(1) }, &mut out);
+    assert_eq!((start, out.as_slice()), (Start { asks_everybody: true, is_locating: false }, &[][..]));
+}
+
+#[derive(Clone, Debug)]
+enum Event {
+    Connect(u128),
+    Steps(Vec<usize>),
+    Flap(u128, u128),
+    Pass(u64),
+    Join,
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        3 => (1..=4u128).prop_map(Event::Connect),
+        6 => proptest::collection::vec(any::<usize>(), 1..40).prop_map(Event::Steps),
+        1 => (1..=4u128, 1..=3u128).prop_map(|(one, by)| Event::Flap(one, (one + by - 1) % 4 + 1)),
+        2 => (1..300u64).prop_map(Event::Pass),
+        1 => Just(Event::Join),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+    /// Whatever overtakes what while links break, nodes join and clients of one name connect everywhere: a claim that
+    /// does not ask everybody asks every node that has a session of the client all the time.
+    #[test]
+    fn no_session_is_ever_missed(events in proptest::collection::vec(event(), 1..60)) {
+        let mut world = World::with_registry(4, 3);
+        world.hold(2);
+        let mut nodes = 4;
+        for event in events {
+            match event {
+                // The second claim of a node that is still at the first joins it: that is for takeovers.
+                Event::Connect(at) if world.is_connecting(at) || world.continues_here(at) => {}
+                Event::Connect(at) => world.connect(at, false),
+                Event::Steps(choices) => choices.into_iter().for_each(|choice| _ = world.step_on(choice)),
+                Event::Flap(one, other) => world.flap(one, other),
+                Event::Pass(ms) => world.pass(Duration::from_millis(ms)),
+                Event::Join if nodes < 6 => {
+                    nodes += 1;
+                    world.join(nodes);
+                }
+                Event::Join => {}
+            }
+        }
+        world.settle();
+        prop_assert!(world.missed.is_empty(), "{:?}", world.missed);
+    }
+}

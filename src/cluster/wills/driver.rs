@@ -1,0 +1,198 @@
+//! Drives the Wills that nodes hold for each other: frames to links, publications to the broker.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use tracing::info;
+
+use super::frame::WillFrame;
+use super::{Action, WillReplica, Wills};
+use crate::cluster::context::Context;
+use crate::cluster::feature::Feature;
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::node_id::{NodeId, first_number};
+use crate::cluster::stamp::Stamp;
+use crate::cluster::takeover::publishers::driver::PublishOrder;
+use crate::cluster::takeover::session_registry::driver::RegistryDriver;
+use crate::metrics::ReasonLabel;
+use crate::net::clock::now;
+use crate::session::ClientId;
+
+/// Replicates the Wills of this node's clients, and publishes those of nodes that have died.
+pub struct WillDriver {
+    /// For the callbacks and tasks that this driver starts.
+    this: Weak<Self>,
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    session_registry: Arc<RegistryDriver>,
+    publish_order: Arc<PublishOrder>,
+    wills: Mutex<Wills>,
+}
+
+impl WillDriver {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        session_registry: &Arc<RegistryDriver>,
+        publish_order: &Arc<PublishOrder>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            session_registry: Arc::clone(session_registry),
+            publish_order: Arc::clone(publish_order),
+            wills: Mutex::new(Wills::new(
+                context.me(),
+                context.settings.held_will_bytes_max,
+                first_number(context.identity.incarnation),
+            )),
+        })
+    }
+
+    /// What a client of this node leaves behind from now on, if anything. Two other nodes hold it, in case that this
+    /// one dies. Sent at once; nobody waits for the others to have it.
+    pub fn replicate(&self, client: &ClientId, replica: Option<WillReplica>) {
+        self.drive(|wills, out| wills.replicate(client, replica, out));
+    }
+
+    /// Wills of other nodes' clients that an earlier life has published, or has found void: the node of each client, and the
+    /// epoch of its session there. To be called before [`crate::cluster::Cluster::start`].
+    pub fn recover_spent_wills(&self, spent: impl IntoIterator<Item = (NodeId, ClientId, Stamp)>) {
+        self.drive(|wills, _| wills.recover_spent(spent));
+    }
+
+    /// The node `at` claims the client's session under this epoch: an older Will that is held for the client is void.
+    pub(in crate::cluster) fn on_claim(&self, client: &ClientId, epoch: Stamp, at: NodeId) {
+        self.drive(|wills, _| wills.on_claim(now(), client, epoch, at));
+    }
+
+    /// A peer is down.
+    pub(in crate::cluster) fn on_peer_down(&self, peer: NodeId) {
+        let since = self.last_sign(peer);
+        self.drive(|wills, _| wills.on_down(now(), peer, since));
+    }
+
+    /// A peer that was down is back in the same life.
+    pub(in crate::cluster) fn on_peer_back(&self, peer: NodeId) {
+        self.drive(|wills, out| wills.on_back(peer, out));
+    }
+
+    /// A peer has left in order, and sees to the Wills of its clients itself.
+    pub(in crate::cluster) fn on_peer_left(&self, peer: NodeId) {
+        self.drive(|wills, _| wills.on_left(peer));
+    }
+
+    /// A peer's life has ended without a goodbye.
+    pub(in crate::cluster) fn on_peer_ended(&self, peer: NodeId) {
+        self.drive(|wills, _| wills.on_ended(now(), peer));
+    }
+
+    /// Does what is due.
+    pub(in crate::cluster) fn on_tick(&self) {
+        let is_idle = self.wills.lock().is_idle();
+        if !is_idle {
+            let live: BTreeSet<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
+            self.drive(|wills, out| wills.on_timeout(now(), |node| live.contains(&node), out));
+        }
+        let (held, bytes) = self.wills.lock().held();
+        self.context.metrics.held_wills.set(i64::try_from(held).unwrap_or(i64::MAX));
+        self.context.metrics.held_will_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+    }
+
+    pub(in crate::cluster) fn on_frame(&self, from: NodeId, frame: WillFrame) {
+        self.drive(|wills, out| wills.on_frame(now(), from, frame, out));
+    }
+
+    fn last_sign(&self, peer: NodeId) -> Instant {
+        self.membership.with_peers(|peers| peers.get(peer).map(|peer| peer.last_sign)).unwrap_or_else(now)
+    }
+
+    fn drive(&self, act: impl FnOnce(&mut Wills, &mut Vec<Action>)) {
+        let mut actions = Vec::new();
+        {
+            let mut wills = self.wills.lock();
+            act(&mut wills, &mut actions);
+            // With the lock held: whoever claims the client's session from now on is let in after the Will.
+            for action in &actions {
+                if let Action::Publish { client, .. } = action {
+                    self.publish_order.begin_parting(client);
+                }
+            }
+        }
+        for action in actions {
+            self.perform(action);
+        }
+    }
+
+    fn perform(&self, action: Action) {
+        match action {
+            Action::Send { to, frame } => self.context.links.send_or_reconnect(to, frame),
+            Action::Place { to, clients, sweep } => {
+                let Some(link) = self.context.links.get(to) else { return };
+                let this = Weak::clone(&self.this);
+                // Each when its turn comes: what is revoked meanwhile is not entrusted after that.
+                let wills = clients.into_iter().filter_map(move |client| {
+                    let this = this.upgrade()?;
+                    let replica = this
+                        .context
+                        .with_sessions(|sessions| sessions.will_replica(now(), &client))
+                        .flatten()?;
+                    this.wills.lock().replica_frame(to, &client, replica)
+                });
+                link.session_sender.send_list(wills.chain(sweep.map(|number| WillFrame::Sweep { number })));
+                link.wake_control();
+            }
+            Action::Publish { client, bytes } => {
+                info!(%client, "the Will of a client is published whose node is gone");
+                // The registrars send whoever looks for the client here, until all peers have received the Will.
+                let epoch = self.context.stamp();
+                self.session_registry.note_session(&client, epoch);
+                self.context.with_sessions(|sessions| sessions.publish_held_will(now(), &client, &bytes));
+                self.publish_order.forget_session(&client, epoch);
+                self.publish_order.end_parting(&client, 0);
+            }
+            Action::Disarm { client, epoch } => {
+                self.context.with_sessions(|sessions| sessions.disarm_will(now(), &client, epoch));
+            }
+            Action::Note { owner, client, epoch } => {
+                if let Some(spool_store) = self.context.spool_store() {
+                    spool_store.note_spent_will(owner, &client, epoch);
+                }
+            }
+            Action::Told { owner, client } => {
+                if let Some(spool_store) = self.context.spool_store() {
+                    spool_store.forget_spent_will(owner, &client);
+                }
+            }
+            Action::Count(outcome) => {
+                let label = ReasonLabel { reason: outcome.as_str() };
+                self.context.metrics.held_will_fates.get_or_create(&label).inc();
+            }
+        }
+    }
+}
+
+impl Feature for WillDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        self.on_frame(link.peer, WillFrame::decode(kind, body)?);
+        Ok(())
+    }
+
+    fn on_sessions_open(&self, peer: NodeId) {
+        self.drive(|wills, out| wills.on_open(now(), peer, out));
+    }
+
+    fn on_sessions_closed(&self, peer: NodeId) {
+        self.drive(|wills, _| wills.on_close(now(), peer));
+    }
+}

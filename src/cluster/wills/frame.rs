@@ -1,0 +1,143 @@
+//! Frames by which nodes hold the Wills of each other's clients.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
+use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, client_id, get, put};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
+use crate::session::ClientId;
+
+/// The kinds of these frames.
+pub(super) const KINDS: &[Kinds] = &[Kinds::control(ENTRUST..=FIRE, "Will").needing(FEATURE_SESSIONS)];
+
+/// The longest Will that is held elsewhere, encoded.
+pub const WILL_BYTES_MAX: usize = 512 * 1_024;
+/// Nodes that hold one Will at most.
+const HOLDERS_MAX: usize = 16;
+const _: () = assert!(WILL_BYTES_MAX + 65_535 + 1_024 < CONTROL_FRAME_LEN_MAX);
+
+const ENTRUST: u8 = 0x38;
+const REVOKE: u8 = 0x39;
+const SWEEP: u8 = 0x3a;
+const FIRE: u8 = 0x3b;
+
+/// What nodes say to each other about Wills.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WillFrame {
+    /// The sender's client has this Will, in place of what was entrusted of it before.
+    Entrust {
+        /// Of the sender, for [`WillFrame::Sweep`].
+        number: u64,
+        /// Whose.
+        client: ClientId,
+        /// The epoch of its session.
+        epoch: Stamp,
+        /// Who holds it, in the order in which they are to publish it.
+        holders: Vec<NodeId>,
+        /// The time between the end of its connection, or now when that is over, and the Will.
+        wait_ms: u64,
+        /// Its connection is over.
+        is_away: bool,
+        /// See `session::Snapshot`.
+        bytes: Vec<u8>,
+    },
+    /// The sender's client has no Will any more.
+    Revoke {
+        /// Whose.
+        client: ClientId,
+    },
+    /// What the sender has entrusted under lower numbers is void.
+    Sweep {
+        /// Of the sender.
+        number: u64,
+    },
+    /// About a Will whose client's node is gone.
+    Fire {
+        /// That node.
+        owner: NodeId,
+        /// Whose.
+        client: ClientId,
+        /// The epoch of its session.
+        epoch: Stamp,
+        /// What about it.
+        step: PublishVote,
+    },
+}
+
+/// A step towards the publication of a Will by one of its holders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PublishVote {
+    /// May the sender publish it?
+    Ask,
+    /// The receiver may: the sender will not.
+    Yes,
+    /// It may not: it has been published, or its client was seen elsewhere.
+    No,
+    /// Not yet: the sender still hears of the client's node, or asks the same.
+    Later,
+    /// The sender has published it.
+    Done,
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireEntrust<'a> {
+    number: u64,
+    client: &'a str,
+    epoch: Stamp,
+    holders: Vec<NodeId>,
+    wait_ms: u64,
+    is_away: bool,
+    bytes: &'a [u8],
+}
+
+impl ControlFrame for WillFrame {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        match self {
+            Self::Entrust { number, client, epoch, holders, wait_ms, is_away, bytes } => {
+                let wire = WireEntrust {
+                    number: *number,
+                    client: client.as_str(),
+                    epoch: *epoch,
+                    holders: holders.clone(),
+                    wait_ms: *wait_ms,
+                    is_away: *is_away,
+                    bytes,
+                };
+                put(out, ENTRUST, &wire)
+            }
+            Self::Revoke { client } => put(out, REVOKE, &client.as_str()),
+            Self::Sweep { number } => put(out, SWEEP, number),
+            Self::Fire { owner, client, epoch, step } => {
+                put(out, FIRE, &(owner, client.as_str(), epoch, step))
+            }
+        }
+    }
+
+    fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
+        Ok(match kind {
+            ENTRUST => {
+                let wire = get::<WireEntrust<'_>>(body)?;
+                if HOLDERS_MAX < wire.holders.len() || WILL_BYTES_MAX < wire.bytes.len() {
+                    return Err(FrameError::Body("too long a Will"));
+                }
+                Self::Entrust {
+                    number: wire.number,
+                    client: client_id(wire.client)?,
+                    epoch: wire.epoch,
+                    holders: wire.holders,
+                    wait_ms: wire.wait_ms,
+                    is_away: wire.is_away,
+                    bytes: wire.bytes.to_vec(),
+                }
+            }
+            REVOKE => Self::Revoke { client: client_id(get(body)?)? },
+            SWEEP => Self::Sweep { number: get(body)? },
+            FIRE => {
+                let (owner, client, epoch, step) = get::<(NodeId, &str, Stamp, PublishVote)>(body)?;
+                Self::Fire { owner, client: client_id(client)?, epoch, step }
+            }
+            _ => return Err(FrameError::Kind(kind)),
+        })
+    }
+}

@@ -1,9 +1,12 @@
-//! What each message goes through, one step at a time, without a network.
+//! Microbenchmarks of each step on a message's path, without a network.
 //!
-//!     cargo bench                     # times, which are those of this machine and of its load
-//!     scripts/count-instructions      # instructions, by which two commits can be compared
+//! ```sh
+//! cargo bench                     # times, which depend on the machine and its load
+//! scripts/count-instructions      # instruction counts, for comparing two commits
+//! ```
 //!
-//! Each step is a function of its own that is not inlined, so that its instructions can be told from the preparations.
+//! Each step is a separate function that is not inlined, so that its instructions can be counted apart from
+//! the setup.
 
 use std::hint::black_box;
 use std::io;
@@ -82,7 +85,7 @@ fn step_encode(outgoing: &Outgoing<'_>, out: &mut Vec<u8>) -> bool {
     outgoing.encode(V5, out).is_ok()
 }
 
-/// Beside 100,000 filters, half of them with a wildcard; one of each kind matches.
+/// Matches a topic against 100,000 filters, half with a wildcard. One filter of each kind matches.
 #[divan::bench]
 fn match_topic(bencher: Bencher<'_, '_>) {
     let mut index = FilterIndex::new();
@@ -106,7 +109,7 @@ fn step_match_topic(index: &FilterIndex<u32>, topic: &str) -> u32 {
     matches
 }
 
-/// A socket that takes everything.
+/// A socket that accepts and discards all bytes.
 struct Sink;
 
 impl Wire for Sink {
@@ -117,7 +120,7 @@ impl Wire for Sink {
     fn wake(&self) {}
 }
 
-/// A broker without a network, and who publishes there.
+/// A broker without a network, with its publisher and subscribers.
 struct Hall {
     broker: Arc<Broker>,
     now: Instant,
@@ -178,7 +181,7 @@ fn step_publish_to_500(hall: &Hall) {
     send(&hall.broker, hall.now, &hall.publisher, Packet::Publish(publish(Qos::AtMostOnce)));
 }
 
-/// With the subscriber's acknowledgement.
+/// Includes the subscriber's PUBACK.
 #[divan::bench]
 fn publish_qos_1(bencher: Bencher<'_, '_>) {
     let hall = Hall::new(1, Qos::AtLeastOnce);
@@ -188,7 +191,7 @@ fn publish_qos_1(bencher: Bencher<'_, '_>) {
 
 #[inline(never)]
 fn step_publish_qos_1(hall: &Hall, last_id: &mut u16) {
-    // As the broker numbers its messages to one client.
+    // Mirror the broker's sequence of Packet Identifiers.
     *last_id = last_id.checked_add(1).unwrap_or(1);
     send(&hall.broker, hall.now, &hall.publisher, Packet::Publish(publish(Qos::AtLeastOnce)));
     if let Some(id) = PacketId::new(*last_id) {

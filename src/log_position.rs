@@ -4,23 +4,23 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A place in one owner's log: the first `seq` changes of the owner's life number `incarnation`.
+/// A position in one owner's log: the first `seq` changes of its `incarnation`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// Grows with every start of the owner; 0 is no life at all.
+    /// Increases with every start of the owner; 0 means none.
     pub incarnation: u64,
-    /// How many changes of that life; the changes are numbered from 1.
+    /// Number of changes in that incarnation. Changes are numbered from 1.
     pub seq: u64,
 }
 
 impl LogPosition {
-    /// Before everything: what is known of an owner of which nothing is known.
+    /// The position before all others, used for an unknown owner.
     pub const NONE: Self = Self { incarnation: 0, seq: 0 };
 
     /// After everything.
     pub const MAX: Self = Self { incarnation: u64::MAX, seq: u64::MAX };
 
-    /// The start of a life, before its first change.
+    /// The start of an incarnation, before its first change.
     #[must_use]
     pub const fn start_of(incarnation: u64) -> Self {
         Self { incarnation, seq: 0 }

@@ -1,6 +1,6 @@
 //! One application message on its way through the node: borrowed while it passes, owned when it must wait.
 //!
-//! Pure data. Who gets it is decided by whoever holds it; the packets around it are the codec's.
+//! Pure data: routing is left to the caller and packet encoding to the codec.
 
 mod durability_wait;
 mod reading;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-// Part of every message: who may not import the codec, such as the cluster, finds it here.
+// Re-exported for modules that may not import the codec, such as the cluster.
 pub use crate::codec::Qos;
 use crate::topic::{TopicName, TopicRef};
 pub use durability_wait::{DurabilityWait, Keep};
@@ -43,7 +43,7 @@ pub struct Expired;
 /// One application message while it passes through: everything is borrowed from where it was read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Publication<'a> {
-    /// What it is published to.
+    /// The Topic Name.
     pub topic: TopicRef<'a>,
     /// The Application Message; opaque.
     pub payload: &'a [u8],
@@ -107,7 +107,7 @@ fn remaining(expires_at: Instant, now: Instant) -> Result<u32, Expired> {
     Ok(u32::try_from(seconds).unwrap_or(u32::MAX))
 }
 
-/// Shows how much payload there is, never what it says.
+/// Shows the payload's size, never its content.
 impl fmt::Debug for Publication<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Publication")
@@ -132,12 +132,12 @@ pub struct Message {
     expires_at: Option<Instant>,
     qos: Qos,
     retain: bool,
-    /// The number under which it is stored once for all that refer to it; 0 before that.
+    /// The number of the stored body that all copies refer to; 0 until it is stored.
     stored_as: AtomicU64,
 }
 
 impl Message {
-    /// The same message, borrowed, as it passed through.
+    /// Borrows the message as a publication.
     #[must_use]
     pub fn publication(&self) -> Publication<'_> {
         let (properties, payload) = self.body.split_at(self.properties_len);
@@ -152,7 +152,7 @@ impl Message {
         }
     }
 
-    /// What it was published to.
+    /// The Topic Name.
     #[must_use]
     pub fn topic(&self) -> &TopicName {
         &self.topic
@@ -194,7 +194,7 @@ impl Message {
         Some(self.stored_as.load(Ordering::Relaxed)).filter(|number| *number != 0)
     }
 
-    /// Gives it its number in the store, for whoever writes that: it is the only one who does.
+    /// Sets the message's number in the store. Only the store's writer calls this.
     pub fn set_stored_as(&self, number: u64) {
         self.stored_as.store(number, Ordering::Relaxed);
     }
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_message_is_the_one_that_passed() {
+    fn owned_message_equals_its_publication() {
         let passed = publication(Some(clock::now()));
         let kept = passed.to_message();
         assert_eq!(kept.publication(), passed);
@@ -249,7 +249,7 @@ mod tests {
 
     /// [MQTT5-3.3.2-5], [MQTT5-3.3.2-6].
     #[test]
-    fn expiry_counts_whole_seconds_down_to_one() {
+    fn message_expiry_counts_whole_seconds_down_to_one() {
         let start = clock::now();
         let kept = publication(Some(start + Duration::from_secs(10))).to_message();
         let check = |after_ms, expected| {
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cost_covers_every_part() {
+    fn message_size_counts_every_field() {
         let small = publication(None).to_message().bytes();
         let long = "x".repeat(1_000);
         let big = Publication {

@@ -36,23 +36,23 @@ pub enum DropReason {
     Expired,
     /// The session ended with the message still queued or unacknowledged.
     SessionEnded,
-    /// Two nodes had a session of the client, and it has or gets another copy.
+    /// A duplicate: two nodes had a session for the client, which has or will get another copy.
     Doubled,
     /// The client was offline and the message was QoS 0.
     Offline,
     /// The bounded buffer of a mesh link was full.
     LinkFull,
-    /// What a peer forwarded cannot become a packet: a fault of that peer.
+    /// A message forwarded by a peer cannot be encoded as a packet, which is that peer's fault.
     PeerMalformed,
     /// The limits of the retained messages left no room: it was delivered, but not kept.
     RetainedFull,
     /// The peer was declared down with the message still unacknowledged.
     PeerDown,
-    /// A rule for rewriting topics has no topic for it.
+    /// A rewrite rule matched but produced no valid topic.
     RewriteRefused,
-    /// A client published to a topic that is not its to publish to: it begins with `$`.
+    /// A client published to a reserved topic, one that begins with `$`.
     TopicRefused,
-    /// The rules of `[auth]` do not let the client publish it, or have it.
+    /// The rules of `[auth]` forbid the client to publish or receive the message.
     NotAuthorized,
     /// The limits of the delayed messages left no room.
     DelayedFull,
@@ -60,15 +60,15 @@ pub enum DropReason {
     NodeStopped,
     /// The data directory could not be written, and the message was to be kept there: its publisher was refused.
     StorageFailing,
-    /// The message waited in the data directory, which does not give it back.
+    /// The message was queued on disk and could not be read back.
     Unreadable,
-    /// Too many messages wait for a peer that is away.
+    /// The spool for an unavailable peer was full.
     SpoolFull,
-    /// The message waited too long for a peer that is away.
+    /// The message was spooled too long for an unavailable peer.
     SpoolTooOld,
     /// The message waited for a peer that was forgotten.
     PeerForgotten,
-    /// An earlier copy of the data directory had the delayed message, which was published since.
+    /// The delayed message came from an outdated copy of the data directory and has already been published.
     OutOfDate,
 }
 
@@ -101,7 +101,7 @@ pub const DROP_REASONS: [(DropReason, &str); 22] = [
 /// `{reason="…"}`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ReasonLabel {
-    /// A fixed word of the code, never text from outside.
+    /// A static string, never untrusted input.
     pub reason: &'static str,
 }
 
@@ -115,21 +115,21 @@ pub struct PeerLabel {
 /// `{state="…"}`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct StateLabel {
-    /// A fixed word of the code.
+    /// A static string.
     pub state: &'static str,
 }
 
 /// `{from="…"}`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct FromLabel {
-    /// A fixed word of the code.
+    /// A static string.
     pub from: &'static str,
 }
 
 /// `{kind="…"}`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct KindLabel {
-    /// A fixed word of the code.
+    /// A static string.
     pub kind: &'static str,
 }
 
@@ -137,7 +137,7 @@ pub struct KindLabel {
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// What is counted here as the trouble of single clients, by their names.
+    /// Per-client records of the incidents that are counted here.
     pub incidents: Incidents,
     /// Connected MQTT clients.
     pub connections: Gauge,
@@ -147,7 +147,7 @@ pub struct Metrics {
     pub connections_refused: Family<ReasonLabel, Counter>,
     /// Network connections that listeners have accepted, whatever became of them.
     pub sockets: Counter,
-    /// Connections that waited for their turn, since more came than a listener lets in per second.
+    /// Connections delayed by a listener's connect rate limit.
     pub connections_delayed: Counter,
     /// Network connections closed because of what the client sent, by reason code name.
     pub protocol_errors: Family<ReasonLabel, Counter>,
@@ -159,13 +159,13 @@ pub struct Metrics {
     pub subscriptions: Gauge,
     /// The shared ones among them.
     pub shared_subscriptions: Gauge,
-    /// Copies that wait in the queues of this node's clients, without those that were sent.
+    /// Copies queued for this node's clients, excluding those in flight.
     pub queued: Level,
-    /// What they take, as `mqtt.max_queue_bytes` counts it.
+    /// Size of the queued copies, as `mqtt.max_queue_bytes` counts it.
     pub queued_bytes: Level,
-    /// How much of that is in memory. The rest is only in the data directory.
+    /// The part of that size held in memory. The rest is only on disk.
     pub queued_memory_bytes: Gauge,
-    /// What waits for the sockets of clients that read too slowly, in bytes.
+    /// Bytes buffered for the sockets of slow clients.
     pub outbox_bytes: Level,
     /// Entries (filter, share group, class, node) of the replicated route table, own ones included.
     pub routes: Gauge,
@@ -181,20 +181,19 @@ pub struct Metrics {
     pub payload_bytes_received: Counter,
     /// Bytes of the payloads of PUBLISH packets for clients, as they go to their sockets.
     pub payload_bytes_sent: Counter,
-    /// Pauses of clients that sent more than they may, by the rate that they had reached.
+    /// Pauses of rate-limited clients, by the limit reached.
     pub throttled: Family<ReasonLabel, Counter>,
-    /// How long these pauses were, for all clients together.
+    /// Total duration of those pauses, over all clients.
     pub throttled_seconds: Counter<f64, AtomicU64>,
-    /// Topic Filters that the node's own rules made of what a client asked for, or made for it, and that it could
-    /// not have, by the kind of rule.
+    /// Rewritten or automatic Topic Filters that could not be granted to a client, by the kind of rule.
     pub filters_refused: Family<ReasonLabel, Counter>,
     /// Commits to the data directory.
     pub storage_commits: Counter,
     /// Keys that they wrote or removed.
     pub storage_writes: Counter,
-    /// Commits that the disk refused; each is tried again.
+    /// Failed commits; each is retried.
     pub storage_errors: Counter,
-    /// 1 while the disk refuses, else 0.
+    /// 1 while the disk is failing or nearly full, otherwise 0.
     pub storage_failing: Gauge,
     /// Changes that are not in the data directory yet.
     pub storage_waiting: Gauge,
@@ -202,17 +201,17 @@ pub struct Metrics {
     pub storage_waiting_bytes: Gauge,
     /// Retained messages stored on this node.
     pub retained: Gauge,
-    /// What they take, in bytes.
+    /// Size of the retained messages in bytes.
     pub retained_bytes: Gauge,
-    /// How much of that is in memory.
+    /// The part of that size held in memory.
     pub retained_memory_bytes: Gauge,
     /// Deletions of retained messages that are remembered until every node has seen them.
     pub retained_tombstones: Gauge,
-    /// Retained messages and deletions of the flock that a peer brought because they were missing here.
+    /// Missing retained messages and tombstones that were repaired from a peer.
     pub retained_repaired: Counter,
     /// Retained messages of other nodes that the limits of this one left no room for.
     pub retained_refused: Counter,
-    /// Messages on this node that wait for their time.
+    /// Delayed messages on this node.
     pub delayed: Gauge,
     /// PUBLISH packets accepted from clients of this node.
     pub messages_received: Counter,
@@ -223,21 +222,21 @@ pub struct Metrics {
     /// Copies that arrived from peers.
     pub messages_from_peers: Counter,
     dropped: [Counter; DROP_REASONS.len()],
-    /// Where all copies are, and where they went.
+    /// The accounting of all message copies.
     pub ledger: Ledger,
     /// Peers by state.
     pub cluster_peers: Family<StateLabel, Gauge>,
-    /// Peers of which gossip and link have told different things for long, by what is missing.
+    /// Peers whose gossip and link states have long disagreed, by which of the two is missing.
     pub cluster_disagreements: Family<KindLabel, Gauge>,
-    /// 1 while a peer is missing that did not say goodbye.
+    /// 1 while a peer is missing that did not leave gracefully.
     pub cluster_partition_suspected: Gauge,
-    /// 1 once the others have had this life of this node forgotten.
+    /// 1 once the cluster has forgotten this incarnation of the node.
     pub cluster_forgotten: Gauge,
     /// Route changes of a peer's table that are known to exist and not yet applied here.
     pub cluster_route_lag: Family<PeerLabel, Gauge>,
     /// 1 while a peer's routes here have the hash that the peer itself says, else 0.
     pub cluster_route_digest_agrees: Family<PeerLabel, Gauge>,
-    /// Messages that a peer has to keep for persistent sessions, and has not acknowledged yet.
+    /// Unacknowledged messages spooled for a peer's persistent sessions.
     pub cluster_spool_messages: Family<PeerLabel, Gauge>,
     /// The memory that they take.
     pub cluster_spool_bytes: Family<PeerLabel, Gauge>,
@@ -250,31 +249,31 @@ pub struct Metrics {
     pub suback_timeouts: Counter,
     /// Sessions that a client continued on a new connection, by where they were.
     pub takeovers: Family<FromLabel, Counter>,
-    /// Takeovers between nodes that did not do what they should, by reason.
+    /// Failed takeovers between nodes, by reason.
     pub takeovers_failed: Family<ReasonLabel, Counter>,
-    /// How long clients waited for the answers of peers before their CONNACK, in seconds.
+    /// Time that clients waited for peers before their CONNACK, in seconds.
     pub takeover_seconds: Histogram,
     /// Frames about sessions that were sent to peers.
     pub session_frames: Counter,
-    /// Sessions of the flock that this node knows the place of, as a registrar of their clients.
+    /// Session locations that this node holds as a registry node.
     pub directory_records: Gauge,
-    /// Questions to registrars.
+    /// Queries to registry nodes.
     pub directory_asked: Counter,
-    /// Claims that had to ask everybody although there is a directory, by reason.
+    /// Claims that were broadcast despite the session registry, by reason.
     pub directory_fallbacks: Family<ReasonLabel, Counter>,
-    /// Messages of shared subscriptions that were given to peers for their members.
+    /// Shared subscription deliveries dispatched to peers.
     pub group_orders: Counter,
-    /// Those of them that the peer had nobody for.
+    /// Dispatched deliveries for which the peer had no member.
     pub group_orders_refused: Counter,
-    /// Those that came back because the peer was gone.
+    /// Dispatched deliveries that were taken back because the peer was gone.
     pub group_orders_lost: Counter,
-    /// Those that peers have not seen to yet.
+    /// Dispatched deliveries whose outcome is pending.
     pub group_orders_open: Gauge,
-    /// Wills of other nodes' clients that this node holds.
+    /// Will replicas that this node holds for other nodes' clients.
     pub held_wills: Gauge,
     /// The memory that they take.
     pub held_will_bytes: Gauge,
-    /// What became of Wills that nodes hold for each other, by word.
+    /// Will replicas by outcome.
     pub held_will_fates: Family<ReasonLabel, Counter>,
 }
 
@@ -656,10 +655,11 @@ impl Metrics {
         Ok(text)
     }
 
-    /// The same in the text format 0.0.4 of Prometheus: a counter is called there as its value is.
+    /// Encodes in the Prometheus text format 0.0.4, where a counter's metadata uses its sample name, with
+    /// `_total`.
     ///
     /// # Errors
-    /// The same.
+    /// As for `encode`.
     pub fn encode_plain(&self) -> Result<String, std::fmt::Error> {
         let text = self.encode()?;
         let mut plain = String::with_capacity(text.len());

@@ -29,20 +29,21 @@ use crate::tasks::Tasks;
 pub use check::check;
 pub use reload::{Reloader, Source};
 
-/// How often the broker looks for Wills, sessions and delayed messages that are due.
+/// Interval at which the broker checks for due Wills, session expiries and delayed messages.
 const BROKER_TICK: Duration = Duration::from_millis(200);
-/// The pause between two looks at what is left on a node that is drained.
+/// Interval between steps of a drain.
 const DRAIN_TICK: Duration = Duration::from_millis(20);
-/// How long a drained node stays, so that whoever asked for it hears of it.
+/// Time that a drained node stays up, so that the requester can see the result.
 const DRAINED_LINGER: Duration = Duration::from_secs(2);
-/// How long a stopping node waits for its clients to take their sessions elsewhere. Most of them come back after a second.
+/// Time that a stopping node waits for its clients to resume their sessions on other nodes. Most reconnect
+/// after a second.
 const RETURN_MAX: Duration = Duration::from_millis(1_500);
-/// How long a node that starts waits for a data directory that is in use, and how often it looks.
+/// Time that a starting node waits for a locked data directory, and its polling interval.
 const IN_USE_MAX: Duration = Duration::from_secs(5);
 const IN_USE_PAUSE: Duration = Duration::from_millis(50);
-/// The pause between two notes that the node lives.
+/// Interval between liveness timestamps.
 const ALIVE_PAUSE: Duration = Duration::from_secs(60);
-/// How long a stopping node waits for its links and tasks.
+/// Time that a stopping node waits for its links and tasks.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// A running node.
@@ -64,10 +65,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens everything first and starts it then, so that a node either runs or leaves nothing behind.
+    /// Opens all resources before starting anything, so that a failed start leaves nothing running.
     ///
     /// # Errors
-    /// The first thing that cannot be opened, with the key that names it and its place.
+    /// The first resource that cannot be opened, with its key and source location.
     pub async fn start(config: Config) -> Result<Self, ConfigError> {
         Self::start_as(config, None, None).await
     }
@@ -205,19 +206,19 @@ impl Node {
         self.id
     }
 
-    /// Where MQTT clients connect.
+    /// The addresses of the MQTT listeners.
     #[must_use]
     pub fn mqtt_addresses(&self) -> &[SocketAddr] {
         &self.mqtt_addresses
     }
 
-    /// Where HTTP clients connect.
+    /// The address of the HTTP server.
     #[must_use]
     pub fn http_address(&self) -> SocketAddr {
         self.http_address
     }
 
-    /// Reads the configuration again while the node runs; `None` when the node does not know where it is.
+    /// The handle for reloading the configuration; `None` if the node has no source to read it from.
     #[must_use]
     pub fn reloader(&self) -> Option<Reloader> {
         self.reloader.clone()
@@ -228,7 +229,8 @@ impl Node {
         self.leave.cancelled().await;
     }
 
-    /// Waits until the node has to start anew to be in its flock again: it was forgotten, or another process has its identity.
+    /// Waits until the node must restart to rejoin its cluster, because it was forgotten or another process
+    /// has its identity.
     pub async fn renewal(&self) -> Renewal {
         match &self.cluster {
             Some(cluster) => cluster.membership().renewal().await,
@@ -236,8 +238,8 @@ impl Node {
         }
     }
 
-    /// Gives away what only this node has, for as long as the configuration says. False when something is left, which
-    /// is lost when the node stops.
+    /// Hands this node's unreplicated state to peers, within the configured timeout. Returns false if any
+    /// remains, which is lost when the node stops.
     pub async fn drain(&self) -> bool {
         let timeout = self.cluster.as_ref().map_or(Duration::ZERO, |cluster| cluster.drain_timeout());
         if timeout.is_zero() {
@@ -270,9 +272,10 @@ impl Node {
         self.tasks.stopping().cancelled().await;
     }
 
-    /// Has clients that connect elsewhere at once find their sessions, which are away with this node after that.
+    /// Waits briefly so that clients reconnecting to other nodes can take over their sessions, which are
+    /// unavailable once this node stops.
     async fn see_off(&self, cluster: &Cluster, mut sessions: Vec<ClientId>) {
-        // From now on no client is sent here.
+        // From now on no client is redirected to this node.
         cluster.takeover().start_draining();
         let until = clock::now() + RETURN_MAX;
         while clock::now() < until && !cluster.membership().heirs().is_empty() {
@@ -284,10 +287,12 @@ impl Node {
         }
     }
 
-    /// Says goodbye to clients and peers and stops everything. False when an essential task had failed.
+    /// Disconnects clients, leaves the cluster and stops all tasks. Returns false if an essential task had
+    /// failed.
     pub async fn stop(self) -> bool {
         info!("stopping: clients");
-        // What they have said by now counts; a client that says more all the time does not hold the node up.
+        // Handle the packets already received. The timeout keeps a client that never stops sending from
+        // delaying shutdown.
         _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, self.broker.clients().all_last_packets()).await;
         let sessions = self.broker.shutdown(clock::now());
         if let Some(cluster) = &self.cluster {
@@ -306,31 +311,32 @@ impl Node {
     }
 }
 
-/// Says what the store in the data directory of a stopped node has, and what of it is damaged.
+/// Reports the contents and damage of a stopped node's store.
 ///
 /// # Errors
-/// There is no store, a node uses it, or nothing of it can be read.
+/// The store is missing, in use by a node, or entirely unreadable.
 pub fn check_store(data_dir: &Path) -> Result<storage::Findings, EngineError> {
     storage::check(data_dir, moment())
 }
 
-/// Writes down what is sound in it.
+/// Exports the intact entries of a stopped node's store.
 ///
 /// # Errors
-/// The same, or `out` cannot be written.
+/// As for `check_store`, or `out` cannot be written.
 pub fn export_store(data_dir: &Path, out: &mut dyn Write) -> Result<storage::Findings, EngineError> {
     storage::export(data_dir, moment(), out)
 }
 
-/// Makes a store of what [`export_store`] has written. Returns the number of entries.
+/// Creates a store from the output of [`export_store`]. Returns the number of entries.
 ///
 /// # Errors
-/// There is a store already, the text is not whole, or the disk refuses. No store is left then.
+/// A store exists already, the export is incomplete, or a write fails. No partial store is left behind.
 pub fn import_store(data_dir: &Path, text: &mut dyn BufRead) -> Result<usize, EngineError> {
     storage::import(data_dir, moment(), text)
 }
 
-/// Opens the store, with room on the disk for deletions. A system that does not say how much there is keeps none.
+/// Opens the store with disk space reserved for deletions, or without a reserve if the disk cannot be
+/// measured.
 fn open_disk(data_dir: &Path, reserve: Option<u64>) -> Result<Disk, EngineError> {
     match Reserve::open(data_dir, reserve) {
         Ok(reserve) => Disk::open_with(data_dir, reserve),
@@ -341,8 +347,8 @@ fn open_disk(data_dir: &Path, reserve: Option<u64>) -> Result<Disk, EngineError>
     }
 }
 
-/// Opens the data directory. The process that had it last may be about to end: whoever stops a node and starts it again at once
-/// need not look for that.
+/// Opens the data directory, waiting briefly for its lock, so that an immediate restart works while the
+/// previous process is still exiting.
 async fn take_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
     let until = clock::now() + IN_USE_MAX;
     loop {
@@ -361,8 +367,8 @@ pub fn authenticator(config: &Config) -> Result<Authenticator, ConfigError> {
     Authenticator::new(&config.auth).map_err(|error| config.places.error("auth.password_file", error))
 }
 
-/// What clients are offered through any listener. Exclusive subscriptions know only their own node; offering them in a
-/// cluster would be half a promise.
+/// Adjusts the features offered on every listener. Exclusive subscriptions are enforced only per node, so
+/// they are disabled in a cluster.
 fn offered(
     mut listeners: server::Settings,
     mut session: session::Settings,
@@ -377,7 +383,8 @@ fn offered(
     (listeners, session)
 }
 
-/// The limits of sessions whose clients have yet to come, through whichever listener: of none that waits too little is kept.
+/// The limits for sessions whose client has not connected yet. The listener is unknown, so the largest queue
+/// limits apply.
 fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> session::Settings {
     let own = listeners.listeners.iter().filter_map(|listener| listener.session.as_ref());
     own.fold(session.clone(), |widest, settings| session::Settings {
@@ -387,7 +394,8 @@ fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> se
     })
 }
 
-/// The node's identity, and the life that has written its data directory; 0 for none. Without one it is a new node at every start.
+/// Returns the node's identity, and the incarnation that last wrote its data directory, or 0. Without a data
+/// directory, every start creates a new node.
 fn identity(
     data_dir: Option<&DataDir>,
     name: &str,
@@ -412,7 +420,7 @@ fn identity(
     Ok((identity, last.map_or(0, |last| last.incarnation)))
 }
 
-/// What gives away what only this node has, when it is told to.
+/// The task that drains the node on request.
 struct Drained {
     broker: Arc<Broker>,
     cluster: Arc<Cluster>,
@@ -444,7 +452,7 @@ impl Drained {
             }
         }
         info!("drained: nothing is left that lives only here");
-        // Whoever asked for it hears of it before the node is gone.
+        // Let the requester see the result before the node exits.
         tokio::select! {
             () = tokio::time::sleep(DRAINED_LINGER) => {}
             () = order.end_known() => {}
@@ -460,12 +468,13 @@ fn moment() -> Moment {
     Moment { now, unix_ms }
 }
 
-/// Notes in the data directory that the node lives, so that an earlier copy of it is known for one when it comes back.
+/// Periodically writes the liveness timestamp, by which a restored older copy of the data directory is
+/// recognized.
 async fn note_alive(data_dir: PathBuf, tasks: Tasks) {
     let is_stopping = || tasks.stopping().is_cancelled();
     while !is_stopping() {
         let path = data_dir.clone();
-        // A disk that fails says so elsewhere.
+        // Disk failures are reported elsewhere.
         let _ = tasks.compute("alive", move || storage::note_alive(&path, clock::unix_ms())).await;
         tokio::select! {
             () = tokio::time::sleep(ALIVE_PAUSE) => {}
@@ -474,9 +483,9 @@ async fn note_alive(data_dir: PathBuf, tasks: Tasks) {
     }
 }
 
-/// Writes to the data directory until the store is closed; a thread of its own waits for the disk.
+/// Runs the storage writer on a blocking thread until the store is closed.
 async fn write(store: Arc<Store>, writer: Writer, tasks: Tasks) {
-    // A runtime that ends without ado waits for its threads.
+    // A dropped runtime waits for its blocking threads, so the writer must be told to stop.
     let _closing = Closing(store);
     if tasks.compute("storage", move || writer.run()).await.is_some() {
         tasks.stopping().cancelled().await;
@@ -513,7 +522,7 @@ mod tests {
 
     /// Section 3.2.2.3 of MQTT 5: no listener of a member announces what its cluster does not do.
     #[test]
-    fn in_a_cluster_no_listener_offers_what_only_one_node_can_do() {
+    fn exclusive_subscriptions_are_not_offered_in_a_cluster() {
         let mut own = server::Listener::new(([127, 0, 0, 1], 0).into());
         own.session = Some(session::Settings { inflight_max: 7, ..session::Settings::default() });
         let plain = server::Listener { session: None, ..own.clone() };

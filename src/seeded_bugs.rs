@@ -1,26 +1,26 @@
-//! Bugs on purpose, to show that simulation and fault tests would find real ones of their kind.
+//! Deliberate bugs, to show that the simulation and fault tests would find real ones of their kind.
 //!
-//! Without the feature `seeded-bugs` none is ever there, and the compiler removes the questions.
+//! Without the feature `seeded-bugs` none is ever active, and the compiler removes the checks.
 
 #[cfg(feature = "seeded-bugs")]
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// A bug that can be put in.
+/// A bug that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// Now and then a piece of a peer's route log is noted as applied, and is not.
     DroppedDelta,
     /// A piece of a peer's route log is applied although the one before it is missing.
     GapIgnored,
-    /// What a peer sends again after a broken connection is taken again.
+    /// Frames that a peer resends after a reconnect are not deduplicated.
     NoDeduplication,
-    /// What was under way when a connection broke is not sent again.
+    /// Frames in flight when a connection broke are not resent.
     NoResend,
-    /// A SUBACK waits for nobody.
+    /// A SUBACK does not wait for peers to acknowledge the route.
     EarlySuback,
-    /// A peer that came back keeps its mask.
+    /// The routes of a peer that came back stay masked.
     MaskKept,
-    /// A life that was forgotten is let in again.
+    /// A forgotten incarnation is admitted again.
     FloorIgnored,
     /// A node that leaves does not wait until its peers have everything.
     HurriedLeave,
@@ -28,25 +28,25 @@ pub enum Bug {
     RetainedUnasked,
     /// A session moves without the QoS 2 messages of its client that wait for their PUBREL.
     ReleasesForgotten,
-    /// A session that has moved leaves behind what came for it meanwhile.
+    /// Messages that arrive for a session during its takeover are lost.
     TailLost,
-    /// Whoever asks for a session gets it, also with a claim that is older than its connection.
+    /// Every claim for a session wins, even one older than the current connection.
     OldClaimWins,
-    /// Of two sessions of one client neither joins the other.
+    /// Duplicate sessions of one client are not merged.
     SessionsKept,
-    /// A deletion does not stand in the way of an older message.
+    /// A retained tombstone does not suppress an older message.
     DeletionIgnored,
-    /// A client is told that its message is kept before the disk has it.
+    /// A message is acknowledged before it is synced to disk.
     SyncSkipped,
-    /// A store that ends too early is taken for whole.
+    /// A truncated store is accepted as complete.
     DamageIgnored,
-    /// What waits for a client is sent from its end.
+    /// A client's queue is sent in reverse order.
     QueueReversed,
-    /// The connection of a client that has come elsewhere stays open.
+    /// The old connection stays open when its client connects to another node.
     ConnectionKept,
-    /// Nobody else is told of a client's Will.
+    /// A client's Will is not replicated.
     WillUntold,
-    /// A queue takes everything.
+    /// Queues ignore their limits.
     QueueUnbounded,
     /// A connection is taken over before the packets that have arrived on it are handled.
     LastPacketsForgotten,
@@ -54,7 +54,7 @@ pub enum Bug {
     EarlyWelcome,
 }
 
-/// All of them with their names.
+/// All bugs with their names.
 pub const BUGS: [(Bug, &str); 22] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
@@ -80,25 +80,25 @@ pub const BUGS: [(Bug, &str); 22] = [
     (Bug::EarlyWelcome, "early_welcome"),
 ];
 
-/// The environment variable that names a bug, for processes that cannot be told otherwise.
+/// The environment variable that selects a bug in a separate process.
 #[cfg(feature = "seeded-bugs")]
 const VARIABLE: &str = "FLOCKMQ_SEEDED_BUG";
 
-/// What [`CHOSEN`] is before anybody has asked.
+/// The value of [`CHOSEN`] before the first check.
 #[cfg(feature = "seeded-bugs")]
 const NOT_ASKED: u8 = u8::MAX;
 
-/// 0 for none, else one more than the bug's place.
+/// The active bug's index plus one, or 0 for none.
 #[cfg(feature = "seeded-bugs")]
 static CHOSEN: AtomicU8 = AtomicU8::new(NOT_ASKED);
 
-/// Puts a bug into this process.
+/// Activates a bug in this process.
 #[cfg(feature = "seeded-bugs")]
 pub fn put_in(bug: Bug) {
     CHOSEN.store(bug as u8 + 1, Ordering::Relaxed);
 }
 
-/// Whether the bug is there.
+/// Whether the bug is active.
 #[cfg(feature = "seeded-bugs")]
 #[must_use]
 pub fn has(bug: Bug) -> bool {
@@ -109,11 +109,11 @@ pub fn has(bug: Bug) -> bool {
     chosen == bug as u8 + 1
 }
 
-/// A process that was told of no bug has the one that its environment names.
+/// Selects the bug named in the environment; used if none was activated explicitly.
 ///
 /// # Panics
 ///
-/// When that is the name of no bug: a test of a bug that is not there would prove nothing.
+/// If the name is unknown, since a test without its bug would prove nothing.
 #[cfg(feature = "seeded-bugs")]
 fn chosen_by_environment() -> u8 {
     let bug = std::env::var(VARIABLE).ok().map(|name| {
@@ -125,7 +125,7 @@ fn chosen_by_environment() -> u8 {
     chosen
 }
 
-/// Whether the bug is there: never in this build.
+/// Whether the bug is active: never in this build.
 #[cfg(not(feature = "seeded-bugs"))]
 #[must_use]
 pub const fn has(_bug: Bug) -> bool {

@@ -1,5 +1,5 @@
-//! What a simulation does to a node apart from the network between nodes: it stops all its tasks for a while, as
-//! SIGSTOP does to a process, and it decides on each datagram that the node sends. Not part of a normal build.
+//! Per-node faults for the simulation: pausing all of a node's tasks, like SIGSTOP, and dropping or
+//! duplicating its datagrams. Not part of a normal build.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,24 +17,24 @@ tokio::task_local! {
     static NODE: Arc<Node>;
 }
 
-/// What becomes of a datagram.
+/// The fault applied to a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is sent.
+    /// Sent normally.
     Sent,
-    /// It is lost.
+    /// Dropped.
     Lost,
-    /// It is sent twice, and the two may overtake each other and others.
+    /// Sent twice; the copies may be reordered with each other and with other datagrams.
     Doubled,
-    /// It is sent, and so is the one before it once more.
+    /// Sent together with a replay of the previous datagram.
     Repeated,
 }
 
 type Judge = dyn Fn(SocketAddr) -> Fate + Send + Sync;
 
-/// One life of a simulated node.
+/// One incarnation of a simulated node.
 pub struct Node {
-    /// What becomes of a datagram to an address.
+    /// Chooses the fault for a datagram by its destination.
     judge: Box<Judge>,
     pause: Mutex<Pause>,
     next_task: AtomicU64,
@@ -43,23 +43,23 @@ pub struct Node {
 #[derive(Default)]
 struct Pause {
     is_paused: bool,
-    /// Tasks that had something to do meanwhile.
+    /// Tasks that were woken during the pause.
     waiting: BTreeMap<u64, Waker>,
 }
 
 impl Node {
-    /// A node that runs; `judge` decides on its datagrams by where they go.
+    /// Creates a running node; `judge` chooses the fault for each datagram by its destination.
     pub fn new(judge: impl Fn(SocketAddr) -> Fate + Send + Sync + 'static) -> Arc<Self> {
         let (judge, pause, next_task) = (Box::new(judge), Mutex::default(), AtomicU64::new(0));
         Arc::new(Self { judge, pause, next_task })
     }
 
-    /// None of its tasks runs from now on; what comes for them waits, and so do their timers.
+    /// Pauses all of the node's tasks. Their input and timers wait.
     pub fn pause(&self) {
         self.pause.lock().is_paused = true;
     }
 
-    /// Its tasks go on.
+    /// Resumes the node's tasks.
     pub fn resume(&self) {
         let waiting = {
             let mut pause = self.pause.lock();
@@ -69,7 +69,7 @@ impl Node {
         waiting.into_values().for_each(Waker::wake);
     }
 
-    /// Runs a task of this node, and with it whatever it spawns and binds.
+    /// Runs a task as part of this node, including the tasks it spawns and the sockets it binds.
     pub fn run<F: Future>(self: &Arc<Self>, task: F) -> impl Future<Output = F::Output> {
         OfNode {
             number: self.next_task.fetch_add(1, Ordering::Relaxed),
@@ -110,7 +110,7 @@ impl<F: Future> Future for OfNode<F> {
     }
 }
 
-/// Makes a task one of the node whose task spawns it, if any does.
+/// Assigns a task to the node of the spawning task, if that has one.
 pub(crate) fn inherit<F: Future>(task: F) -> impl Future<Output = F::Output> {
     let node = current();
     async move {
@@ -126,8 +126,8 @@ fn current() -> Option<Arc<Node>> {
     NODE.try_with(Arc::clone).ok()
 }
 
-/// A socket of the simulated network whose datagrams are the node's to lose. The gossip library spawns its task by
-/// itself, so a paused node stops that one here, at the next datagram in either direction.
+/// A simulated UDP socket that applies its node's datagram faults. The gossip library spawns its own task, so
+/// a pause stops that task here, at its next send or receive.
 pub struct UdpSocket {
     socket: turmoil::net::UdpSocket,
     node: Option<Arc<Node>>,
@@ -144,7 +144,7 @@ impl UdpSocket {
         Ok(Self { socket, node: current(), sent_last: Mutex::default() })
     }
 
-    /// Where it is bound.
+    /// The bound address.
     ///
     /// # Errors
     /// Never.
@@ -152,7 +152,7 @@ impl UdpSocket {
         self.socket.local_addr()
     }
 
-    /// Sends a datagram, or what becomes of it.
+    /// Sends a datagram, subject to the node's faults.
     ///
     /// # Errors
     /// There is nothing at that address.

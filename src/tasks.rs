@@ -48,8 +48,8 @@ impl Tasks {
         self.tracker.spawn(Guarded { task, name, node });
     }
 
-    /// Runs `work`, which keeps a thread busy, beside the threads that run tasks. How many run at once is the
-    /// caller's to bound. `None` when it panicked, which is logged, or when the runtime is gone.
+    /// Runs `work` on a blocking thread. The caller must bound the concurrency. Returns `None` if it
+    /// panicked, which is logged, or if the runtime is gone.
     pub async fn compute<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -89,13 +89,13 @@ impl Tasks {
 }
 
 pin_project! {
-    /// A task whose panic ends nothing else. There is one for each connection, so it has no more than it needs: an `async`
-    /// block around the task would have room for it twice.
+    /// Wraps a task to contain its panics. Every connection has one, so it is kept small: an `async` block
+    /// would store the task twice.
     struct Guarded<F> {
         #[pin]
         task: F,
         name: &'static str,
-        // Set for what the node cannot do without.
+        // Set for essential tasks.
         node: Option<Box<Tasks>>,
     }
 }

@@ -1,19 +1,20 @@
-//! Text from elsewhere as it may be shown to people: in the log, in tables and in messages.
+//! Escapes untrusted text for display in logs, tables and messages.
 
 use std::borrow::Cow;
 
-/// Whether a character is no sign of its own: it steers a terminal, ends a line, or changes how others are shown.
+/// Whether a character is non-printing: it controls a terminal, ends a line, or changes how other characters
+/// are shown.
 fn is_hidden(c: char) -> bool {
     c.is_control()
         || matches!(
             c,
-            // Marks and overrides of the writing direction, separators of lines, and characters without width.
+            // Bidirectional marks and overrides, line separators and zero-width characters.
             '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
                 | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}'
         )
 }
 
-/// The text with such characters written out, as `\n` or `\u{202e}`.
+/// Escapes non-printing characters, as `\n` or `\u{202e}`.
 #[must_use]
 pub fn visible(text: &str) -> Cow<'_, str> {
     if !text.contains(is_hidden) {
@@ -26,7 +27,7 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// The text as one value of a line of `name=value`: in quotes when it would look like more than that.
+/// Formats the text as one value in a `name=value` line, quoted if it would otherwise be ambiguous.
 #[must_use]
 pub fn quoted(text: &str) -> Cow<'_, str> {
     let is_plain = |c: char| !is_hidden(c) && !c.is_whitespace() && !matches!(c, '"' | '=' | '\\');
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_from_elsewhere_cannot_steer_a_terminal_nor_the_eye() {
+    fn control_and_bidi_characters_are_escaped() {
         for (text, shown) in [
             ("höhe/+/#", "höhe/+/#"),
             ("a\x1b[31mb\r\n\u{9b}", r"a\u{1b}[31mb\r\n\u{9b}"),
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_cannot_look_like_several() {
+    fn ambiguous_log_values_are_quoted() {
         for (text, shown) in [
             ("c1", "c1"),
             ("", r#""""#),

@@ -1,4 +1,4 @@
-//! The commands as processes against a real node: what they print, and that the exit code is 0 only on success.
+//! Runs CLI commands against a real node. Checks their output, and that the exit code is 0 only on success.
 #![expect(clippy::disallowed_methods, reason = "process tests run in real time against real processes")]
 
 #[path = "support/ports.rs"]
@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_flockmq");
-/// Far above what anything here takes: machines are slow and shared.
+/// Timeout for a command. Generous, because test machines are slow and shared.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A node that stands alone.
+/// A standalone node.
 struct Node {
     child: Child,
     mqtt: String,
@@ -61,7 +61,8 @@ impl Drop for Node {
     }
 }
 
-/// What a node was killed with goes through an export into another directory, and a node goes on from there.
+/// The store of a killed node is exported and imported into another directory, and a node starts from the
+/// copy.
 #[test]
 fn a_store_is_checked_exported_and_imported() {
     let directory = tempfile::tempdir().unwrap();
@@ -90,7 +91,7 @@ fn a_store_is_checked_exported_and_imported() {
     assert_eq!(String::from_utf8_lossy(&got.stdout), "warm\n");
 }
 
-/// A damaged store is not taken, and the node says what helps.
+/// The node refuses a damaged store, and the error names the recovery command.
 #[test]
 fn a_node_does_not_start_with_a_damaged_store() {
     let directory = tempfile::tempdir().unwrap();
@@ -143,7 +144,7 @@ fn run(arguments: &[&str], environment: &[(&str, &str)], input: &str) -> Output 
 
 #[track_caller]
 fn finish(mut child: Child, what: &[&str]) -> Output {
-    // Read while it runs: a pipe takes 64 KiB and then holds up who writes.
+    // Read while the child runs: a pipe holds 64 KiB and then blocks the writer.
     let (stdout, stderr) = (read_all(child.stdout.take()), read_all(child.stderr.take()));
     let deadline = Instant::now() + PATIENCE;
     while child.try_wait().unwrap().is_none() {
@@ -173,7 +174,7 @@ fn succeeded(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// The command failed, and said so in one line.
+/// Asserts that the command exited with `code` and a one-line error containing all `words`.
 #[track_caller]
 fn failed(output: &Output, code: i32, words: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -190,7 +191,7 @@ fn parse(line: &str) -> Value {
 }
 
 #[test]
-fn a_message_goes_through_in_every_version_and_quality() {
+fn pub_and_sub_work_with_every_version_and_qos() {
     let node = Node::start(&[]);
     for version in ["3.1", "3.1.1", "5"] {
         for qos in ["0", "1", "2"] {
@@ -260,7 +261,7 @@ fn every_line_of_stdin_is_a_message() {
 }
 
 #[test]
-fn a_session_that_is_kept_has_what_came_meanwhile() {
+fn sub_with_persistent_session_receives_offline_messages() {
     let node = Node::start(&[]);
     let keep = ["-i", "keeper", "-c", "-t", "k", "-q", "1", "-C", "1"];
     let first = node.subscribe(&keep);
@@ -312,7 +313,7 @@ fn retained_messages_and_sessions_are_listed() {
 }
 
 #[test]
-fn a_reader_that_leaves_ends_the_subscriber_without_complaint() {
+fn sub_exits_cleanly_on_broken_pipe() {
     let node = Node::start(&[]);
     let mut subscriber = node.subscribe(&["-t", "h"]);
     let stdout = subscriber.stdout.take().unwrap();
@@ -329,7 +330,7 @@ fn a_reader_that_leaves_ends_the_subscriber_without_complaint() {
 }
 
 #[test]
-fn what_a_broker_refuses_is_said_with_its_reason() {
+fn refused_connection_is_reported_with_its_reason_code() {
     let node = Node::start(&["--allow-anonymous", "false"]);
     for version in ["3.1.1", "5"] {
         let refused = node.run(&["pub", "-t", "a", "-m", "x", "-V", version], "");
@@ -340,7 +341,7 @@ fn what_a_broker_refuses_is_said_with_its_reason() {
 }
 
 #[test]
-fn where_nobody_answers_the_remedy_is_named() {
+fn unreachable_node_error_names_the_address_and_flag() {
     let nowhere = format!("127.0.0.1:{}", ports::free_port());
     failed(&run(&["pub", "-h", &nowhere, "-t", "a", "-m", "x"], &[], ""), 1, &[&nowhere, "--broker"]);
     failed(&run(&["sub", "-h", &nowhere, "-t", "a"], &[], ""), 1, &[&nowhere, "--broker"]);
@@ -358,7 +359,7 @@ fn usage_errors_are_one_line_and_exit_with_2() {
 }
 
 #[test]
-fn a_node_that_stands_alone_is_live_ready_and_converged() {
+fn standalone_node_is_live_ready_and_converged() {
     let node = Node::start(&[]);
     assert_eq!(succeeded(&node.run(&["cluster", "status"], "")), "node1 stands alone, ready\n");
     let status = parse(&succeeded(&node.run(&["cluster", "status", "--json"], "")));
@@ -410,7 +411,7 @@ fn a_configuration_is_checked_without_starting() {
     failed(&run(&["check-config", config], &wrong, ""), 1, &["FLOCKMQ__HTTP__BIND: http.bind: "]);
 }
 
-/// What only the start can find out has its place as well.
+/// Errors that are only detected at startup also name the file, line and key.
 #[test]
 fn an_address_or_directory_that_cannot_be_used_is_named_with_its_line() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -432,7 +433,7 @@ fn an_address_or_directory_that_cannot_be_used_is_named_with_its_line() {
 }
 
 #[test]
-fn three_nodes_in_one_process_carry_a_message() {
+fn demo_once_delivers_a_message_across_three_nodes() {
     let output = run(&["demo", "--once"], &[], "");
     let said = succeeded(&output);
     assert!(said.contains("a message that crossed the flock"), "{said}");
@@ -441,7 +442,7 @@ fn three_nodes_in_one_process_carry_a_message() {
 }
 
 #[test]
-fn the_demo_can_be_played_with_until_it_is_told_to_stop() {
+fn demo_serves_clients_until_sigterm() {
     let mut demo = Command::new(PROGRAM).arg("demo").stdout(Stdio::piped()).spawn().unwrap();
     let mut said = BufReader::new(demo.stdout.take().unwrap()).lines().map(Result::unwrap);
     let nodes: Vec<(String, String)> = said
@@ -469,7 +470,7 @@ fn the_demo_can_be_played_with_until_it_is_told_to_stop() {
 }
 
 #[test]
-fn a_node_that_is_told_to_stop_ends_with_success() {
+fn sigterm_shuts_the_node_down_with_exit_code_0() {
     let mut node = Node::start(&[]);
     let mut subscriber = node.subscribe(&["-t", "a"]);
     terminate(&node.child);

@@ -1,5 +1,4 @@
-//! What is wrong in a configuration is said in one line: the file and line, variable or flag, the key, the
-//! reason.
+//! Configuration errors take one line: the source (file and line, variable or flag), the key and the reason.
 
 use flockmq::config::{Config, ConfigError, Overrides, load};
 
@@ -65,7 +64,7 @@ fn limits_that_contradict_each_other_are_refused() {
 }
 
 #[test]
-fn the_limits_of_one_listener_are_the_keys_of_all() {
+fn per_listener_limits_are_validated_like_the_mqtt_section() {
     let check_limits = |lines: &str, expected: &str| {
         let text = format!("[[listener]]\nbind = \"127.0.0.1:1883\"\n[listener.mqtt]\n{lines}");
         check(&text, &format!("node.toml:4: listener.0.mqtt.{expected}"));
@@ -113,7 +112,7 @@ fn of_several_unknown_keys_the_first_is_named() {
 }
 
 #[test]
-fn a_wrong_kind_of_value_is_named_with_what_was_expected() {
+fn type_error_names_the_expected_type() {
     check("data_dir = 5", "node.toml:1: data_dir: expected a string, found an integer");
     check("data_dir = [\"a\"]", "node.toml:1: data_dir: expected a string, found an array");
     check("data_dir = \"\"", "node.toml:1: data_dir: the path is empty");
@@ -304,14 +303,14 @@ fn check_line(text: &str, line: usize, key: &str) {
 }
 
 #[test]
-fn a_syntax_error_has_its_line_and_as_far_as_it_shows_its_key() {
+fn syntax_error_names_the_line_and_the_key_if_known() {
     check_line("data_dir = \"x\"\n\n[mqtt\nmax_inflight = 1", 3, "");
     check_line("data_dir = \"x\"\n[mqtt]\nmax_inflight = 1 2", 3, "mqtt.max_inflight");
     check_line("just words", 1, "");
 }
 
 #[test]
-fn anonymous_clients_from_the_network_are_a_decision() {
+fn non_loopback_listener_requires_explicit_allow_anonymous() {
     check(
         "[[listener]]\n# everywhere\nbind = \"0.0.0.0:1883\"",
         "node.toml:3: listener.0.bind: 0.0.0.0:1883 can be reached from other machines: say whether clients without \
@@ -379,9 +378,9 @@ fn a_file_that_is_not_there_is_named() {
     assert_eq!(error.to_string(), "/nowhere/node.toml: cannot read: No such file or directory (os error 2)");
 }
 
-/// The key and the line that are wrong, not only the section.
+/// The error names the offending key and line, not only the section.
 #[test]
-fn a_rule_that_cannot_work_is_named_with_the_key_and_the_reason() {
+fn invalid_rewrite_rule_is_reported_with_key_and_reason() {
     let rule = |key: &str, text: &str| {
         let mut keys = [("source", "a/#"), ("pattern", "a/(.*)"), ("target", "b/$1")];
         keys.iter_mut().filter(|(name, _)| *name == key).for_each(|(_, value)| *value = text);
@@ -429,7 +428,7 @@ fn a_rule_that_cannot_work_is_named_with_the_key_and_the_reason() {
 }
 
 #[test]
-fn an_automatic_subscription_that_nobody_could_have_is_named_with_the_key_and_the_reason() {
+fn invalid_auto_subscribe_is_reported_with_key_and_reason() {
     check("[[auto_subscribe]]\nqos = 1", "node.toml:1: auto_subscribe.0.filter: has to be set");
     check(
         "[[auto_subscribe]]\nfilter = 'a/${name}'",
@@ -457,7 +456,7 @@ fn an_automatic_subscription_that_nobody_could_have_is_named_with_the_key_and_th
 }
 
 #[test]
-fn a_rule_of_auth_names_its_key_and_line() {
+fn invalid_auth_rule_is_reported_with_key_and_line() {
     let check_rule = |lines: &str, expected: &str| {
         let text = format!("[auth]\npassword_file = \"x\"\n[[auth.rule]]\npermission = \"deny\"\n{lines}");
         check(&text, &format!("node.toml:5: auth.rule.0.{expected}"));

@@ -61,7 +61,7 @@ fn every_key_of_the_code_is_described_and_every_described_key_exists() {
 }
 
 #[test]
-fn as_it_is_the_file_changes_nothing() {
+fn unedited_config_file_equals_the_defaults() {
     let environment = || [("HOSTNAME".to_owned(), "here".to_owned())];
     let shipped = load(Some(&shipped("flockmq.toml")), environment(), &Overrides::default()).unwrap();
     let defaults = load(None, environment(), &Overrides::default()).unwrap();
@@ -84,23 +84,23 @@ fn the_described_defaults_are_those_of_the_code() {
     assert_eq!(format!("{described:#?}"), format!("{defaults:#?}"));
 }
 
-/// Sections that are there only where they stand, with keys that need each other.
+/// Optional sections whose keys depend on each other, so they are tested as a whole.
 const WHOLE_SECTIONS: [&str; 3] = ["[[rewrite]]", "[[auto_subscribe]]", AUTH_RULE];
 const AUTH_RULE: &str = "[[auth.rule]]";
 
 #[test]
-fn sections_that_can_be_added_are_right_as_a_whole() {
+fn optional_section_examples_load_as_a_whole() {
     for header in WHOLE_SECTIONS {
         let lines = |entries: &[Entry]| {
             let lines = entries.iter().filter(|entry| entry.header == header);
             lines.map(|entry| format!("{}\n", entry.line)).collect::<String>()
         };
         let whole = lines(&entries());
-        // Rules ask for names that somebody has to prove.
+        // Rules that name users require a password file.
         let before = if header == AUTH_RULE { "[auth]\npassword_file = \"passwords\"\n" } else { "" };
         let config = load_text(&format!("{before}{header}\n{whole}"));
         assert_ne!(format!("{config:#?}"), format!("{:#?}", load_text(before)), "{header} changes something");
-        // Keys that may be missing show what they are then.
+        // Optional keys are shown with their default values.
         let needed: Vec<Entry> =
             entries().into_iter().filter(|entry| is_needed(header, &entry.line)).collect();
         let shortest = load_text(&format!("{before}{header}\n{}", lines(&needed)));
@@ -108,7 +108,7 @@ fn sections_that_can_be_added_are_right_as_a_whole() {
     }
 }
 
-/// Whether the section cannot do without the key of this line.
+/// Whether the key on this line is required in the section.
 fn is_needed(header: &str, line: &str) -> bool {
     let keys: &[&str] = match header {
         "[[rewrite]]" => &["source", "pattern", "target"],
@@ -118,7 +118,7 @@ fn is_needed(header: &str, line: &str) -> bool {
     keys.iter().any(|key| line.starts_with(&format!("{key} =")))
 }
 
-/// `[listener.mqtt]` takes exactly the keys of `[mqtt]`; its own description says no more.
+/// `[listener.mqtt]` accepts exactly the keys of `[mqtt]`, so the file does not describe them again.
 #[test]
 fn every_limit_of_a_session_can_be_set_for_one_listener() {
     let lines: Vec<String> =
@@ -141,7 +141,7 @@ fn examples_of_keys_without_a_default_are_right() {
 }
 
 #[test]
-fn every_description_has_a_sentence() {
+fn every_config_key_has_a_description() {
     let text = std::fs::read_to_string(shipped("flockmq.toml")).unwrap();
     let lines: Vec<&str> = text.lines().collect();
     for (n, line) in lines.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Where a value comes from: flag over environment over file over default.
+//! Precedence of configuration sources: flag, then environment, then file, then default.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -90,7 +90,8 @@ fn a_variable_changes_one_key_of_a_listener_of_the_file() {
     );
 }
 
-/// What a listener names is its own, wherever it stands; all else is as for all listeners, wherever that stands.
+/// A limit set for a listener overrides `[mqtt]`, regardless of the source of either. All other limits are
+/// inherited.
 #[test]
 fn a_listener_has_limits_of_its_own() {
     let file = "[mqtt]\nmax_inflight = 5\nmax_qos = 1\nresponse_information = \"all\"\n\
@@ -134,7 +135,7 @@ fn listeners_on_the_command_line_replace_all_others() {
 }
 
 #[test]
-fn any_sign_of_a_cluster_makes_the_node_a_member() {
+fn any_cluster_setting_enables_clustering() {
     let none = Overrides::default();
     assert!(load_from("", &[], &none).cluster.is_none());
     assert!(load_from("[cluster]", &[], &none).cluster.is_some());
@@ -152,7 +153,7 @@ fn a_secret_of_the_environment_replaces_the_files() {
 }
 
 #[test]
-fn a_password_file_says_nothing_about_anonymous_clients() {
+fn password_file_does_not_change_allow_anonymous() {
     let file = "[auth]\npassword_file = \"/etc/flockmq/passwords\"";
     let auth = load_from(file, &[], &Overrides::default()).auth;
     assert_eq!(auth.password_file.unwrap().to_str(), Some("/etc/flockmq/passwords"));
@@ -164,7 +165,7 @@ fn a_password_file_says_nothing_about_anonymous_clients() {
 }
 
 #[test]
-fn without_anything_the_node_is_alone_on_loopback_and_in_memory() {
+fn default_config_is_standalone_on_loopback_and_in_memory() {
     let config = load(None, [("HOSTNAME".to_owned(), "here".to_owned())], &Overrides::default()).unwrap();
     assert_eq!(config.data_dir, None);
     assert_eq!(config.node_name, "here");
@@ -177,7 +178,7 @@ fn without_anything_the_node_is_alone_on_loopback_and_in_memory() {
 }
 
 #[test]
-fn a_host_name_that_is_no_name_becomes_node() {
+fn invalid_host_name_falls_back_to_the_default_node_name() {
     let config = load(None, [("HOSTNAME".to_owned(), " \t".to_owned())], &Overrides::default()).unwrap();
     assert_eq!(config.node_name, "node");
 }

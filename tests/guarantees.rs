@@ -108,7 +108,7 @@ fn every_simulation_check_that_the_promises_name_is_documented() {
     }
 }
 
-/// The texts of a source that are one word with this beginning, and something after it.
+/// The snake_case string literals in `source` that start with `prefix` and are longer than it.
 fn words<'a>(source: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     let is_word = |text: &&str| text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
     source

@@ -1,4 +1,5 @@
-//! What an idle client takes of its node's memory, counted where memory is given out: no buffer, channel or timer.
+//! Heap usage per idle client, measured at the allocator. An idle client must own no buffer, channel or
+//! timer.
 
 #[path = "support/heap.rs"]
 mod heap;
@@ -10,11 +11,11 @@ use std::time::Duration;
 use heap::{heap_bytes, start_node};
 
 const CLIENTS: usize = 1_000;
-/// Of the heap, for one client that has connected and says nothing.
+/// Heap limit per connected idle client.
 const IDLE_BYTES_MAX: usize = 1_430;
-/// Of the heap, for one that has a subscription of its own.
+/// Heap limit per client with one subscription of its own.
 const SUBSCRIBED_BYTES_MAX: usize = 1_800;
-/// How long what connecting has taken may need until it is given back.
+/// Timeout for temporary allocations of the handshake to be freed.
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -42,7 +43,7 @@ fn subscribe(client: &mut TcpStream, number: usize) {
     assert_eq!(suback, [0x90, 3, 0, 1, 0]);
 }
 
-/// Bytes of the heap for each client since `before`, once what connecting has taken is given back.
+/// Heap bytes per client since `before`, after temporary allocations are freed.
 fn bytes_each(before: usize, bytes_max: usize) -> usize {
     let each = || heap_bytes().saturating_sub(before) / CLIENTS;
     let mut waited = Duration::ZERO;
@@ -57,7 +58,7 @@ fn bytes_each(before: usize, bytes_max: usize) -> usize {
 fn an_idle_client_takes_little_memory() {
     let (runtime, node) = start_node();
     let address = node.mqtt_addresses()[0];
-    // What is made once, and tables that grow by leaps.
+    // Warm-up, to exclude one-time allocations and stepwise growth of tables.
     let first: Vec<TcpStream> = (0..CLIENTS).map(|number| connect(address, number)).collect();
 
     let before = heap_bytes();

@@ -1,7 +1,7 @@
-//! Reads src/ and fails on what the table of modules does not allow: an import arrow that is not in it, I/O
-//! in a sans-io module, a file that is too long or has a name that says nothing.
+//! Checks src/ against the module table. Fails on an import that the table does not allow, I/O in a sans-io
+//! module, and a file that is too long or has a meaningless name.
 //!
-//! Code inside `#[cfg(test)]` may mention time, tasks and sockets, but does not import upwards either.
+//! Code inside `#[cfg(test)]` may use time, tasks and sockets, but may not import higher layers either.
 
 #[path = "layering/broker.rs"]
 mod broker;
@@ -75,7 +75,7 @@ impl Source {
         module
     }
 
-    /// The same, as paths see it: the items of `main.rs` and `lib.rs` are at the root.
+    /// The module path used to resolve relative paths. Items of `main.rs` and `lib.rs` are at the root.
     fn scope(&self) -> Vec<String> {
         let module = self.module();
         if is_root(&module) { Vec::new() } else { module }
@@ -188,7 +188,7 @@ fn check_import(row: &Row, module: &[String], import: &Import) -> Result<(), Str
             })
         })
     };
-    // The module's name alone: what is used of it comes as imports of its own.
+    // Importing only the module's name is allowed: each use of its items is checked separately.
     let name_only = behind.is_empty();
     if arrow.only.is_none() || name_only || behind.iter().any(allowed) {
         return Ok(());
@@ -220,7 +220,7 @@ mod tests {
         files.iter().map(|(path, text)| Source { path: (*path).into(), text: (*text).into() }).collect()
     }
 
-    /// Each violation contains the expected text, in this order; none expected: none found.
+    /// Asserts that there is one violation per `expected` text, in order, and that each contains its text.
     fn check(path: &str, text: &str, expected: &[&str]) {
         let found = violations(&sources(&[(path, text)]));
         let fits = found.len() == expected.len()
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn arrows_of_the_table_pass() {
+    fn imports_listed_in_the_table_pass() {
         check("main.rs", "use flockmq::cli; fn main() { cli::run() }", &[]);
         check("lib.rs", "pub mod codec; pub mod topic;", &[]);
         check("server/connection.rs", "use crate::{broker::Broker, codec, tasks::Tasks};", &[]);
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_that_is_not_in_the_table_is_found_however_it_is_written() {
+    fn forbidden_import_is_found_in_any_syntax() {
         let wrong = &["topic -> codec is not in the table"];
         for text in [
             "use crate::codec;",
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_arrow_is_left_alone() {
+    fn comments_literals_and_local_paths_are_not_layer_imports() {
         for text in [
             "// use crate::codec;\n/* crate::codec */ /// [`crate::codec`]\nfn f() {}",
             "const A: &str = \"crate::codec\"; const B: char = '\"'; const C: &str = r#\"crate::codec\"#;",
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_for_some_names_is_for_those_only() {
+    fn restricted_import_allows_only_the_listed_names() {
         check("auth/mod.rs", "use crate::session::ClientId;", &[]);
         check("auth/mod.rs", "use crate::session::client_id::{ClientId};", &[]);
         check("auth/mod.rs", "use crate::session::Session;", &["auth -> session is for"]);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn sans_io_modules_do_none() {
+    fn io_in_a_sans_io_module_is_found() {
         let path = "cluster/routing/table/log.rs";
         let word = |text, found| check(path, text, &[found]);
         word("use tokio::sync::watch;", "tokio");
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_may_use_a_clock_but_not_what_is_above() {
+    fn tests_may_use_a_clock_but_not_import_higher_layers() {
         let test = "#[cfg(test)] mod tests { use crate::net::clock; fn f() { Instant::now(); } }";
         check("session/mod.rs", test, &[]);
         check("session/mod.rs", &format!("{test} fn g() {{ Instant::now(); }}"), &["Instant::now"]);
@@ -365,7 +365,7 @@ mod tests {
         check("codec/types/mod.rs", "", &["types is not a noun"]);
     }
 
-    /// So no cycle can be written into it by accident.
+    /// Keeps the table free of cycles.
     #[test]
     fn the_table_points_down_only() {
         for (at, row) in TABLE.iter().enumerate() {
@@ -374,7 +374,7 @@ mod tests {
                 assert!(below, "{} -> {}", row.module, arrow.to);
             }
         }
-        // A leaf may have other leaves below it, and the simulation, which a normal build has not.
+        // A leaf may import other leaves, and `simulated`, which is not part of a normal build.
         let is_below = |name: &str| name == "simulated" || LEAVES.contains(&name);
         let is_leaf = |row: &Row| row.may_import.iter().all(|arrow| is_below(arrow.to));
         for module in LEAVES.iter().chain(NOT_FOR_SANS_IO) {

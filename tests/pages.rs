@@ -1,6 +1,6 @@
-//! The first pages of the README do what they say, on a machine where nobody has done anything before.
+//! The README's quick-start sections work as printed on a fresh machine.
 //!
-//! A section's first block of TOML is the file that it has the reader save, its indented lines are the commands.
+//! A section's first TOML block is the file that the reader saves; its indented lines are the commands.
 #![cfg(unix)]
 #![expect(clippy::disallowed_methods, reason = "process tests run in real time against real processes")]
 
@@ -27,7 +27,7 @@ impl Section {
         let (_, rest) = page.split_once(&format!("\n## {title}\n")).unwrap();
         let section = rest.split("\n## ").next().unwrap();
         let file = section.split_once("```toml\n").and_then(|(_, rest)| rest.split("```").next());
-        // Of a section that explains a file afterwards, the commands before that count.
+        // Commands are the indented lines that start with `flockmq`.
         let commands = section.lines().filter(|line| line.starts_with("    ") && !line.starts_with("    $"));
         let commands = commands.filter(|line| line.trim_start().starts_with("flockmq"));
         Self {
@@ -54,13 +54,13 @@ fn shell(directory: &Path, line: &str) -> Command {
     let programs = Path::new(PROGRAM).parent().unwrap().display().to_string();
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("bash");
-    // It becomes the program, so that this is what is killed at the end.
+    // `exec` replaces the shell, so that killing the child kills the program.
     command.args(["-c", &format!("exec {line}")]).current_dir(directory);
     command.env("PATH", format!("{programs}:{path}")).stdin(Stdio::piped()).stdout(Stdio::piped());
     command
 }
 
-/// Runs the commands in order, as somebody who types them and looks at what happens. Returns what subscribers print.
+/// Runs the commands in order, as a reader would. Returns the subscriber's output.
 fn follow(section: &Section, directory: &Path, ports: &[u16], expected: &str) -> String {
     let mut background = Background::default();
     let mut subscriber = None;
@@ -74,7 +74,7 @@ fn follow(section: &Section, directory: &Path, ports: &[u16], expected: &str) ->
         }
         let mut child = shell(directory, command).spawn().unwrap();
         if !runs_on {
-            // `passwd` asks for it.
+            // The password for `passwd`.
             _ = child.stdin.take().unwrap().write_all(b"secret\n");
             let output = child.wait_with_output().unwrap();
             assert!(output.status.success(), "{command}: {output:?}");
@@ -116,7 +116,7 @@ fn wait_for_subscriber(directory: &Path, topic: &str) {
     }
 }
 
-/// Both use the ports that people use, so one comes after the other.
+/// Both sections use the default ports, so they run in sequence.
 #[test]
 fn one_node_for_a_home_and_three_nodes_work_as_printed() {
     let directory = tempfile::tempdir().unwrap();

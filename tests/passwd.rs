@@ -1,4 +1,4 @@
-//! `flockmq passwd` as a process: the file it leaves, what it refuses, and what a terminal sees of it.
+//! `flockmq passwd` as a process: the resulting file, rejected input and terminal behaviour.
 #![cfg(unix)]
 
 use std::fs::{self, File, Permissions};
@@ -25,7 +25,7 @@ fn passwd(file: &Path, arguments: &[&str], input: &str) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // A command that complains at once does not read.
+    // A command that fails early does not read stdin.
     _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     child.wait_with_output().unwrap()
 }
@@ -47,7 +47,7 @@ fn check_refused(output: &Output, parts: &[&str]) {
     }
 }
 
-/// Whether a node with this file would take the user.
+/// Whether a node with this file would accept the credentials.
 fn is_taken(file: &Path, user: &str, password: &str) -> bool {
     let settings =
         Settings { allow_anonymous: false, password_file: Some(file.to_owned()), ..Settings::default() };
@@ -82,7 +82,7 @@ fn users_are_added_changed_and_removed() {
 }
 
 #[test]
-fn what_cannot_be_a_user_or_a_password_is_refused() {
+fn invalid_user_name_or_password_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("passwords");
     check_refused(&passwd(&file, &[""], "x\n"), &["the user name is empty"]);
@@ -97,7 +97,7 @@ fn what_cannot_be_a_user_or_a_password_is_refused() {
 
 /// `check-config` and `serve` say what is wrong with the file and where.
 #[test]
-fn a_bad_file_is_named_before_a_node_starts() {
+fn invalid_password_file_is_reported_before_startup() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("passwords");
     let config = directory.path().join("node.toml");
@@ -149,7 +149,7 @@ impl Terminal {
         Self { keyboard: keyboard.into(), other_side, child, shown: String::new() }
     }
 
-    /// Types the keys once the terminal shows this at its end.
+    /// Types `keys` once the terminal output ends with `prompt`.
     #[track_caller]
     fn answer(&mut self, prompt: &str, keys: &str) {
         while !self.shown.ends_with(prompt) {
@@ -160,7 +160,7 @@ impl Terminal {
         self.keyboard.write_all(keys.as_bytes()).unwrap();
     }
 
-    /// What the command said, and everything that was shown.
+    /// Waits for the exit. Returns success, stdout and the terminal output.
     fn end(mut self) -> (bool, String, String) {
         let mut said = String::new();
         self.child.stdout.take().unwrap().read_to_string(&mut said).unwrap();
@@ -189,7 +189,7 @@ fn a_terminal_does_not_show_the_password() {
 }
 
 #[test]
-fn a_slip_or_an_interrupt_changes_nothing() {
+fn password_mismatch_or_interrupt_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("passwords");
     let mut terminal = Terminal::start(&file);

@@ -1,4 +1,4 @@
-//! The metric of the memory that queues take, against what is given out for them: `sessions.max_queue_memory` limits that.
+//! Compares the queue memory metric, which `sessions.max_queue_memory` limits, with actual heap usage.
 
 #[path = "support/heap.rs"]
 mod heap;
@@ -8,13 +8,13 @@ use std::net::{SocketAddr, TcpStream};
 
 use heap::{heap_bytes, start_node};
 
-/// More than 2 to the power of 16: a queue that doubles its room then has nearly twice as much as it needs.
+/// Just above 2^16, where a queue that doubles its capacity wastes the most memory.
 const MESSAGES: usize = 66_000;
 const BATCH: usize = 500;
-/// For whatever else a node does meanwhile.
+/// Allowance for the node's other allocations.
 const REST_BYTES: usize = 2 << 20;
 
-/// Connects with a session that stays, or without one.
+/// Connects with a clean or persistent session.
 fn connect(node: SocketAddr, name: &[u8], is_clean: bool) -> TcpStream {
     let flags = if is_clean { 2 } else { 0 };
     let mut packet =
@@ -25,7 +25,7 @@ fn connect(node: SocketAddr, name: &[u8], is_clean: bool) -> TcpStream {
     client
 }
 
-/// Writes this and reads so many bytes.
+/// Writes `packets` and reads `answer_len` bytes.
 fn exchange(client: &mut TcpStream, packets: &[u8], answer_len: usize) {
     client.write_all(packets).expect("the node reads");
     client.read_exact(&mut vec![0; answer_len]).expect("the node answers");

@@ -21,7 +21,7 @@ fn the_limits_are_documented_with_their_defaults() {
     let mut section = String::new();
     let mut seen = 0;
     for line in described.lines() {
-        // Sections that are not there by themselves are commented out.
+        // Headers of optional sections are commented out.
         let header = line.strip_prefix('#').unwrap_or(line);
         if header.starts_with('[') && header.ends_with(']') {
             section = header.trim_matches(['[', ']']).to_owned();

@@ -1,5 +1,5 @@
-//! What the fuzz targets do with their input. Also compiled into tests/fuzz_smoke, where a stable toolchain
-//! runs it over the corpus; see docs/internals/testing.md.
+//! The bodies of the fuzz targets. Also compiled into tests/fuzz_smoke, which runs them over the corpus on a
+//! stable toolchain; see docs/internals/testing.md.
 
 pub mod connection;
 pub mod packets;

@@ -1,4 +1,5 @@
-//! Any bytes are decoded or refused, and what is decoded means the same after it was encoded again.
+//! Arbitrary bytes are either decoded or rejected, and every decoded packet survives a round trip through the
+//! encoder.
 
 use flockmq::codec::{self, ProtocolVersion, peek};
 
@@ -23,8 +24,8 @@ pub fn v5(input: &[u8]) {
     check(ProtocolVersion::V5, input);
 }
 
-/// The input is taken twice: as packets one after the other until one is refused, and as the body of one packet
-/// whose Remaining Length is right, so that no input is lost to its header.
+/// Uses the input twice: as a sequence of packets, and as the body of one packet with a correct Remaining
+/// Length, so that no input is wasted on an invalid header.
 fn check(version: ProtocolVersion, input: &[u8]) {
     let mut rest = input;
     while let Ok(Some(header)) = peek(rest, 1 << 20) {

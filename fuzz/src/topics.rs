@@ -1,5 +1,5 @@
-//! Topic Names and Topic Filters are taken and refused by the rules of the standard, and the indexes find what a
-//! naive search of everything finds.
+//! Checks that Topic Names and Topic Filters are validated as the standard requires, and that the indexes
+//! agree with a naive linear search.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ mod naive;
 
 use naive::naive;
 
-/// Lines of one input that are looked at: each search compares with everything there is.
+/// Maximum lines used per input, because each search is compared with a full scan.
 const LINES_MAX: usize = 200;
 
 /// Lines of text, each with an operation in front: `f` adds a filter and `F` removes it, `n` adds a name and `N`
@@ -117,7 +117,7 @@ impl Indexes {
             .collect();
         let found: Vec<&str> = self.names.matches(filter).map(|(name, _)| name.as_str()).collect();
         assert_eq!(found, expected, "the names of {filter:?}");
-        // A search that goes on at any name, whether it matches or not.
+        // Resume the search at an arbitrary name, matching or not.
         for (name, _) in self.names.iter().take(8) {
             let found = self.names.matches_from(filter, name).map(|(name, _)| name.as_str());
             let expected = expected.iter().copied().filter(|found| *found >= name.as_str());
@@ -125,7 +125,7 @@ impl Indexes {
         }
     }
 
-    /// Whatever the order was, nothing stays behind.
+    /// Removes all entries and asserts that both indexes are empty.
     fn remove_all(mut self) {
         for filter in self.filters_expected.keys() {
             let filter = TopicFilter::parse(filter).expect("it was taken before");
@@ -139,8 +139,8 @@ impl Indexes {
     }
 }
 
-/// What the types take is what the standard takes (section 4.7, and 4.8.2 for shares), less the limits of this
-/// broker; and what was taken reads back as the same.
+/// Checks that parsing accepts exactly the text that the standard (section 4.7, and 4.8.2 for shares) and
+/// this broker's limits allow, and that parsed values round-trip.
 fn check_parsing(text: &str) {
     assert_eq!(TopicName::parse(text).is_ok(), is_name(text), "{text:?} as a name");
     let filter = TopicFilter::parse(text);

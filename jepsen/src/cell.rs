@@ -1,4 +1,4 @@
-//! A cell: what is done to which nodes under which load, and what must hold. One TOML file each, in `scenarios/`.
+//! A cell is one test scenario: nodes, workload, faults and checks. Each cell is a TOML file in `scenarios/`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,40 +18,41 @@ use crate::workload::Load;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Cell {
-    /// The file's name without its ending.
+    /// The file name without its extension.
     #[serde(skip)]
     pub(crate) name: String,
-    /// For people: what the cell shows.
+    /// A description for readers.
     pub(crate) about: String,
-    /// The promises of FAULTS that it is about.
+    /// The guarantees of FAULTS that the cell tests.
     pub(crate) promises: Vec<String>,
     /// When it runs: "ci", "nightly", "soak".
     pub(crate) tags: Vec<String>,
-    /// What the broker has to have first. Such a cell is listed and not run.
+    /// A broker feature that the cell needs and that does not exist yet. Such a cell is listed but not run.
     pub(crate) awaits: Option<String>,
-    /// How nodes agree: "gossip", or "single" for one node without a cluster.
+    /// The cluster mode: "gossip", or "single" for a standalone node.
     pub(crate) mode: String,
     pub(crate) broker: broker::Kind,
     pub(crate) nodes: Node,
-    /// Whether nodes reach each other through a line that can be bad.
+    /// Whether traffic between nodes goes through the switch, which can degrade it.
     pub(crate) switch: bool,
     /// Whether each node has a disk of its own, whose power can fail.
     pub(crate) disks: bool,
-    /// The memory that each node may have; the system ends one that wants more.
+    /// Memory limit per node. The kernel kills a node that exceeds it.
     pub(crate) memory_mib: Option<u64>,
-    /// How long faults happen.
+    /// Duration of the fault phase.
     pub(crate) seconds: u64,
     /// Pause between two faults.
     pub(crate) pause_ms: [u64; 2],
     pub(crate) load: Load,
     pub(crate) nemesis: Vec<Spec>,
-    /// Several of `nemesis` at the same time.
+    /// Number of faults from `nemesis` that are active at the same time.
     pub(crate) at_once: usize,
     pub(crate) terms: Terms,
     pub(crate) floor: Floor,
-    /// A bug that is put into the broker.
+    /// A seeded bug to enable in the broker.
     pub(crate) bug: Option<String>,
-    /// The checks of which one has to fail: the cell shows that it can see something. Nothing for a cell that must hold.
+    /// For a control: checks of which one must fail, to prove that the harness detects the problem. Empty for
+    /// a cell that must pass.
     pub(crate) must_fail: Vec<String>,
     /// Lines for `[cluster]` of each node.
     pub(crate) cluster_lines: String,
@@ -88,7 +89,7 @@ impl Default for Cell {
     }
 }
 
-/// What has to happen in a run before it says anything.
+/// The minimum activity for a run to be meaningful.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Floor {
@@ -123,8 +124,8 @@ impl Cell {
 }
 
 impl Cell {
-    /// What a run of the cell shows, as far as another cell may show the same: each check, each fault, and what each fault
-    /// means for each promise.
+    /// The cell's coverage, for comparison with other cells: each check, each fault, and each pair of fault
+    /// and guarantee.
     fn shows(&self) -> BTreeSet<String> {
         let checks = self.terms.checks.iter().map(|check| format!("{check} {}", self.load.kind));
         let faults = self.nemesis.iter().flat_map(|spec| {
@@ -136,8 +137,8 @@ impl Cell {
     }
 }
 
-/// The cells in an order in which each shows as much as can be, for its time, that those before it did not. So the first
-/// ones are worth most, however many there is time for.
+/// Orders cells greedily by new coverage per second, so that the most valuable cells run first under any time
+/// budget.
 pub(crate) fn most_telling_first(mut cells: Vec<&Cell>, around: Duration) -> Vec<&Cell> {
     let (mut order, mut shown) = (Vec::new(), BTreeSet::new());
     while !cells.is_empty() {
@@ -145,7 +146,7 @@ pub(crate) fn most_telling_first(mut cells: Vec<&Cell>, around: Duration) -> Vec
             let news = cell.shows().difference(&shown).count() as f64;
             news / (Duration::from_secs(cell.seconds) + around).as_secs_f64()
         };
-        // The first by name of those that are worth the same.
+        // Ties go to the first cell by name.
         let best =
             (0..cells.len()).rev().max_by(|one, other| worth(cells[*one]).total_cmp(&worth(cells[*other])));
         let Some(best) = best else { break };
@@ -180,7 +181,7 @@ mod tests {
     use super::Cell;
 
     #[test]
-    fn what_shows_the_same_again_comes_last() {
+    fn cells_without_new_coverage_come_last() {
         let cell = |name: &str, checks: &[&str], seconds| {
             let mut cell = Cell { name: name.to_owned(), seconds, ..Cell::default() };
             cell.terms.checks = checks.iter().map(|check| (*check).to_owned()).collect();

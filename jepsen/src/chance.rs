@@ -22,7 +22,7 @@ impl Chance {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from 0 up to, without, `end`; 0 when that is 0.
+    /// A number in `0..end`, or 0 if `end` is 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         if end == 0 { 0 } else { (self.next() % end as u64) as usize }
     }
@@ -32,7 +32,7 @@ impl Chance {
         low + self.next() % (high.saturating_sub(low) + 1)
     }
 
-    /// Whether something that happens so often happens now.
+    /// Returns true with the given probability.
     pub(crate) fn happens(&mut self, probability: f64) -> bool {
         let unit = (self.next() >> 11) as f64 / (1_u64 << 53) as f64;
         unit < probability

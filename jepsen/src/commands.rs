@@ -32,26 +32,26 @@ const AROUND: Duration = Duration::from_secs(16);
 /// Time for cells that are run again.
 const AGAIN: Duration = Duration::from_secs(300);
 
-/// What the command line says.
+/// The command-line options.
 #[derive(Clone)]
 struct Options {
     seed: u64,
     seconds: Option<u64>,
     minutes: f64,
     hours: f64,
-    /// Runs at the same time.
+    /// Number of parallel runs.
     jobs: usize,
-    /// How many times the rates of the cells.
+    /// Multiplier for the publish rates of the cells.
     rate: u32,
     out: PathBuf,
     names: Vec<String>,
 }
 
-/// Does what the arguments say. Whether everything was green.
+/// Executes the command line. Returns whether all runs passed.
 pub(crate) fn run(arguments: &[String]) -> Result<bool> {
     let Some((command, rest)) = arguments.split_first() else { bail!("{USAGE}") };
     if command == "idle" {
-        // A process of a crowd.
+        // Internal command: a worker process of a crowd.
         return workload::crowd::idle(rest);
     }
     let home = std::env::var_os("JEPSEN_HOME")
@@ -87,7 +87,7 @@ fn options(arguments: &[String], home: &Path) -> Result<Options> {
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         if argument == "--keep" {
-            // Processes of single runs read it.
+            // Passed on to the processes of single runs.
             options.names.push(argument.clone());
             continue;
         }
@@ -155,11 +155,11 @@ fn several(cells: &[Cell], options: &Options, tag: &str) -> Result<bool> {
         skipped(&format!("{} OF {count} CELLS, which are named above", notes.len()));
     }
     finish(&format!("{tag}, seed {}", options.seed), &done.summaries, &notes, options)?;
-    // A gate is not to fail because its machine is slow. The total says what was not proved.
+    // CI must not fail because the machine is slow. The total reports the invalid runs.
     Ok(if tag == "ci" { done.none_red() } else { done.all_green() })
 }
 
-/// Those that can be run here and now, and why the others cannot.
+/// Returns the cells that can run on this machine, and a reason for each of the others.
 fn runnable(cells: Vec<&Cell>) -> (Vec<&Cell>, Vec<String>) {
     let (mut can, mut notes) = (Vec::new(), Vec::new());
     for cell in cells {
@@ -172,7 +172,7 @@ fn runnable(cells: Vec<&Cell>) -> (Vec<&Cell>, Vec<String>) {
     (can, notes)
 }
 
-/// What came of several runs.
+/// The results of several runs.
 #[derive(Default)]
 struct Done {
     summaries: Vec<Summary>,
@@ -220,7 +220,7 @@ fn side_by_side<'a>(
     done.into_inner().map_err(|_| anyhow!("a run panicked"))
 }
 
-/// Gives cells in which too little happened the machine to themselves: it may have been too slow for them beside others.
+/// Reruns invalid cells one at a time: the machine may have been too slow to run them in parallel.
 fn run_invalid_again(done: &mut Done, cells: &[&Cell], options: &Options) -> Result<()> {
     let (invalid, others): (Vec<Summary>, Vec<Summary>) =
         std::mem::take(&mut done.summaries).into_iter().partition(|it| it.outcome == Outcome::Invalid);
@@ -262,7 +262,7 @@ fn apart(cell: &Cell, seed: u64, options: &Options) -> Result<Summary> {
     let directory = options.out.join(format!("{time}-{}-{seed}", cell.name));
     let mut command = Command::new(std::env::current_exe()?);
     if cell.disks {
-        // Mounts of its own: one that another run's processes had taken along could not be ended.
+        // Use a private mount namespace: a mount inherited by another run's processes could not be released.
         command = Command::new("unshare");
         command.args(["--mount", "--propagation", "private"]).arg(std::env::current_exe()?);
     }
@@ -277,7 +277,7 @@ fn apart(cell: &Cell, seed: u64, options: &Options) -> Result<Summary> {
     let status = command.status()?;
     let mut summary: Summary = match fs::read(directory.join("summary.json")) {
         Ok(summary) => serde_json::from_slice(&summary)?,
-        // It has said why. The other cells can be run all the same.
+        // The child has printed its error. The other cells can still run.
         Err(_) => run::not_run(cell, seed, &directory, format!("could not be run: {status}")),
     };
     if options.rate != 1 {
@@ -289,7 +289,7 @@ fn apart(cell: &Cell, seed: u64, options: &Options) -> Result<Summary> {
     Ok(summary)
 }
 
-/// What nodes stored is of use only where something went wrong.
+/// Deletes the nodes' data directories, which are useful only after a failure.
 fn remove_data(directory: &Path) -> Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

@@ -12,10 +12,10 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::groups;
 use crate::needs;
 
-/// The smallest that mkfs.xfs makes, and a little.
+/// Slightly above the minimum size for mkfs.xfs.
 const BYTES: u64 = 320 << 20;
 
-/// The major number of disks that are files.
+/// The major number of loop devices.
 const LOOP: u32 = 7;
 
 /// A mounted file system. Dropping it unmounts it and removes its file.
@@ -40,15 +40,15 @@ impl Disk {
         run("mount", &["-o".as_ref(), "loop".as_ref(), self.image.as_ref(), self.folder.as_ref()])
     }
 
-    /// From now on nothing reaches the disk any more, and what was not synced is lost.
+    /// Simulates a power failure: further writes fail and unsynced data is lost.
     pub(crate) fn fail_power(&self) -> Result<()> {
         run("xfs_io", &["-x".as_ref(), "-c".as_ref(), "shutdown".as_ref(), self.folder.as_ref()])
     }
 
-    /// The disk as it is found after the power is back. Nothing may have it open.
+    /// Remounts the disk after a power failure. No process may have it open.
     pub(crate) fn return_power(&self) -> Result<()> {
-        // The mounts of a process that was killed go away a moment after it; as long as they are there, so is the old,
-        // dead file system, and it would be mounted again.
+        // A killed process releases its mounts with a delay. Until then, mounting returns the old, shut-down
+        // file system, so retry.
         for _ in 0..200 {
             run("umount", &[self.folder.as_ref()])?;
             self.mount()?;
@@ -60,11 +60,11 @@ impl Disk {
         bail!("{} stays dead", self.folder.display())
     }
 
-    /// The disk takes so many writes in a second, or as many as it can.
+    /// Limits the disk's writes per second. `None` removes the limit.
     pub(crate) fn limit(&self, writes_per_s: Option<u64>) -> Result<()> {
         let device = fs::metadata(&self.folder)?.dev();
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-        // A folder without its mount is on the disk of the machine, which is everybody's.
+        // Without its mount the folder is on the machine's shared disk, which must not be throttled.
         ensure!(major == LOOP, "{} is not mounted", self.folder.display());
         let limit = format!("{major}:{minor} {}", writes_per_s.unwrap_or(0));
         let file = Path::new(groups::HOME).join("blkio/blkio.throttle.write_iops_device");
@@ -76,15 +76,15 @@ impl Disk {
         let mut ballast = File::create(self.folder.join("ballast"))?;
         for size in [1 << 20, 4_096, 1] {
             let bytes = vec![0; size];
-            // Until there is no more room for so much.
+            // Write until a block of this size no longer fits.
             while ballast.write_all(&bytes).is_ok() {}
         }
-        // An error means as well that it is full.
+        // An error here also means that the disk is full.
         let _ = ballast.sync_all();
         Ok(())
     }
 
-    /// Gives it back.
+    /// Frees the space taken by `fill`.
     pub(crate) fn empty(&self) -> Result<()> {
         Ok(fs::remove_file(self.folder.join("ballast"))?)
     }
@@ -92,7 +92,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // The limit would go on for the next one with this number.
+        // The limit would otherwise apply to the next loop device with this number.
         let _ = self.limit(None);
         if run("umount", &[self.folder.as_ref()]).is_ok() {
             let _ = fs::remove_file(&self.image);

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use rustix::process::Pid;
 
-/// Where the kinds of control groups are.
+/// The mount point of the cgroup controllers.
 pub(crate) const HOME: &str = "/sys/fs/cgroup";
 
-/// A control group of one kind. Dropping it lets its processes go and removes it.
+/// A cgroup of one controller. Dropping the group releases its processes and removes it.
 #[derive(Debug)]
 pub(crate) struct Group {
     kind: PathBuf,
@@ -17,7 +17,8 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Makes a group; `kind` is "cpu" or "memory", `limits` are files in it and what they are to say, in this order.
+    /// Creates a group. `kind` is "cpu" or "memory"; `limits` are control files and their values, written in
+    /// order.
     pub(crate) fn new(kind: &str, name: &str, limits: &[(&str, u64)]) -> Result<Self> {
         let kind = Path::new(HOME).join(kind);
         let group = Self { folder: kind.join(format!("jepsen-{name}")), kind };
@@ -28,7 +29,7 @@ impl Group {
         Ok(group)
     }
 
-    /// From now on the limits are those of this process, too.
+    /// Moves a process into the group.
     pub(crate) fn take(&self, pid: Pid) -> Result<()> {
         Ok(fs::write(self.folder.join("cgroup.procs"), pid.as_raw_nonzero().to_string())?)
     }

@@ -1,7 +1,7 @@
-//! What happened in a run, in the order in which it was seen, with the time of one clock. Only ever appended to.
+//! The append-only history of a run, in order of observation and timed by one clock.
 //!
-//! Everything that is checked is checked from this alone: clients write what they ask and what they are told, the nemesis
-//! what it does, the watchers what the nodes say of each other.
+//! The checks use only the history. Clients record their requests and responses, the nemesis records its
+//! faults, and the watchers record the nodes' views of each other.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -41,19 +41,19 @@ impl Message {
     }
 }
 
-/// What a fault does to the way between two nodes, as far as the promises go.
+/// The effect of a fault on the guarantees between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Severity {
-    /// Nothing may be lost, however long it lasts: the nodes still hear of each other.
+    /// No loss is allowed, whatever the duration: the nodes still know that the other is alive.
     Heard,
-    /// What is between the nodes may be lost once it lasts longer than a node waits before it gives a peer up.
+    /// Messages between the nodes may be lost if the fault outlasts the failure detection timeout.
     Severed,
-    /// As `Severed`, but only if some node really gave another one up.
+    /// Like `Severed`, but only if a node actually declared its peer down.
     Slow,
     /// The node's memory is lost at once.
     Dead,
-    /// The node stops in order: what it was sent may be lost, and nothing that it has sent.
+    /// The node stops gracefully. Messages sent to it may be lost; messages sent by it may not.
     Left,
 }
 
@@ -64,22 +64,22 @@ pub(crate) enum What {
     /// A client sends CONNECT.
     /// `clean`: the session begins and ends with the connection.
     Connecting { client: Client, connection: Connection, node: Node, clean: bool },
-    /// Its CONNACK says yes.
+    /// The CONNACK accepted the connection.
     Connected { client: Client, connection: Connection, present: bool },
-    /// No connection, or a CONNACK that says no.
+    /// The connection failed, or the CONNACK refused it.
     Refused { client: Client, connection: Connection, why: String },
     /// The end of a connection as the client sees it. `reason` is that of a DISCONNECT that the node sent.
     Closed { client: Client, connection: Connection, reason: Option<u8>, by_client: bool },
     /// The CONNECT of this connection has a Will.
     Will { connection: Connection, message: Message, topic: Text },
-    /// Somebody else took the client's name, at that time. `reason` is that of the CONNACK, `present` whether there was a session, and
-    /// `came` the number of messages.
+    /// Another user connected with the client's identifier at `asked`. `reason` and `present` are from the
+    /// CONNACK; `came` is the number of messages received.
     Trespass { client: Client, node: Node, asked: Nanos, reason: u8, present: bool, came: u32 },
-    /// A client with a Will ends its connection: with DISCONNECT, or without a word.
+    /// A client with a Will ends its connection, with DISCONNECT if `politely`.
     Leaves { connection: Connection, politely: bool },
     /// SUBSCRIBE is sent.
     Subscribe { client: Client, connection: Connection, filter: Text, qos: u8 },
-    /// SUBACK arrived. `reached` is false unless it said, as one of MQTT 5 can, that every node has been reached.
+    /// SUBACK arrived. `reached` is true only if an MQTT 5 SUBACK confirmed that every node was reached.
     Subscribed { client: Client, connection: Connection, filter: Text, granted: u8, reached: bool },
     /// UNSUBSCRIBE is sent.
     Unsubscribe { client: Client, connection: Connection, filter: Text },
@@ -95,9 +95,9 @@ pub(crate) enum What {
         erases: bool,
         dup: bool,
     },
-    /// PUBACK or PUBCOMP; a reason from 0x80 on means no.
+    /// PUBACK or PUBCOMP. A reason code of 0x80 or more is a refusal.
     Acked { message: Message, reason: u8 },
-    /// Nobody will know any more whether the message was taken.
+    /// The outcome of the publish is indeterminate.
     Unknown { message: Message },
     /// A PUBLISH arrived. `sound` is false when its payload is not what was published.
     Delivered {
@@ -110,13 +110,14 @@ pub(crate) enum What {
         retained: bool,
         sound: bool,
     },
-    /// A client stops to read, for the first time in this connection: what finds no room in its queue is dropped.
+    /// A client stops reading for the first time on this connection. Its queue may overflow.
     Lagging { client: Client, connection: Connection },
-    /// So many of a crowd of clients are connected, and are to be.
+    /// The current and the target number of connected crowd clients.
     Crowd { connected: u64, wanted: u64 },
-    /// What a new subscriber at a node was sent as retained for a topic at the end, if anything.
+    /// The retained message, if any, that a new subscriber at a node received for a topic at the end of the
+    /// run.
     Retained { node: Node, topic: Text, message: Option<Message> },
-    /// A fault begins. `pairs` are the ways (from, to) and `nodes` the nodes that it touches.
+    /// A fault begins. `pairs` are the affected directions (from, to), and `nodes` the affected nodes.
     Fault {
         id: u32,
         kind: String,
@@ -131,32 +132,33 @@ pub(crate) enum What {
     Died { node: Node },
     /// A node's process was started.
     Started { node: Node },
-    /// A node says for the first time of its life that it is ready.
+    /// A node reports ready for the first time since its start.
     Ready { node: Node },
     /// A file of the store of a node that did not run was damaged.
     Damaged { node: Node, detail: String },
     /// A node did not start with its store, and said why.
     ToldDamage { node: Node, why: String },
-    /// What was left of a store has become the node's new one.
+    /// The readable part of a damaged store was imported into a new store.
     Saved { node: Node, saved: String },
-    /// What a node thinks of a peer, when that has changed.
+    /// A node's view of a peer changed.
     View { node: Node, peer: Node, state: String },
-    /// Whether a node thinks that all are live and have the same routes, when that has changed.
+    /// A node's convergence status changed: whether all nodes are live and have the same routes.
     Agrees { node: Node, agrees: bool },
-    /// Copies that a node has dropped since its start, by reason, when that has changed.
+    /// A node's drop counters changed. The counts are per reason, since the node's start.
     Dropped { node: Node, counts: BTreeMap<String, u64> },
-    /// A node found tables that differ from their owners' at the same position, so often since its start.
+    /// A node found a route table that differs from its owner's at the same log position, `count` times since
+    /// its start.
     Alarm { node: Node, count: u64 },
     /// A node's memory, descriptors and threads.
     Resources { node: Node, resident_bytes: u64, descriptors: u64, threads: u64 },
-    /// The faults end and everything is put right: from here on nothing is done to the nodes.
+    /// All faults are healed, and no more follow.
     Calm,
     /// Publishers have stopped and everything that was on its way had time to arrive.
     Drained,
-    /// This program could not go on for so long, or some process waited for a processor for so long of three seconds: the
-    /// machine is too busy to measure times. Only the longest so far is written down.
+    /// The harness stalled for `time`, or processes waited that long for a CPU within three seconds. The
+    /// machine is too busy for exact timing. Recorded only for a new maximum.
     Stalled { time: Nanos },
-    /// Something that a run must not have, which nobody asked for: a node that ended, a process that is another one.
+    /// An unplanned failure, such as a node that exited or was replaced by another process.
     Broken { why: String },
 }
 
@@ -213,7 +215,7 @@ impl History {
     }
 
     fn inner(&self) -> std::sync::MutexGuard<'_, Inner> {
-        // A history is appended to and nothing else, so it is whole whoever panicked.
+        // The history is append-only, so a poisoned lock still holds consistent data.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -221,7 +223,7 @@ impl History {
         self.began.elapsed().as_nanos() as Nanos
     }
 
-    /// The time is taken under the lock, so that times and places of entries have the same order.
+    /// Appends an event. The time is read under the lock, so that events are ordered by time.
     pub(crate) fn note(&self, what: What) -> Nanos {
         let mut inner = self.inner();
         let at = self.now();
@@ -248,12 +250,12 @@ impl History {
         inner.connections
     }
 
-    /// Looks at what there is so far.
+    /// Runs `read` on the events so far.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Log) -> T) -> T {
         read(&self.inner().log)
     }
 
-    /// The history, which is over.
+    /// Takes the finished history.
     pub(crate) fn take(&self) -> Log {
         std::mem::take(&mut self.inner().log)
     }

@@ -1,9 +1,9 @@
-//! `jepsen`: the promises of FlockMQ under fault, with real processes, real clients and real faults, from a seed.
+//! `jepsen`: tests the guarantees of FlockMQ with real processes, clients and faults, driven by a seed.
 //!
-//! A cell (`scenarios/*.toml`) says what is done to which nodes under which load, and which checks must hold. A run writes
-//! down everything in one history (`history`), and the checks (`check`) are plain functions of it. What runs what: `run`
-//! makes a network of namespaces (`net`), starts nodes (`broker`), clients (`workload`, with an MQTT client of their own
-//! in `client`), faults (`nemesis`) and watchers (`watch`), and reports (`report`).
+//! A cell (`scenarios/*.toml`) defines the nodes, workload, faults and checks. A run records all events in
+//! one history (`history`), and the checks (`check`) are pure functions of that history. `run` creates the
+//! network namespaces (`net`), starts nodes (`broker`), clients (`workload`, using the MQTT client in
+//! `client`), faults (`nemesis`) and watchers (`watch`), and writes the report (`report`).
 
 mod broker;
 mod cell;

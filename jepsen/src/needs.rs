@@ -1,4 +1,4 @@
-//! What cells need from the machine, so that one is left out, and named, where it cannot be run.
+//! Prerequisites of cells. A cell that cannot run on this machine is skipped and reported.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use crate::cell::Cell;
 use crate::groups::HOME as GROUPS;
 use crate::nemesis;
 
-/// What is missing for a cell, and what to do about it.
+/// The first missing prerequisite of a cell, with the remedy.
 pub(crate) fn missing(cell: &Cell) -> Option<String> {
     let has = |is: fn(&nemesis::Kind) -> bool| cell.nemesis.iter().any(|spec| is(&spec.kind));
     let has_group = |kind: &str| Path::new(GROUPS).join(kind).join("cgroup.procs").exists();
@@ -42,7 +42,7 @@ pub(crate) fn missing(cell: &Cell) -> Option<String> {
     None
 }
 
-/// Where a program is, also when its folder is not in everybody's path.
+/// Finds a program in the system directories, even those that are not in `PATH`.
 pub(crate) fn program(name: &str) -> Option<PathBuf> {
     let folders = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
     folders.into_iter().map(|folder| Path::new(folder).join(name)).find(|path| path.exists())

@@ -1,4 +1,4 @@
-//! One run of a cell: network, nodes, clients and faults together, and what came of it.
+//! Runs one cell: sets up network, nodes, clients and faults, and summarizes the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -22,25 +22,25 @@ use crate::watch::Watchers;
 use crate::workload::crowd::Crowd;
 use crate::workload::{self, Phase, World};
 
-/// How long nodes may take until all agree, at the beginning and at the end.
+/// Timeout for convergence, at the start and at the end.
 const AGREE_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Load without faults at the beginning.
 const WARM_UP: Duration = Duration::from_secs(2);
 
-/// Nothing arrives any more when nothing has arrived for so long.
+/// Time without traffic after which the final drain is complete.
 const QUIET: u64 = 2 * SECOND;
 
-/// How long that may take.
+/// Timeout for the final drain.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(40);
 
-/// How long a crowd may take to be connected.
+/// Timeout for a crowd to connect.
 const CROWD_PATIENCE: Duration = Duration::from_secs(90);
 
-/// How long looking at the outcome, and closing, may take.
+/// Timeout for the final reads, and for clients to close.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(25);
 
-/// What a run says.
+/// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
@@ -48,11 +48,11 @@ pub(crate) enum Outcome {
     Green,
     /// A promise was broken, or a cell that must fail did not.
     Red,
-    /// Too little happened to say anything.
+    /// The run had too little activity to be meaningful.
     Invalid,
 }
 
-/// What is kept of a run.
+/// The summary of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) cell: String,
@@ -62,7 +62,7 @@ pub(crate) struct Summary {
     pub(crate) seed: u64,
     pub(crate) command: String,
     pub(crate) outcome: Outcome,
-    /// Why it is not green, or what has failed as it must.
+    /// The reasons for an outcome other than green, or the expected failures of a control.
     pub(crate) why: Vec<String>,
     pub(crate) seconds: f64,
     pub(crate) fault_seconds: f64,
@@ -124,7 +124,7 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
     let clients = start_clients(cell, world)?;
     let crowd = Crowd::gather(&history, cell.nodes, cell.load.crowd)?;
     let went = go_through(cell, seed, &history, &network, &mut brokers, &phase);
-    // Whatever happened: everybody closes, and what was seen so far is looked at.
+    // Even after an error, close all clients and check the history so far.
     phase.send_replace(Phase::Over);
     join(clients)?;
     drop((watchers, crowd));
@@ -151,7 +151,7 @@ fn go_through(
     nemesis.run(&mut field, Duration::from_secs(cell.seconds))?;
     history.note(What::Calm);
     wait_crowd(history, brokers)?;
-    // Whether and when they agree is in the history, where a check finds it.
+    // The result is not needed here: a check reads convergence from the history.
     if is_cluster {
         brokers.wait_agreed(AGREE_PATIENCE)?;
     }
@@ -166,7 +166,7 @@ fn go_through(
         wait_looked(history, wanted, brokers)?;
     }
     if brokers.kind() == Kind::Flockmq {
-        // What the watchers see last is what is left when clients are quiet.
+        // Let the watchers take a last sample while the clients are idle.
         std::thread::sleep(Duration::from_millis(1_200));
     }
     brokers.assert_own()
@@ -198,7 +198,8 @@ fn join(clients: JoinHandle<Result<()>>) -> Result<()> {
     }
 }
 
-/// Waits until all of a crowd are connected. Whether they are, and since when, is in the history, where a check finds it.
+/// Waits until the whole crowd is connected. A timeout is no error here: a check reads the result from the
+/// history.
 fn wait_crowd(history: &History, brokers: &mut Brokers) -> Result<()> {
     let deadline = Instant::now() + CROWD_PATIENCE;
     let is_whole = |log: &Log| {
@@ -248,7 +249,7 @@ fn wait_quiet(history: &History, brokers: &mut Brokers) -> Result<()> {
     Ok(())
 }
 
-/// Whether every subscriber with a session that stays is connected, so that what waits for it can come.
+/// Whether every subscriber with a persistent session is connected, so that its queue can drain.
 fn all_connected(log: &Log) -> bool {
     let mut last: BTreeMap<Client, (Connection, bool)> = BTreeMap::new();
     let mut subscribers = BTreeSet::new();
@@ -272,7 +273,7 @@ fn all_connected(log: &Log) -> bool {
     last.iter().filter(|(client, _)| subscribers.contains(client)).all(|(_, (_, is_connected))| *is_connected)
 }
 
-/// Waits until everybody who looks at the outcome has done so.
+/// Waits until all final reads of retained messages are recorded.
 fn wait_looked(history: &History, wanted: usize, brokers: &mut Brokers) -> Result<()> {
     let deadline = Instant::now() + CLOSE_PATIENCE;
     while Instant::now() < deadline {
@@ -334,7 +335,7 @@ fn summarize(cell: &Cell, seed: u64, log: &Log, verdicts: Vec<Verdict>) -> Summa
     }
 }
 
-/// The summary of a run of which nothing came.
+/// The summary of a run that produced no result.
 pub(crate) fn not_run(cell: &Cell, seed: u64, directory: &Path, why: String) -> Summary {
     Summary {
         cell: cell.name.clone(),

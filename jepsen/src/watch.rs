@@ -1,5 +1,5 @@
-//! Who looks at the nodes all the time: what they think of each other, what they have dropped, what they hold, and whether
-//! each is still the process that was started.
+//! Watchers poll the nodes throughout a run: peer states, drop counters, resource use, and whether each node
+//! is still the process that was started.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,16 +11,16 @@ use std::time::{Duration, Instant};
 use crate::broker::{self, Counted, Lives};
 use crate::history::{History, MS, Node, What};
 
-/// Pause between two questions to a node.
+/// Interval for polling a node.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A pause of this program that is longer than meant by so much is written down.
+/// Minimum stall of the harness that is recorded.
 const STALL_MIN: Duration = Duration::from_millis(150);
 
-/// Over so long it is added up how long processes wait for a processor: as long as nodes may take to agree.
+/// Window over which CPU wait time is summed. Equals the time limit for convergence.
 const PRESSURE_OVER: Duration = Duration::from_secs(3);
 
-/// The threads; dropping it ends them.
+/// The watcher threads, stopped on drop.
 #[derive(Debug)]
 pub(crate) struct Watchers {
     over: Arc<AtomicBool>,
@@ -28,7 +28,7 @@ pub(crate) struct Watchers {
 }
 
 impl Watchers {
-    /// One for each node, when nodes can be asked, and one for this program itself.
+    /// Starts one watcher per node if `asks` is set, and one for the harness itself.
     pub(crate) fn start(history: &Arc<History>, lives: &Arc<[Lives]>, asks: bool) -> std::io::Result<Self> {
         let mut watchers = Self { over: Arc::default(), threads: Vec::new() };
         let nodes = if asks { lives.len() } else { 0 };
@@ -55,7 +55,7 @@ impl Drop for Watchers {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // A panic of it was printed.
+            // A panic of the thread has already been printed.
             let _ = thread.join();
         }
     }
@@ -80,7 +80,7 @@ fn watch_here(history: &History, over: &AtomicBool) {
     }
 }
 
-/// For how long, since the machine was started, some process has waited for a processor. 0 where the system does not say.
+/// Total time since boot in which some process waited for a CPU. 0 if the kernel does not report it.
 fn waited() -> Duration {
     let pressure = fs::read_to_string("/proc/pressure/cpu").unwrap_or_default();
     let total = pressure.lines().next().and_then(|some| some.rsplit_once("total=")?.1.parse().ok());
@@ -91,7 +91,7 @@ struct Watcher {
     history: Arc<History>,
     node: Node,
     nodes: usize,
-    /// The life of which the incarnation is known.
+    /// The node's start count, and the incarnation first seen for that start.
     known: Option<(u32, u64)>,
     views: BTreeMap<Node, String>,
     agrees: Option<bool>,
@@ -200,7 +200,7 @@ impl Watcher {
     }
 }
 
-/// How many descriptors a process has.
+/// Number of open file descriptors of a process.
 pub(crate) fn descriptors(pid: u32) -> std::io::Result<u64> {
     Ok(fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64)
 }

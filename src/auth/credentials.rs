@@ -1,9 +1,9 @@
-//! The users that a password file names, and what stands in for those that it does not. Sans-io.
+//! The users of a password file, and decoy verifiers for unknown users. Sans-io.
 //!
-//! One line for each user, `name:SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey`. The name may have colons,
-//! since nothing behind it looks like the scheme. Lines that are empty or begin with `#` are left alone. One
-//! line `:unknown-users:KEY` holds 32 random bytes in Base64: from them come the salts that are shown for names
-//! without credentials, the same ones on every node that has the file and after every change of it.
+//! Each user has one line, `name:SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey`. The name may contain
+//! colons, since nothing after it resembles the scheme. Empty lines and lines that begin with `#` are
+//! ignored. One line `:unknown-users:KEY` holds 32 random bytes in Base64. The salts shown for unknown names
+//! are derived from this key, so they are the same on every node with the file and survive edits to it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,33 +16,33 @@ use sha2::{Digest as _, Sha256};
 use super::user_name::{UserName, UserNameError};
 use super::verifier::{Hash, Pattern, SCHEME, Verifier, VerifierError, decode_hash, hmac};
 
-/// Users of one file.
+/// Most users in one file.
 pub const USERS_MAX: usize = 1_000_000;
 
-/// How the line of the key for unknown users begins.
+/// Prefix of the line that holds the key for unknown users.
 const UNKNOWN_USERS: &str = ":unknown-users:";
 
-/// Who has which password. Shows only how many there are.
+/// The verifiers of all users. `Debug` shows only their number.
 pub struct Credentials {
     users: BTreeMap<UserName, Verifier>,
-    /// Every user's, for stand-ins to be made after.
+    /// The pattern of every user's verifier, for decoys to imitate.
     patterns: Vec<Pattern>,
     unknown_users: Hash,
 }
 
-/// What a client's claim is checked against, whether the user exists or not.
+/// A claimed user name and the verifier to check it against, whether or not the user exists.
 #[derive(Clone)]
 pub(super) struct Claim {
     pub(super) name: UserName,
     pub(super) verifier: Verifier,
-    /// Whether the verifier is the user's; else it only looks so, and nothing proves it.
+    /// Whether the verifier is real. If not, it is a decoy and no proof is accepted.
     pub(super) is_known: bool,
 }
 
-/// What is wrong with a line.
+/// An error in a line of the password file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
-    /// It has no verifier.
+    /// The line has no verifier.
     #[error("expected name:SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey")]
     Form,
     /// The line has a hash as `mosquitto_passwd` writes it.
@@ -50,16 +50,16 @@ pub enum LineError {
         "this looks like a password file of mosquitto: set the passwords in a new file with `flockmq passwd FILE USER`"
     )]
     Mosquitto,
-    /// Its name is none.
+    /// The user name is invalid.
     #[error(transparent)]
     UserName(#[from] UserNameError),
-    /// Its verifier is none.
+    /// The verifier is invalid.
     #[error(transparent)]
     Verifier(#[from] VerifierError),
     /// The user has a line already.
     #[error("the user stands in line {0} already")]
     Again(usize),
-    /// The key for unknown users is none, or there are two.
+    /// The key for unknown users is invalid or repeated.
     #[error("expected one {UNKNOWN_USERS} with 32 bytes in Base64")]
     UnknownUsers,
     /// One user more than [`USERS_MAX`].
@@ -67,7 +67,7 @@ pub enum LineError {
     TooMany,
 }
 
-/// What a line is.
+/// A parsed line of the password file.
 pub(super) enum Line<'a> {
     /// Empty or a comment.
     Blank,
@@ -135,18 +135,19 @@ impl Credentials {
         Ok(Self {
             patterns: users.values().map(|(verifier, _)| verifier.pattern()).collect(),
             users: users.into_iter().map(|(name, (verifier, _))| (name, verifier)).collect(),
-            // A file without the key is a secret, too; only that these salts change with it.
+            // Without a key, derive one from the file, which is also secret. The decoy salts then change with
+            // every edit.
             unknown_users: unknown_users.unwrap_or_else(|| Sha256::digest(text).into()),
         })
     }
 
-    /// How many users have credentials.
+    /// Number of users.
     #[must_use]
     pub fn len(&self) -> usize {
         self.users.len()
     }
 
-    /// Whether nobody has.
+    /// Whether there are no users.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
@@ -157,7 +158,7 @@ impl Credentials {
         UserName::parse(user).is_ok_and(|name| self.users.contains_key(&name))
     }
 
-    /// Users who have other credentials than they had then.
+    /// Users whose credentials differ from those in `earlier`.
     pub(super) fn changed_since(&self, earlier: &Self) -> BTreeSet<String> {
         let is_changed = |(name, verifier): &(&UserName, &Verifier)| {
             earlier.users.get(*name).is_some_and(|it| it != *verifier)
@@ -165,14 +166,15 @@ impl Credentials {
         self.users.iter().filter(is_changed).map(|(name, _)| name.as_str().to_owned()).collect()
     }
 
-    /// What to check a claim against. Costs the same for names that have no credentials.
+    /// Looks up the verifier for a name, or a decoy. Takes the same time for unknown names.
     pub(super) fn claim(&self, name: UserName) -> Claim {
         let stand_in = Verifier::stand_in(&self.unknown_users, name.as_str(), self.pattern(&name));
         let known = self.users.get(&name);
         Claim { verifier: known.cloned().unwrap_or(stand_in), is_known: known.is_some(), name }
     }
 
-    /// The pattern of a user that `name` picks, so that the mixture of rounds and salt lengths tells nothing.
+    /// Picks a real user's pattern by hashing `name`, so that iteration counts and salt lengths do not reveal
+    /// whether a name exists.
     fn pattern(&self, name: &UserName) -> Pattern {
         let hash = hmac(&self.unknown_users, &[b"like 0", name.as_str().as_bytes()]);
         let (first, _) = hash.split_first_chunk().expect("a hash has eight bytes");
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named() {
+    fn password_file_error_reports_the_line() {
         let check = |lines: &[&str], line, expected| {
             let text = lines.join("\n").replace("VERIFIER", VERIFIER);
             assert_eq!(Credentials::parse(&text).unwrap_err(), (line, expected), "{text}");
@@ -241,9 +243,9 @@ mod tests {
         check(&[&key, &key], 2, LineError::UnknownUsers);
     }
 
-    /// The salts of names that do not exist must not tell a restart, another node, or a change of the file.
+    /// Decoy salts must stay the same across restarts, nodes and edits of the file.
     #[test]
-    fn unknown_users_look_the_same_whatever_else_changes() {
+    fn decoy_salts_of_unknown_users_are_stable() {
         let parse = |text: &str| Credentials::parse(text).unwrap();
         let before = parse(&format!("{}\nfin:{VERIFIER}", unknown_users_line(&[9; 32])));
         let after = parse(&format!("{}\nann:{VERIFIER}\nfin:{VERIFIER}", unknown_users_line(&[9; 32])));
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_proves_to_be_an_unknown_user() {
+    fn unknown_user_never_authenticates() {
         let credentials = Credentials::parse("").unwrap();
         assert_eq!(credentials.claim(name("nobody")).settle(true), None);
         assert_eq!(format!("{credentials:?}"), "Credentials { users: 0, .. }");

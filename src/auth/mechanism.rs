@@ -1,10 +1,10 @@
-//! What an enhanced authentication is to the rest: data in, data out, until one side is convinced [MQTT5-4.12].
+//! The interface of enhanced authentication: challenges and responses until success or denial [MQTT5-4.12].
 
 use std::fmt;
 
 use super::user_name::UserName;
 
-/// Random bytes that an exchange gets for whatever must never repeat.
+/// Number of random bytes that an exchange gets for its nonces.
 pub const RANDOM_BYTES: usize = 24;
 
 /// One Authentication Method.
@@ -16,30 +16,31 @@ pub trait Mechanism: Send + Sync + fmt::Debug {
     fn start(&self, random: [u8; RANDOM_BYTES]) -> Box<dyn Exchange>;
 }
 
-/// One authentication under way. Takes any bytes without a panic; holds little, and nothing grows with time.
+/// An authentication in progress. Must accept any bytes without panicking, and keep its state small and
+/// bounded.
 pub trait Exchange: Send {
     /// Takes the client's Authentication Data, empty when the packet had none. After [`Step::Done`] and
     /// [`Step::Denied`] every further step is denied.
     fn step(&mut self, data: &[u8]) -> Step;
 }
 
-/// What follows from the client's data.
+/// The result of one authentication step.
 #[derive(PartialEq, Eq)]
 pub enum Step {
     /// Send this data and wait for the answer.
     Continue(Vec<u8>),
-    /// The client is who it says.
+    /// The client is authenticated.
     Done {
         /// The last data for the client; may be empty.
         data: Vec<u8>,
-        /// Who it is.
+        /// The authenticated user.
         user: UserName,
     },
-    /// It is not, or its data makes no sense. Which of the two is nobody's business.
+    /// The proof is wrong or the data is malformed. The two are deliberately indistinguishable.
     Denied,
 }
 
-/// Without the data: it must not end in a log.
+/// Omits the data, which must not appear in logs.
 impl fmt::Debug for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,6 +1,6 @@
-//! Who may connect, and what each client may do: user names with passwords, and authentications in several steps,
-//! against one file of credentials; rules for publishing and subscribing. Nothing here waits or knows a packet; the
-//! broker carries data in and out.
+//! Authentication and authorization: passwords and enhanced authentication against one credentials file, and
+//! access rules for publishing and subscribing. This module neither waits nor handles packets; the broker
+//! passes data in and out.
 
 mod credentials;
 mod mechanism;
@@ -35,13 +35,13 @@ use credentials::Claim;
 /// Settings of authentication and authorization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Whether clients without credentials are taken.
+    /// Whether clients without credentials are accepted.
     pub allow_anonymous: bool,
     /// The file with the users' credentials, read once at the start.
     pub password_file: Option<PathBuf>,
-    /// Whether a session belongs to the user as whom its client has proven itself.
+    /// Whether a session is bound to the user that its client authenticated as.
     pub binds_sessions: bool,
-    /// What clients may do that were taken.
+    /// Access rules for connected clients.
     pub rules: RulesSettings,
 }
 
@@ -59,29 +59,29 @@ impl Default for Settings {
 /// Why a client is turned away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// Its credentials prove nothing here.
+    /// The credentials are invalid.
     BadCredentials,
-    /// It brought none, and anonymous clients are not taken.
+    /// The client sent no credentials, and anonymous clients are not allowed.
     Anonymous,
     /// There is no such Authentication Method here.
     UnknownMethod,
 }
 
-/// What a CONNECT says about its sender.
+/// The credentials in a CONNECT.
 #[derive(Clone, Copy, Default)]
 pub struct Presented<'a> {
     /// The User Name.
     pub user_name: Option<&'a str>,
     /// The Password.
     pub password: Option<&'a [u8]>,
-    /// The Authentication Method. With one, name and password do not count.
+    /// The Authentication Method. If present, User Name and Password are ignored.
     pub method: Option<&'a str>,
 }
 
-/// How a client that was not turned away at once is to be proven.
+/// The way to authenticate a client that was not refused outright.
 #[derive(Debug)]
 pub enum Proof {
-    /// Not at all: it enters without a name.
+    /// No authentication: the client is anonymous.
     Anonymous,
     /// By its password.
     Password(PasswordCheck),
@@ -109,7 +109,7 @@ impl Authenticator {
         Ok(Self { binds_sessions: settings.binds_sessions, ..authenticator })
     }
 
-    /// With credentials from elsewhere.
+    /// Creates an authenticator from credentials that are already loaded.
     #[must_use]
     pub fn with_credentials(allow_anonymous: bool, credentials: Option<Credentials>) -> Self {
         let credentials = credentials.map(Arc::new);
@@ -117,19 +117,19 @@ impl Authenticator {
         Self { allow_anonymous, credentials, binds_sessions: true, mechanisms: scram.into_iter().collect() }
     }
 
-    /// How many users have credentials; `None` without a source of them.
+    /// Number of users; `None` without a source of credentials.
     #[must_use]
     pub fn users(&self) -> Option<usize> {
         self.credentials.as_ref().map(|credentials| credentials.len())
     }
 
-    /// Whether clients without credentials are taken.
+    /// Whether clients without credentials are accepted.
     #[must_use]
     pub fn takes_anonymous(&self) -> bool {
         self.allow_anonymous
     }
 
-    /// Whether somebody who has proven to be `user`, or nobody, may still be here.
+    /// Whether a client authenticated as `user`, or an anonymous one for `None`, may stay connected.
     #[must_use]
     pub fn knows(&self, user: Option<&str>) -> bool {
         match (user, &self.credentials) {
@@ -138,20 +138,22 @@ impl Authenticator {
         }
     }
 
-    /// Users whose credentials have changed since: who is connected has proven to have the earlier ones.
+    /// Users whose credentials differ from `earlier`. Their connected clients authenticated with the old
+    /// ones.
     #[must_use]
     pub fn changed_since(&self, earlier: &Self) -> BTreeSet<String> {
         let both = self.credentials.as_ref().zip(earlier.credentials.as_ref());
         both.map_or_else(BTreeSet::new, |(now, earlier)| now.changed_since(earlier))
     }
 
-    /// Whether users can be told apart, and have sessions of their own.
+    /// Whether sessions are bound to users, which requires a source of credentials.
     #[must_use]
     pub fn binds_sessions(&self) -> bool {
         self.binds_sessions && self.credentials.is_some()
     }
 
-    /// Whether the sessions of this user are for nobody else. One without credentials could not come back to them.
+    /// Whether this user's sessions are closed to other users. False for a user without credentials, who
+    /// could never resume them.
     #[must_use]
     pub fn binds_sessions_of(&self, user: &str) -> bool {
         self.binds_sessions && self.credentials.as_ref().is_some_and(|credentials| credentials.has(user))
@@ -163,11 +165,11 @@ impl Authenticator {
         self.mechanisms.iter().find(|mechanism| mechanism.name() == method)
     }
 
-    /// Begins to decide. Takes no time; the proof may.
+    /// Starts authenticating a client. Returns at once; checking the returned proof may be slow.
     ///
     /// # Errors
-    /// Why the client is refused. Without a source of credentials nobody can be told apart, so
-    /// credentials are neither checked nor a way past `allow_anonymous = false`.
+    /// The reason for refusing the client. Without a source of credentials, presented credentials are not
+    /// checked and do not bypass `allow_anonymous = false`.
     pub fn begin(&self, presented: &Presented<'_>) -> Result<Proof, Denied> {
         if let Some(method) = presented.method {
             return self.mechanism(method).cloned().map(Proof::Exchange).ok_or(Denied::UnknownMethod);
@@ -202,14 +204,14 @@ pub struct PasswordCheck {
 }
 
 impl PasswordCheck {
-    /// The user whom the client has named.
+    /// The user that the client claims to be.
     #[must_use]
     pub fn user(&self) -> &UserName {
         &self.claim.name
     }
 
-    /// Whose password it is, or `None` when it is not that of the user who was named. Keeps a thread busy for
-    /// milliseconds on purpose, just as long for users that do not exist.
+    /// Returns the user if the password is correct. Deliberately occupies a thread for milliseconds, equally
+    /// long for unknown users.
     #[must_use]
     pub fn run(self) -> Option<UserName> {
         let is_proven = self.claim.verifier.matches_password(&self.password);
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn without_anonymous_access_nobody_enters_unproven() {
+    fn allow_anonymous_false_refuses_unauthenticated_clients() {
         let check = |allow_anonymous, user_name, expected| {
             let authenticator = Authenticator::with_credentials(allow_anonymous, None);
             let proof = authenticator.begin(&presented(user_name, None));
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn with_credentials_a_name_must_be_proven() {
+    fn user_name_requires_the_correct_password() {
         let password = Password::parse(b"feather").unwrap();
         let fin = Verifier::new(&password, &[1; SALT_BYTES], 4_096.try_into().unwrap());
         let text = format!("fin:{}", fin.text());
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_method_is_known_only_with_a_source() {
+    fn authentication_method_requires_a_credentials_source() {
         let check = |credentials: Option<&str>, method, is_known| {
             let credentials = credentials.map(|text| Credentials::parse(text).unwrap());
             let authenticator = Authenticator::with_credentials(true, credentials);
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn no_password_shows() {
+    fn debug_output_hides_the_password() {
         let credentials = Credentials::parse("").unwrap();
         let authenticator = Authenticator::with_credentials(false, Some(credentials));
         let proof = authenticator.begin(&presented(Some("fin"), Some(b"feather"))).unwrap();

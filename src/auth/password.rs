@@ -1,8 +1,8 @@
-//! The password: what only its user knows.
+//! A validated password.
 
 use std::fmt;
 
-/// Bytes of a password. Longer ones are refused before any work is done for them.
+/// Longest password in bytes. Longer ones are refused before any hashing.
 pub const PASSWORD_BYTES_MAX: usize = 1_024;
 
 /// A password as the UTF-8 bytes that are typed or sent: nothing is normalised (SASLprep is not applied). Shows
@@ -10,7 +10,7 @@ pub const PASSWORD_BYTES_MAX: usize = 1_024;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(Box<str>);
 
-/// Why bytes are no password here.
+/// The reason a password is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
     /// Zero bytes long.
@@ -22,7 +22,7 @@ pub enum PasswordError {
     /// Not UTF-8.
     #[error("the password is not UTF-8")]
     NotText,
-    /// A control character. To the hash behind, zero bytes at the end would not even count.
+    /// Contains a control character. The hash would ignore trailing zero bytes.
     #[error("the password has a control character")]
     Control,
 }

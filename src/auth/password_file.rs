@@ -8,7 +8,7 @@ use super::credentials::{Credentials, Line, LineError, unknown_users_line, user_
 use super::user_name::UserName;
 use super::verifier::Verifier;
 
-/// Bytes of a password file: a million users fit, and more is the wrong file.
+/// Largest password file in bytes. A million users fit; anything larger is the wrong file.
 const FILE_BYTES_MAX: u64 = 512 << 20;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -16,28 +16,28 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// Write permission of the group and of all others.
 #[cfg(unix)]
 const OTHERS_WRITE: u32 = 0o022;
-/// Nobody but the owner.
+/// Read and write permission for the owner only.
 #[cfg(unix)]
 const OWNER_ONLY: u32 = 0o600;
 
 /// Why a password file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PasswordFileError {
-    /// The system refused.
+    /// A file system operation failed.
     #[error("cannot {verb} the password file {path}: {error}", path = .path.display())]
     Io {
-        /// What was tried.
+        /// The attempted operation.
         verb: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
-    /// It is a directory or a device.
+    /// The path is a directory or a device.
     #[error("the password file {path} is not a regular file", path = .0.display())]
     NotAFile(PathBuf),
-    /// Somebody else could add a user.
+    /// The file is writable by others, who could add a user.
     #[error(
         "others than its owner may write the password file {path} (mode {mode:o}): chmod go-w {path}",
         path = .path.display()
@@ -48,7 +48,7 @@ pub enum PasswordFileError {
         /// Its permission bits.
         mode: u32,
     },
-    /// It is larger than any password file.
+    /// The file exceeds the size limit.
     #[error("the password file {path} has {bytes} bytes, the limit is {FILE_BYTES_MAX}", path = .path.display())]
     TooLarge {
         /// The file.
@@ -63,11 +63,11 @@ pub enum PasswordFileError {
         path: PathBuf,
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong with it.
+        /// The error in that line.
         #[source]
         error: LineError,
     },
-    /// It is being changed, or a change did not come to its end.
+    /// Another edit is in progress, or an earlier one was interrupted.
     #[error("{path} exists: another change is under way; if not, remove it", path = .0.display())]
     Locked(PathBuf),
 }
@@ -88,7 +88,8 @@ fn parse(path: &Path, text: &str) -> Result<Credentials, PasswordFileError> {
     })
 }
 
-/// Refuses what is no regular file before it is opened: a pipe would wait for somebody who writes to it.
+/// Rejects anything but a regular file before opening it, since opening a pipe would block until it has a
+/// writer.
 fn check_kind(path: &Path) -> Result<(), PasswordFileError> {
     match fs::metadata(path) {
         Ok(metadata) if !metadata.is_file() => Err(PasswordFileError::NotAFile(path.to_owned())),
@@ -97,7 +98,7 @@ fn check_kind(path: &Path) -> Result<(), PasswordFileError> {
     }
 }
 
-/// Reads the file if it is one that can be trusted.
+/// Reads the file after checking its type, permissions and size.
 fn read(path: &Path, mut file: File) -> Result<(String, Metadata), PasswordFileError> {
     let metadata = file.metadata().map_err(|error| io_error("read", path, error))?;
     if !metadata.is_file() {
@@ -110,14 +111,14 @@ fn read(path: &Path, mut file: File) -> Result<(String, Metadata), PasswordFileE
     }
     let mut text = String::new();
     file.read_to_string(&mut text).map_err(|error| io_error("read", path, error))?;
-    // Some editors write a mark in front.
+    // Some editors write a byte order mark.
     if text.starts_with(BYTE_ORDER_MARK) {
         text.drain(..BYTE_ORDER_MARK.len_utf8());
     }
     Ok((tidy(&text), metadata))
 }
 
-/// Neither line ends of any system nor spaces before them mean anything.
+/// Normalizes line endings and strips trailing whitespace.
 fn tidy(text: &str) -> String {
     let is_old = !text.contains('\n');
     let lines = text.split(|c| c == '\n' || is_old && c == '\r');
@@ -145,18 +146,18 @@ fn check_mode(_: &Path, _: &Metadata) -> Result<(), PasswordFileError> {
 pub struct PasswordFile {
     path: PathBuf,
     lines: Vec<String>,
-    /// Of the file that is replaced; `None` for a new one.
+    /// Metadata of the file being replaced; `None` for a new file.
     replaced: Option<Metadata>,
     new: NewFile,
 }
 
 impl PasswordFile {
-    /// Opens the file, or begins a new one. `random` becomes a new file's key for unknown users.
+    /// Opens the file for editing, or starts a new one. `random` becomes a new file's key for unknown users.
     ///
     /// # Errors
-    /// When the file is there and a node would not take it, or is being changed.
+    /// The file exists but a node would reject it, or another edit is in progress.
     pub fn open(path: &Path, random: [u8; 32]) -> Result<Self, PasswordFileError> {
-        // A link stays one: what it points to is replaced.
+        // Preserve a symbolic link by replacing its target.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let new = NewFile::create(&path)?;
         check_kind(&path)?;
@@ -191,11 +192,11 @@ impl PasswordFile {
         self.lines.len() != before
     }
 
-    /// Replaces the file in one step: whoever reads it sees all of the old one or all of the new one. A new file
-    /// is for its owner alone; an old one keeps its owner, group and mode.
+    /// Replaces the file atomically. A new file is accessible only to its owner; an existing one keeps its
+    /// owner, group and mode.
     ///
     /// # Errors
-    /// When it cannot be written; the old file stands then.
+    /// The file cannot be written; the old one stays in place.
     pub fn save(self) -> Result<(), PasswordFileError> {
         let mut text = self.lines.join("\n");
         text.push('\n');
@@ -209,13 +210,13 @@ fn is_line_of(line: &str, name: &UserName) -> bool {
     matches!(Line::parse(line), Ok(Line::User(of, _)) if of == name.as_str())
 }
 
-/// The file that takes the place of the old one. That it exists keeps others from changing the old one; it goes
-/// when it is not needed.
+/// The temporary file that will replace the old one. Its existence locks out other edits. Removed on drop
+/// unless renamed.
 #[derive(Debug)]
 struct NewFile {
     file: File,
     path: PathBuf,
-    /// It has taken the place, so what stands at `path` now is somebody else's.
+    /// The file was renamed, so any file now at `path` belongs to another edit.
     is_renamed: bool,
 }
 
@@ -249,7 +250,7 @@ impl NewFile {
         File::open(directory)?.sync_all()
     }
 
-    /// Gives the file the owner, the group and the mode of the old one, so that whoever could read it still can.
+    /// Copies the old file's owner, group and mode, so that access rights are unchanged.
     #[cfg(unix)]
     fn resemble(&self, old: &Metadata) -> io::Result<()> {
         use std::os::unix::fs::{MetadataExt as _, fchown};
@@ -269,7 +270,7 @@ impl NewFile {
 impl Drop for NewFile {
     fn drop(&mut self) {
         if !self.is_renamed {
-            // What stays behind is named in the error that the next change gets.
+            // If this fails, the next edit's error names the leftover file.
             _ = fs::remove_file(&self.path);
         }
     }
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_editors_save_it() {
+    fn password_file_accepts_any_line_ending() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("passwords");
         set(&path, "fin", "feather");
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn users_come_change_and_go() {
+    fn password_file_users_are_added_changed_and_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("passwords");
         assert!(set(&path, "fin", "feather"));
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_changed_stays_as_it_is() {
+    fn password_file_edit_preserves_comments_mode_and_symlink() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("passwords");
         let line = |user| user_line(&name(user), &verifier("x"));
@@ -423,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn two_changes_at_once_do_not_lose_one() {
+    fn concurrent_password_file_edit_is_locked_out() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("passwords");
         let mut first = PasswordFile::open(&path, [3; 32]).unwrap();

@@ -1,7 +1,8 @@
-//! Who may publish and subscribe to what: `[[auth.rule]]`. Sans-io.
+//! Access rules for publishing and subscribing: `[[auth.rule]]`. Sans-io.
 //!
-//! The first rule that fits decides. A subscription is allowed by a rule that covers all of its filter, and refused by
-//! one that covers any topic of it: so what is allowed never brings a message that an earlier rule refuses.
+//! The first matching rule decides. An allow rule matches a subscription if it covers the whole filter, and a
+//! deny rule if it covers any of its topics. An allowed subscription therefore never delivers a message that
+//! an earlier rule denies.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -13,22 +14,22 @@ use super::scope::{Names, Overlap, Scope, ScopeError};
 use crate::session::ClientId;
 use crate::topic::{TopicFilter, TopicRef};
 
-/// Rules of one node.
+/// Most rules on one node.
 pub const RULES_MAX: usize = 1_000;
 
-/// What a rule says to what it fits.
+/// The effect of a matching rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
-    /// It may be done.
+    /// The action is allowed.
     Allow,
-    /// It may not.
+    /// The action is denied.
     Deny,
 }
 
-/// What a rule is for.
+/// The kind of action that a rule applies to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Action {
-    /// Both.
+    /// Publishing and subscribing.
     #[default]
     All,
     /// PUBLISH, and the Will of a CONNECT.
@@ -37,38 +38,38 @@ pub enum Action {
     Subscribe,
 }
 
-/// One rule: whom it is for, what for, and what it says. An empty list leaves nobody and nothing out.
+/// One access rule: the clients and actions it matches, and its effect. An empty list matches everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSettings {
-    /// What it says.
+    /// The rule's effect.
     pub permission: Permission,
-    /// What it is for.
+    /// The kind of action that the rule applies to.
     pub action: Action,
-    /// User Names that a client has to have proven one of.
+    /// Patterns for the authenticated User Name.
     pub users: Vec<NamePattern>,
     /// Client Identifiers.
     pub client_ids: Vec<NamePattern>,
-    /// Where clients come from.
+    /// Client networks.
     pub addresses: Vec<IpNet>,
     /// Topics.
     pub topics: Vec<Scope>,
     /// Topic Filters that are compared as text.
     pub topics_eq: Vec<Scope>,
-    /// At which QoS it is published, or asked for.
+    /// QoS levels of the publish or the requested subscription.
     pub qos: Vec<u8>,
     /// Whether the message is to be retained.
     pub retain: Option<bool>,
 }
 
 impl RuleSettings {
-    /// The words for what a rule says.
+    /// The configuration names of the permissions.
     pub const PERMISSIONS: &[(&'static str, Permission)] =
         &[("allow", Permission::Allow), ("deny", Permission::Deny)];
-    /// The words for what a rule is for.
+    /// The configuration names of the actions.
     pub const ACTIONS: &[(&'static str, Action)] =
         &[("all", Action::All), ("publish", Action::Publish), ("subscribe", Action::Subscribe)];
 
-    /// One that fits everything.
+    /// Creates a rule that matches everything.
     #[must_use]
     pub fn new(permission: Permission) -> Self {
         Self {
@@ -84,23 +85,23 @@ impl RuleSettings {
         }
     }
 
-    /// Reads a User Name or Client Identifier.
+    /// Parses a pattern for User Names or Client Identifiers.
     ///
     /// # Errors
-    /// It is empty.
+    /// The pattern is empty.
     pub fn name(text: &str) -> Result<NamePattern, NamePatternError> {
         NamePattern::parse(text)
     }
 
-    /// Reads a topic.
+    /// Parses a rule's topic.
     ///
     /// # Errors
-    /// It can be a Topic Filter for no client.
+    /// The text is not a valid Topic Filter for any client.
     pub fn topic(text: &str) -> Result<Scope, ScopeError> {
         Scope::parse(text)
     }
 
-    /// Whether it is for publishing alone: only there a message is retained.
+    /// Whether the rule applies only to publishing, the only action with a RETAIN flag.
     #[must_use]
     pub fn is_for_publishing(&self) -> bool {
         self.action == Action::Publish
@@ -108,14 +109,14 @@ impl RuleSettings {
 
     fn is_for(&self, client: &Names, address: Option<IpAddr>) -> bool {
         let is_near = || {
-            // An IPv4 client of an IPv6 listener is meant by its IPv4 address.
+            // Match an IPv4 client of an IPv6 listener by its IPv4 address.
             let address = address.map(|address| address.to_canonical());
             address.is_some_and(|address| self.addresses.iter().any(|network| network.contains(&address)))
         };
         self.is_for_name(client) && (self.addresses.is_empty() || is_near())
     }
 
-    /// Whether it is for the client, wherever that is.
+    /// Whether the rule matches the client's names, ignoring its address.
     fn is_for_name(&self, client: &Names) -> bool {
         let any = |patterns: &[NamePattern], name: Option<&str>| {
             patterns.is_empty() || name.is_some_and(|name| patterns.iter().any(|it| it.matches(name)))
@@ -123,8 +124,8 @@ impl RuleSettings {
         any(&self.users, client.user()) && any(&self.client_ids, Some(client.client_id()))
     }
 
-    /// Whether it decides about a subscription that may bring less than it asks for: an allowed part is enough, and only a rule
-    /// for all of it refuses it.
+    /// Whether the rule decides on a subscription that may be granted in part. An allow rule needs only to
+    /// overlap the filter; a deny rule must cover all of it.
     fn touches(&self, client: &Names, act: &Act<'_>) -> bool {
         let decides = |overlap| match self.permission {
             Permission::Allow => overlap != Overlap::Nothing,
@@ -137,7 +138,7 @@ impl RuleSettings {
                 || self.topics_eq.iter().any(|topic| decides(topic.is_same(act.topic, client))))
     }
 
-    /// Whether it decides about an act on `topic`, which is a Topic Name or a Topic Filter.
+    /// Whether the rule matches an action on `topic`, which is a Topic Name or a Topic Filter.
     fn fits(&self, client: &Names, act: &Act<'_>) -> bool {
         let is_meant = match act.retain {
             Some(retain) => {
@@ -160,12 +161,12 @@ impl RuleSettings {
     }
 }
 
-/// What a client wants to do.
+/// An action that a client requests.
 struct Act<'a> {
     topic: &'a str,
-    /// `None` for any: whatever would be allowed at one QoS is.
+    /// With `None`, the action is allowed if any QoS would be.
     qos: Option<u8>,
-    /// The RETAIN flag of what is published; `None` for a subscription.
+    /// The RETAIN flag of a publish; `None` for a subscription.
     retain: Option<bool>,
 }
 
@@ -183,14 +184,14 @@ pub enum WideSubscription {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RulesSettings {
     rules: Vec<RuleSettings>,
-    /// What holds when no rule fits; when nobody has said it, "deny" as soon as there is a rule.
+    /// The permission when no rule matches. If unset, "deny" as soon as any rule exists.
     pub no_match: Option<Permission>,
     /// The answer to a subscription that is wider than they allow.
     pub wide: WideSubscription,
 }
 
 impl RulesSettings {
-    /// The words for it.
+    /// The configuration names of the values of `wide`.
     pub const WIDE: &[(&'static str, WideSubscription)] =
         &[("exact", WideSubscription::Refused), ("filter", WideSubscription::Filtered)];
 
@@ -206,7 +207,7 @@ impl RulesSettings {
         Ok(())
     }
 
-    /// Whether anybody can be refused anything.
+    /// Whether every action is allowed for every client.
     fn is_open(&self) -> bool {
         self.rules.is_empty() && self.no_match != Some(Permission::Deny)
     }
@@ -217,19 +218,20 @@ impl RulesSettings {
 pub struct Authorizer(Option<Arc<RulesSettings>>);
 
 impl Authorizer {
-    /// By these rules.
+    /// Creates an authorizer with these rules.
     #[must_use]
     pub fn new(rules: RulesSettings) -> Self {
         Self((!rules.is_open()).then(|| Arc::new(rules)))
     }
 
-    /// Whether anything has to be asked at all.
+    /// Whether authorization checks are needed at all.
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// What a client may do that has proven to be `user` and comes from `address`; `None` when it may do everything.
+    /// The rights of a client authenticated as `user` and connecting from `address`; `None` if it is
+    /// unrestricted.
     #[must_use]
     pub fn rights(
         &self,
@@ -240,7 +242,7 @@ impl Authorizer {
         self.rights_by(client_id, user, |rule, client| rule.is_for(client, address))
     }
 
-    /// The same for a client that has gone. Nobody has noted its address, so it has the rights of every network.
+    /// The rights of an offline client. Its address was not recorded, so it gets the rights of every network.
     #[must_use]
     pub fn rights_from_anywhere(&self, client_id: &ClientId, user: Option<&Arc<str>>) -> Option<Rights> {
         self.rights_by(client_id, user, |rule, client| {
@@ -262,32 +264,32 @@ impl Authorizer {
     }
 }
 
-/// What one client may do: the rules that are for it, found once.
+/// One client's rights: the rules that apply to it, selected once.
 #[derive(Clone, Debug)]
 pub struct Rights {
     rules: Arc<RulesSettings>,
     client: Names,
-    /// Their numbers.
+    /// Indexes of those rules.
     own: Box<[u16]>,
 }
 
-/// The same client, and the same rules for it.
+/// Rights are equal if they have the same client and the same rules.
 impl PartialEq for Rights {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.rules, &other.rules) && self.client == other.client && self.own == other.own
     }
 }
 
-/// What the rules say to one act, and which of them.
+/// The decision on one action, and the rule that made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whether it may be done.
+    /// Whether the action is allowed.
     pub is_allowed: bool,
-    /// The number of the rule, from 0; `None` when none fits.
+    /// The rule's zero-based index; `None` if no rule matched.
     pub rule: Option<u16>,
 }
 
-/// As the key that decided.
+/// Displays the configuration key that decided.
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.rule {
@@ -304,13 +306,13 @@ impl Rights {
         self.judge(&Act { topic: topic.as_str(), qos: Some(qos), retain: Some(retain) })
     }
 
-    /// Whether the client may subscribe to the filter, whatever stands in front of it, at this QoS.
+    /// Whether the client may subscribe to the filter at this QoS, regardless of a prefix such as `$share`.
     #[must_use]
     pub fn to_subscribe(&self, filter: &TopicFilter, qos: u8) -> Verdict {
         self.judge(&Act { topic: filter.as_str(), qos: Some(qos), retain: None })
     }
 
-    /// The same for a subscription that may be granted in part: one allowed topic of it is enough.
+    /// Whether a subscription may be granted in part, which requires just one allowed topic.
     #[must_use]
     pub fn to_subscribe_in_part(&self, filter: &TopicFilter) -> Verdict {
         let whole = Act { topic: filter.as_str(), qos: None, retain: None };
@@ -321,7 +323,7 @@ impl Rights {
         self.verdict(self.own.iter().find(decides).copied())
     }
 
-    /// Whether messages have to be asked about one by one, because a subscription may be wider than the rules.
+    /// Whether each delivery must be authorized, because a subscription may be wider than the rules allow.
     #[must_use]
     pub fn filters_messages(&self) -> bool {
         self.rules.wide == WideSubscription::Filtered
@@ -338,7 +340,7 @@ impl Rights {
         self.verdict(self.own.iter().find(fits).copied())
     }
 
-    /// The word of this rule, or the one for when none fits.
+    /// The verdict of this rule, or the default verdict if none matched.
     fn verdict(&self, rule: Option<u16>) -> Verdict {
         match rule {
             Some(number) => {
@@ -356,14 +358,14 @@ impl Rights {
     }
 }
 
-/// A name, or many: `*` stands for any text.
+/// A name pattern in which `*` matches any text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamePattern(Box<str>);
 
-/// Why a text is no pattern for names.
+/// The reason a name pattern is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NamePatternError {
-    /// Nobody is called that.
+    /// The pattern is empty.
     #[error("nobody has an empty name")]
     Empty,
 }

@@ -1,4 +1,4 @@
-//! The topics that a rule is for: a Topic Filter in which `%c` and `%u` stand for the client. Sans-io.
+//! The topics that a rule covers: a Topic Filter with the placeholders `%c` and `%u`. Sans-io.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::topic::{FilterError, TopicFilter};
 
 const CLIENT_ID: &str = "%c";
 const USER_NAME: &str = "%u";
-/// Rules see the topic behind it.
+/// The prefix of delayed publishes. Rules see the topic without it.
 const DELAYED: &str = "$delayed/";
 
 /// A Topic Filter with `%c` or `${clientid}`, the Client Identifier, and `%u` or `${username}`, the User Name, anywhere in its levels.
@@ -24,7 +24,7 @@ enum Level {
     Any,
     /// `#`
     Rest,
-    /// A text with the client's names in it.
+    /// A level that contains placeholders.
     Made(Box<[Part]>),
 }
 
@@ -35,23 +35,23 @@ enum Part {
     UserName,
 }
 
-/// Why a text is no scope.
+/// The reason a scope is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeError {
-    /// With names in the place of `%c` and `%u` it is no Topic Filter.
+    /// The text is not a valid Topic Filter once `%c` and `%u` are substituted.
     #[error(transparent)]
     Filter(#[from] FilterError),
-    /// It would never match.
+    /// The text begins with `$delayed/`, so it would never match.
     #[error("rules see the topic without $delayed/ and the seconds: leave them out")]
     Delayed,
 }
 
-/// What a client is called.
+/// A client's Client Identifier and User Name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Names {
     client_id: ClientId,
     user: Option<Arc<str>>,
-    /// Whether each can stand in a topic without changing what stands around it.
+    /// Whether each name is free of `/`, `+` and `#`, and so safe to substitute into a topic.
     is_id_plain: bool,
     is_user_plain: bool,
 }
@@ -72,7 +72,7 @@ impl Names {
         self.user.as_deref()
     }
 
-    /// The name that stands for a part; `None` when it cannot stand there.
+    /// The text to substitute for a part; `None` if the name is missing or unsafe at that position.
     fn fill<'a>(&'a self, part: &'a Part, is_first: bool) -> Option<&'a str> {
         let (name, is_plain) = match part {
             Part::Text(text) => return Some(text),
@@ -83,33 +83,34 @@ impl Names {
     }
 }
 
-/// What a filter has in common with a scope.
+/// The overlap between a filter and a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overlap {
     /// Every topic that it matches is in the scope.
     Whole,
-    /// Some topics that it matches are in the scope, or nobody can say: the client has a name with `/`, `+` or `#`.
+    /// Some matching topics are in the scope, or the result is undefined because a client name contains `/`,
+    /// `+` or `#`.
     Part,
-    /// None.
+    /// No matching topic is in the scope.
     Nothing,
 }
 
-/// Whether a level is what the client makes of it.
+/// The result of comparing a level after substituting the client's names.
 enum Likeness {
     Same,
     Other,
-    /// The client's name cannot stand there.
+    /// The client's name cannot safely be substituted.
     Unclear,
 }
 
 impl Scope {
     /// # Errors
-    /// The text can be a Topic Filter for no client.
+    /// The text is not a valid Topic Filter for any client.
     pub fn parse(text: &str) -> Result<Self, ScopeError> {
         if text.starts_with(DELAYED) {
             return Err(ScopeError::Delayed);
         }
-        // As rewrites and automatic subscriptions write it.
+        // Also accept the placeholder syntax of topic rewrites and automatic subscriptions.
         let text = &text.replace("${clientid}", CLIENT_ID).replace("${username}", USER_NAME);
         TopicFilter::parse(&text.replace(CLIENT_ID, "x").replace(USER_NAME, "x"))?;
         Ok(Self {
@@ -118,7 +119,8 @@ impl Scope {
         })
     }
 
-    /// Whether it has a text such as `${client}`, which stands for itself and is hardly meant so.
+    /// Whether the scope has an unknown placeholder such as `${client}`, which is matched literally and is
+    /// probably a mistake.
     #[must_use]
     pub fn has_unknown_gap(&self) -> bool {
         self.levels.iter().any(|level| match level {
@@ -130,7 +132,7 @@ impl Scope {
         })
     }
 
-    /// Whether it asks for the User Name.
+    /// Whether the scope uses the User Name placeholder.
     #[must_use]
     pub fn asks_for_user(&self) -> bool {
         self.asks_for_user
@@ -173,7 +175,7 @@ impl Scope {
         }
     }
 
-    /// Whether a filter is this very text, with the client's names in it.
+    /// Compares a filter literally with the scope, after substituting the client's names.
     pub(super) fn is_same(&self, filter: &str, whose: &Names) -> Overlap {
         if self.is_for_others(whose) {
             return Overlap::Nothing;
@@ -195,7 +197,7 @@ impl Scope {
         if levels.next().is_none() { Overlap::Whole } else { Overlap::Nothing }
     }
 
-    /// It is for clients with a User Name, and this one has none.
+    /// Whether the scope needs a User Name and this client has none.
     fn is_for_others(&self, whose: &Names) -> bool {
         self.asks_for_user && whose.user.is_none()
     }
@@ -227,7 +229,7 @@ impl Level {
         Self::Made(parts.into())
     }
 
-    /// With one level that is no wildcard.
+    /// Compares with a level that is not a wildcard.
     fn compare(&self, level: &str, is_first: bool, whose: &Names) -> Likeness {
         let parts = match self {
             Self::Any | Self::Rest => return Likeness::Same,
@@ -303,7 +305,7 @@ mod tests {
 
     /// [MQTT5-4.7.2-1]
     #[test]
-    fn a_wildcard_at_the_front_stands_for_no_dollar() {
+    fn leading_wildcard_does_not_match_dollar_topics() {
         for (scope, filter, expected) in [
             ("#", "$SYS/#", Nothing),
             ("+/#", "$SYS/#", Nothing),
@@ -317,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_of_the_client_fill_their_place_only() {
+    fn placeholders_are_substituted_with_client_names() {
         for (scope, filter, expected) in [
             ("d/%c/#", "d/c1/x", Whole),
             ("d/%c/#", "d/c2/x", Nothing),
@@ -337,10 +339,10 @@ mod tests {
         check("u/%u", "u/+", &named("c1", None), Nothing);
     }
 
-    /// A name with a wildcard or a separator never makes a filter be inside, and never keeps it out of a scope for
-    /// certain.
+    /// A name with a wildcard or separator yields a partial overlap, so it neither satisfies an allow rule
+    /// nor evades a deny rule.
     #[test]
-    fn a_name_that_is_no_level_widens_nothing() {
+    fn name_with_wildcard_or_separator_does_not_widen_a_scope() {
         for id in ["+", "#", "a/b", "a/#", "/", "x+"] {
             for filter in ["d/+/x", "d/#", "d/a/b", "d/a/b/x", "d/c1/x"] {
                 check("d/%c/x", filter, &named(id, None), Part);
@@ -352,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_text_is_the_same_filter() {
+    fn literal_comparison_does_not_expand_wildcards() {
         let check = |scope: &str, filter: &str, expected: Overlap| {
             assert_eq!(
                 Scope::parse(scope).unwrap().is_same(filter, &named("c1", Some("fin"))),
@@ -371,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_no_filter_is_no_scope() {
+    fn invalid_topic_filter_is_rejected_as_a_scope() {
         let check = |text: &str, problem: &str| {
             assert_eq!(Scope::parse(text).unwrap_err().to_string(), problem, "{text}");
         };

@@ -1,8 +1,8 @@
-//! SCRAM-SHA-256, the server's side (RFC 5802, RFC 7677): both sides prove that they know the password, and
-//! whoever listens learns nothing that helps.
+//! The server side of SCRAM-SHA-256 (RFC 5802, RFC 7677): mutual authentication that reveals no usable secret
+//! to an eavesdropper.
 //!
-//! Names and passwords are taken as the UTF-8 bytes that are sent: SASLprep is not applied. Channel binding
-//! is not offered. A user without credentials gets an exchange like any other, which fails at its end.
+//! Names and passwords are used as the UTF-8 bytes sent; SASLprep is not applied. Channel binding is not
+//! offered. An unknown user gets a normal-looking exchange that fails at its last step.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::mechanism::{Exchange, Mechanism, RANDOM_BYTES, Step};
 use super::user_name::UserName;
 use super::verifier::decode_hash;
 
-/// Bytes of one message from a client: both hold its nonce, and the first its name.
+/// Longest client message in bytes. Both messages hold the nonce, and the first also the name.
 const MESSAGE_BYTES_MAX: usize = 2_048;
 
 /// The mechanism with the credentials that it checks against.
@@ -41,7 +41,7 @@ impl Mechanism for ScramSha256 {
     }
 
     fn start(&self, random: [u8; RANDOM_BYTES]) -> Box<dyn Exchange> {
-        // Base64 has no comma, so it is a nonce as it is.
+        // Base64 contains no comma, so it is a valid nonce.
         let nonce = BASE64_STANDARD.encode(random);
         Box::new(Server { credentials: Arc::clone(&self.credentials), state: State::First { nonce } })
     }
@@ -58,11 +58,11 @@ enum State {
     First { nonce: String },
     /// The client's proof is awaited.
     Final(Box<Challenge>),
-    /// Nothing is.
+    /// The exchange has ended.
     Over,
 }
 
-/// What the client's final message has to fit.
+/// The values that the client's final message is checked against.
 struct Challenge {
     claim: Claim,
     /// `c=` and the client's GS2 header in Base64.
@@ -99,7 +99,7 @@ impl Challenge {
         // gs2-cbind-flag "," [ authzid ] "," client-first-message-bare
         let (flag, rest) = message.split_once(',')?;
         let (authzid, bare) = rest.split_once(',')?;
-        // "y" is a client that could bind and believes that we cannot, in which it is right.
+        // "y" means the client supports channel binding and assumes, correctly, that this server does not.
         if !matches!(flag, "n" | "y") {
             return None;
         }
@@ -110,7 +110,7 @@ impl Challenge {
         if !attributes.all(is_extension) {
             return None;
         }
-        // Nobody acts for somebody else here.
+        // An authorization identity other than the user's own is not supported.
         if !authzid.is_empty() && authzid.strip_prefix("a=").and_then(decode_name)? != name {
             return None;
         }
@@ -159,7 +159,7 @@ impl fmt::Debug for Server {
     }
 }
 
-/// A saslname: `=2C` is a comma, `=3D` an equals sign, and neither stands for itself.
+/// Decodes a saslname: `=2C` is a comma and `=3D` an equals sign; neither may appear unescaped.
 fn decode_name(text: &str) -> Option<String> {
     let mut parts = text.split('=');
     let mut name = parts.next()?.to_owned();

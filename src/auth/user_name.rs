@@ -1,10 +1,10 @@
-//! The User Name: who a client proved to be.
+//! The User Name of an authenticated client.
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
-/// Bytes of a User Name.
+/// Longest User Name in bytes.
 pub const USER_NAME_BYTES_MAX: usize = 256;
 
 /// A User Name that can have credentials here: its UTF-8 bytes as the client sends them. Names that look alike
@@ -12,7 +12,7 @@ pub const USER_NAME_BYTES_MAX: usize = 256;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UserName(Arc<str>);
 
-/// Why a text is no User Name here.
+/// The reason a User Name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UserNameError {
     /// Zero bytes long.
@@ -24,7 +24,7 @@ pub enum UserNameError {
     /// A control character, line ends among them.
     #[error("the user name has a control character")]
     Control,
-    /// Lines of the password file that begin so mean something else.
+    /// Begins with a character that has a special meaning at the start of a password file line.
     #[error("a user name does not begin with {0:?}")]
     Beginning(char),
 }

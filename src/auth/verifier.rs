@@ -1,4 +1,4 @@
-//! What is kept of a password: enough to check it, too little to use it.
+//! The stored form of a password: sufficient to verify it, but not to log in.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -12,24 +12,24 @@ use subtle::ConstantTimeEq as _;
 
 use super::password::Password;
 
-/// Bytes of everything SHA-256 gives.
+/// Length of a SHA-256 digest in bytes.
 pub(super) const HASH_BYTES: usize = 32;
 pub(super) type Hash = [u8; HASH_BYTES];
 
 /// The salt of a new verifier, in bytes.
 pub const SALT_BYTES: usize = 16;
-/// Bytes of a salt that somebody else made.
+/// Accepted salt lengths in bytes, for verifiers created by other tools.
 const SALT_BYTES_ALLOWED: RangeInclusive<usize> = 8..=2 * HASH_BYTES;
 /// Rounds of a new verifier: a few milliseconds for each guess, and for each CONNECT with a password.
 pub const ITERATIONS: NonZeroU32 = NonZeroU32::new(15_000).expect("not zero");
-/// From the least that RFC 7677 allows, to what still ends within about a second.
+/// Accepted iteration counts: from the minimum of RFC 7677 to about one second of work.
 const ITERATIONS_ALLOWED: RangeInclusive<u32> = 4_096..=2_000_000;
 
-/// How every verifier's text begins.
+/// The prefix of a verifier's text form.
 pub(super) const SCHEME: &str = "SCRAM-SHA-256$";
 
-/// The stored side of SCRAM-SHA-256 (RFC 5802 section 3). Whoever reads it can try passwords, and can pose as
-/// this server to the user, so it shows neither salt nor keys in `Debug`.
+/// The stored credentials of SCRAM-SHA-256 (RFC 5802 section 3). They allow offline guessing and
+/// impersonating this server to the user, so `Debug` shows neither salt nor keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Verifier {
     iterations: NonZeroU32,
@@ -38,7 +38,7 @@ pub struct Verifier {
     server_key: Hash,
 }
 
-/// What everybody sees of a verifier beside the salt itself.
+/// The parameters of a verifier that any client can observe, besides the salt itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pattern {
     pub(super) iterations: NonZeroU32,
@@ -51,7 +51,7 @@ impl Default for Pattern {
     }
 }
 
-/// What is wrong with a verifier's text; shows nothing of the text.
+/// An error in a verifier's text. Never includes the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifierError {
     /// A part is missing.
@@ -122,8 +122,8 @@ impl Verifier {
         format!("{SCHEME}{}:{salt}${stored_key}:{server_key}", self.iterations)
     }
 
-    /// A stand-in for a user that does not exist, which looks like `pattern`. The same key and name give the same
-    /// stand-in.
+    /// Creates a decoy verifier with the given `pattern` for an unknown user. Deterministic in `key` and
+    /// `name`.
     pub(super) fn stand_in(key: &Hash, name: &str, pattern: Pattern) -> Self {
         let parts = [b"salt 0", b"salt 1"].map(|part| hmac(key, &[part, name.as_bytes()]));
         Self {
@@ -135,7 +135,7 @@ impl Verifier {
     }
 
     pub(super) fn pattern(&self) -> Pattern {
-        // `SALT_BYTES_ALLOWED` ends far below.
+        // `SALT_BYTES_ALLOWED` keeps the length far below 256.
         Pattern { iterations: self.iterations, salt_len: self.salt.len() as u8 }
     }
 
@@ -163,7 +163,7 @@ impl Verifier {
         stored_key.ct_eq(&self.stored_key).into()
     }
 
-    /// What proves to the client that this server has the verifier.
+    /// The signature that proves to the client that this server has the verifier.
     pub(super) fn server_signature(&self, auth_message: &[u8]) -> Hash {
         hmac(&self.server_key, &[auth_message])
     }
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stand_in_stays_the_same_and_looks_like_the_others() {
+    fn decoy_verifier_is_deterministic_and_follows_the_pattern() {
         let key = [7; 32];
         let pattern = Pattern { iterations: NonZeroU32::new(5_000).unwrap(), salt_len: 20 };
         let stand_in = Verifier::stand_in(&key, "nobody", pattern);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_secret_shows() {
+    fn debug_output_hides_salt_and_keys() {
         let verifier = Verifier::parse(RFC).unwrap();
         assert_eq!(format!("{verifier:?}"), "Verifier { iterations: 4096, .. }");
     }

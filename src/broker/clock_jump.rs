@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::message::Message;
 
-/// A change of the wall clock against the other one.
+/// A jump of the wall clock relative to the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Jump {
     pub(super) by: Duration,
@@ -13,13 +13,13 @@ pub(super) struct Jump {
 }
 
 impl Jump {
-    /// When something is to happen that was planned for `at` by what the wall clock said before.
+    /// Corrects a deadline that was computed before the jump.
     pub(super) fn plan(self, at: Instant) -> Instant {
         let planned = if self.is_ahead { at.checked_sub(self.by) } else { at.checked_add(self.by) };
         planned.unwrap_or(at)
     }
 
-    /// Copies a message from the disk, to expire by what the wall clock says now.
+    /// Returns a recovered message with its expiry corrected for the jump.
     pub(super) fn redate(self, message: &Arc<Message>) -> Arc<Message> {
         match message.expires_at() {
             Some(at) => message.expiring_at(self.plan(at)),

@@ -12,22 +12,23 @@ pub(super) struct Context {
     pub(super) metrics: Arc<Metrics>,
     /// `None` on a node that stands alone.
     pub(super) cluster: Option<Arc<Cluster>>,
-    /// Where everything goes that is to outlive the node; `None` keeps it in memory.
+    /// The persistent store; `None` keeps everything in memory.
     pub(super) store: Option<Arc<Store>>,
 }
 
 impl Context {
-    /// What is written until this ends is written together. Not to be called with a lock held.
+    /// Begins a transaction: all writes until the guard is dropped are committed together. Must not be called
+    /// with a lock held.
     pub(super) fn transaction(&self) -> Option<Turn<'_>> {
         self.store.as_ref().map(|store| store.turn())
     }
 
-    /// What an acknowledgement that is given in this turn has to wait for.
+    /// Returns the ticket that acknowledgements of the current transaction must wait for.
     pub(super) fn ticket(&self) -> Ticket {
         self.store.as_ref().map_or(Ticket::default(), |store| store.ticket())
     }
 
-    /// Drops something once everything is on the disk that was written in this turn.
+    /// Drops `held` once the current transaction is on disk.
     pub(super) fn drop_when_written(&self, held: impl Send + 'static) {
         if let Some(store) = &self.store {
             store.on_written(self.ticket(), Box::new(move || drop(held)));
@@ -38,7 +39,7 @@ impl Context {
         self.cluster.as_ref().map(|cluster| cluster.context().stamp())
     }
 
-    /// Clients, or somebody over HTTP, have published so much.
+    /// Counts messages published by clients or over HTTP.
     pub(super) fn count_received(&self, messages: u64, payload_bytes: u64) {
         self.metrics.messages_received.inc_by(messages);
         self.metrics.payload_bytes_received.inc_by(payload_bytes);

@@ -18,17 +18,17 @@ use crate::metrics::DropReason;
 use crate::storage::{Ticket, Write};
 use crate::topic::{SubscriptionFilter, TopicRef};
 
-/// Messages of a peer, and whom they have touched.
+/// A batch of messages from a peer, and the clients to flush afterwards.
 struct PeerBurst<'a> {
     broker: &'a Broker,
     burst: Burst,
-    /// Up to where the peer's messages are taken that this node has to keep, with the message that comes next.
+    /// The spool watermark to persist together with the next message.
     spooled: Option<(NodeId, LogPosition)>,
     /// Whether the message that comes next is for persistent sessions only.
     is_late: bool,
     /// Messages for sessions that have left.
     late_queues: LateQueues,
-    /// Of what was written.
+    /// The highest ticket of this burst's writes.
     ticket: u64,
 }
 
@@ -98,8 +98,8 @@ impl Inbound for Broker {
 }
 
 impl PeerBurst<'_> {
-    /// A peer is trusted to be one of us, not to be free of faults: what it relays is checked before it becomes part of
-    /// packets to clients.
+    /// Validates relayed properties before they are copied into packets for clients. A peer is authenticated,
+    /// but may be faulty.
     fn is_sound(&self, publication: &Publication<'_>) -> bool {
         let properties = publication.properties;
         let is_sound = properties.is_empty() || PublishProperties::from_forwarded(properties).is_ok();
@@ -118,7 +118,7 @@ impl PeerBurst<'_> {
         }
     }
 
-    /// To be called in the turn of the message that was entrusted.
+    /// Persists the watermark. Must be called in the same transaction as the spooled message's delivery.
     fn keep_progress(&mut self) {
         if let (Some((from, mark)), Some(store)) = (self.spooled.take(), &self.broker.context.store) {
             store.push(Write::Taken { from: from.as_u128(), place: mark });
@@ -172,7 +172,7 @@ impl InboundBurst for PeerBurst<'_> {
         if self.is_sound(publication) {
             let ask = Ask { least, receipt: Some(&receipt) };
             self.broker.dispatcher.take_delivery(now, id, share, ask, publication, &mut self.burst);
-            // Whoever gave it forgets it then.
+            // Dropping the receipt lets the sender forget the message, so wait for the commit.
             self.broker.context.drop_when_written(receipt);
         }
     }
@@ -188,9 +188,9 @@ impl InboundBurst for PeerBurst<'_> {
     ) {
         let _transaction = self.broker.context.transaction();
         self.keep_progress();
-        // What begins with `$` is each node's own.
+        // `$` topics are local to each node.
         if self.is_sound(publication) && !publication.topic.is_dollar() {
-            // Kept before it is delivered, as where it was published.
+            // Retain before delivering, as on the publishing node.
             match arrival {
                 cluster::Arrival::Fetched(fetch) if !publication.payload.is_empty() => {
                     self.broker.fetcher.on_fetched_message(fetch, publication, stamp);

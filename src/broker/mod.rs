@@ -106,13 +106,13 @@ pub struct Broker {
     recovery: Recovery,
     admin: Admin,
     sys: SysTopics,
-    /// By how many copies the ledger was out when that was said last.
+    /// The ledger imbalance at the last check, in copies.
     ledger_told: AtomicI64,
 }
 
 impl Broker {
-    /// Takes one packet of a connected client. What it causes is appended and noted in `burst`; flush that
-    /// after the last packet at hand.
+    /// Processes one packet of a connected client. The resulting output is appended and recorded in `burst`;
+    /// flush the burst after the last available packet.
     ///
     /// # Errors
     /// [`Gone`] when `generation` is no longer the client's connection, or has just been closed.
@@ -130,7 +130,7 @@ impl Broker {
             Packet::Subscribe(subscribe) => subscribe.filters.iter().map(|it| it.filter).collect(),
             _ => Vec::new(),
         };
-        // With the rights of this connection, whoever takes its place in the next moment.
+        // Take the rights under the same lock, so that a concurrent takeover cannot replace them.
         let taken = client.with_connected(generation, |state| {
             let (session, out) = state.session_and_outbox();
             let request = session.on_packet(now, packet, out);
@@ -143,7 +143,7 @@ impl Broker {
                 if is_publish {
                     self.clients.hold_again(client, generation);
                 }
-                // It may have been an acknowledgement.
+                // The packet may have been an acknowledgement, which frees room.
                 self.on_room(now, client, generation, burst);
                 Ok(())
             }
@@ -166,7 +166,7 @@ impl Broker {
                 self.gatekeeper.authenticate_again(client, generation, method, begins, data)
             }
             Ok(Request::Disconnect) => {
-                // It may still wait for the answers to what it has said before.
+                // The client may still be waiting for held responses to earlier packets.
                 client.with_connected(generation, |state| state.closing |= state.outbox.is_held());
                 Err(Gone)
             }
@@ -186,7 +186,7 @@ impl Broker {
         burst.flush(&self.context);
     }
 
-    /// An acknowledgement or the socket may have made room: what waited for it follows.
+    /// Continues the work that waited for room, after an acknowledgement or a writable socket.
     fn on_room(&self, now: Instant, client: &Arc<Client>, generation: Generation, burst: &mut Burst) {
         if self.replayer.advance(now, client, generation) {
             burst.touch(client);
@@ -196,12 +196,12 @@ impl Broker {
         }
     }
 
-    /// Does what has become due. True when that was more than is done at once: call again soon.
+    /// Runs the work that is due. Returns true if some remains; then call again soon.
     #[must_use]
     pub fn on_tick(&self, now: Instant) -> bool {
         if let Some(store) = &self.context.store {
             store.on_tick(now);
-            // A disk that does not answer holds up nobody: what it would have to take is refused.
+            // A stalled disk must not block publishers; messages that need it are refused instead.
             if !store.is_behind() {
                 self.backpressure.resume(now, Bottleneck::Store, usize::MAX);
             }
@@ -229,7 +229,7 @@ impl Broker {
             self.lifecycle.on_due(now, &client, generation, due, &mut burst);
         }
         is_more_due |= self.dispatcher.continue_redispatch(now, &mut burst);
-        // Before, it would miss the subscribers at the other nodes.
+        // Until the node has caught up, delayed messages would miss remote subscribers.
         if self.catch_up.is_done() {
             is_more_due |= self.delayed.publish_due(now, &mut burst);
         }
@@ -241,7 +241,8 @@ impl Broker {
         is_more_due
     }
 
-    /// Says so when copies have vanished, or were counted twice. That is a fault of this program, whatever others do.
+    /// Logs an error if copies have vanished or were counted twice. An imbalance is always a bug in the
+    /// broker.
     fn look_at_ledger(&self) {
         let difference = self.context.metrics.ledger.difference();
         if self.ledger_told.swap(difference, Ordering::Relaxed) < difference {
@@ -252,8 +253,9 @@ impl Broker {
         }
     }
 
-    /// Ends every connection with 0x8B, publishes the Wills that are left and takes no more clients; the node
-    /// is stopping. What only its memory has is lost. Returns whose persistent sessions may be asked for by other nodes now.
+    /// Shuts down: closes every connection with 0x8B, publishes the remaining Wills and refuses new clients.
+    /// State that is only in memory is lost. Returns the clients whose persistent sessions peers may now
+    /// claim.
     pub fn shutdown(&self, now: Instant) -> Vec<ClientId> {
         let _transaction = self.context.transaction();
         self.gatekeeper.start_stopping();
@@ -279,31 +281,31 @@ impl Broker {
         Drain::start(&self.context, &self.clients, &self.delayed, cluster, now)
     }
 
-    /// Waits until this node may let clients in: what they publish before it knows the other nodes' subscribers would not
-    /// reach those.
+    /// Waits until this node may accept clients. Messages published before it knows its peers' routes would
+    /// miss their subscribers.
     pub async fn caught_up(&self) {
         if let Some(cluster) = &self.context.cluster {
             cluster.caught_up().await;
         }
     }
 
-    /// Why the node cannot keep what it must, if so.
+    /// Returns the reason why the store cannot be written, if any.
     #[must_use]
     pub fn storage_obstacle(&self) -> Option<String> {
         let problem = self.context.store.as_ref()?.obstacle()?;
         Some(format!("the data directory cannot be written: {problem}"))
     }
 
-    /// One turn of a connection: its owner calls this whenever it has handled an input. It sends what was read for the client
-    /// and goes on with its replays. True when more can be done at once: let others have their turn, then call again.
+    /// Runs one turn of a connection; its task calls this after each input. Sends the messages read from disk
+    /// and advances the replays. Returns true if more work is ready: yield, then call again.
     #[must_use]
     pub fn on_turn(&self, now: Instant, client: &Arc<Client>, generation: Generation) -> bool {
         self.clients.send_read(now, client, generation);
         self.replayer.on_turn(now, client, generation)
     }
 
-    /// Writes what a burst has appended: each touched client and link once. Messages are counted before that, so that nobody who
-    /// has got one finds it missing in a figure.
+    /// Flushes each client and link that the burst touched, once. Counts the messages first, so that the
+    /// metrics include every message that a client has received.
     pub fn flush(&self, burst: &mut Burst) {
         burst.flush(&self.context);
     }

@@ -1,4 +1,4 @@
-//! The limits of what the broker keeps for everybody, and its choices.
+//! The broker's node-wide limits and options.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::topic::{FilterTemplate, REWRITES_MAX, Rewrite, RewriteAction, Rewrite
 /// Limits and choices of the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// How often the values under `$SYS` are published; zero for never.
+    /// Interval at which the `$SYS` values are published; zero disables them.
     pub sys_interval: Duration,
     /// Sessions.
     pub sessions: SessionsSettings,
@@ -16,15 +16,15 @@ pub struct Settings {
     pub retained: RetainedSettings,
     /// Shared subscriptions.
     pub shared: SharedSettings,
-    /// What a client gets that has several subscriptions for one message.
+    /// Delivery to a client with overlapping subscriptions.
     pub overlapping: Overlapping,
-    /// Other topics than clients ask for.
+    /// Topic rewrite rules.
     pub rewrite: RewriteSettings,
     /// Subscriptions that every client is given.
     pub auto_subscribe: AutoSubscribeSettings,
-    /// Messages for later.
+    /// Delayed messages.
     pub delayed: DelayedSettings,
-    /// Clients that connect again and again.
+    /// Flapping detection.
     pub flapping: FlappingSettings,
 }
 
@@ -44,8 +44,8 @@ impl Default for Settings {
     }
 }
 
-/// What a client gets of a message that matches several of its plain subscriptions; the standard leaves both open
-/// [MQTT5-3.3.4]. Shared subscriptions always bring a copy each.
+/// Delivery of a message that matches several of a client's non-shared subscriptions; the standard allows
+/// both ways [MQTT5-3.3.4]. Each shared subscription always gets its own copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overlapping {
     /// One copy at the highest QoS, with the Subscription Identifiers of all of them.
@@ -56,21 +56,21 @@ pub enum Overlapping {
 }
 
 impl Overlapping {
-    /// Each with its word in the configuration.
+    /// The variants with their names in the configuration.
     pub const WORDS: &[(&'static str, Self)] = &[("once", Self::Once), ("each", Self::Each)];
 }
 
 /// A key of a section, and what is wrong with it.
 pub type WrongKey = (&'static str, String);
 
-/// Rules for other topics than clients ask for, in their order.
+/// Topic rewrite rules, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RewriteSettings {
     pub(super) rules: Rewrites,
 }
 
 impl RewriteSettings {
-    /// What a rule can be for, each with its word in the configuration.
+    /// The actions that a rule can apply to, with their names in the configuration.
     pub const ACTIONS: &[(&'static str, RewriteAction)] = &[
         ("all", RewriteAction::All),
         ("publish", RewriteAction::Publish),
@@ -106,7 +106,7 @@ impl RewriteSettings {
     }
 }
 
-/// Most subscriptions that every client is given.
+/// Maximum number of automatic subscriptions.
 const AUTO_SUBSCRIPTIONS_MAX: usize = 64;
 
 /// Subscriptions that every client is given, in their order.
@@ -115,7 +115,7 @@ pub struct AutoSubscribeSettings {
     pub(super) subscriptions: Vec<AutoSubscription>,
 }
 
-/// One of them.
+/// One automatic subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AutoSubscription {
     pub(super) filter: FilterTemplate,
@@ -154,10 +154,11 @@ impl AutoSubscribeSettings {
     }
 }
 
-/// Limits of the messages that wait for their time.
+/// Limits of delayed messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelayedSettings {
-    /// Messages kept; 0 for none, and then `$delayed/…` is a topic like any other that begins with `$`.
+    /// Maximum number of messages. 0 disables the feature; `$delayed/…` is then treated like any other `$`
+    /// topic.
     pub messages_max: usize,
     /// Bytes of memory for all of them.
     pub bytes_max: usize,
@@ -179,14 +180,14 @@ impl Default for DelayedSettings {
     }
 }
 
-/// When a client is banned because it connects again and again.
+/// Settings for banning clients that reconnect too often.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlappingSettings {
-    /// CONNECTs of one client at this node in one window; 0: nobody is banned for that.
+    /// Maximum CONNECTs per client and window on this node; 0 disables flapping detection.
     pub connects_max: u32,
-    /// How long a window is.
+    /// Length of the counting window.
     pub window: Duration,
-    /// How long the client is banned.
+    /// Duration of the ban.
     pub ban_time: Duration,
 }
 
@@ -199,20 +200,21 @@ impl Default for FlappingSettings {
 /// Limits of the sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionsSettings {
-    /// Sessions, with a connection or without.
+    /// Maximum number of sessions, connected or offline.
     pub sessions_max: usize,
-    /// Bytes of memory for the Wills of clients that are away, until their delay has passed.
+    /// Maximum bytes of memory for Wills that wait for their delay.
     pub will_bytes_max: usize,
-    /// Messages that wait for all clients together, in memory or not.
+    /// Maximum queued messages of all clients, in memory or on disk.
     pub queued_max: usize,
-    /// Bytes of them.
+    /// Maximum total bytes of queued messages.
     pub queued_bytes_max: usize,
-    /// Bytes of packets that wait for the sockets of all clients that do not read.
+    /// Maximum bytes of pending output for all slow clients together.
     pub outbox_memory_max: usize,
-    /// Bytes of memory for the queues of sessions that the data directory has as well. What does not fit is read from
-    /// there when its client takes it.
+    /// Maximum bytes of memory for the queues of persisted sessions. Further messages are spilled and read
+    /// back from disk on demand.
     pub queue_memory_max: usize,
-    /// Pause between a start and the Wills of clients that were connected when the node was killed: they may come back.
+    /// Delay after a restart before publishing the Wills of clients that were connected at the crash, so that
+    /// they can reconnect.
     pub will_after_restart: Duration,
 }
 
@@ -230,35 +232,35 @@ impl Default for SessionsSettings {
     }
 }
 
-/// Where retained messages are kept in a cluster.
+/// The placement of retained messages in a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RetainedMode {
-    /// By every node.
+    /// Every node stores every message.
     #[default]
     Replicate,
-    /// By the node where they were published; a new subscription makes its node ask the others.
+    /// Only the publishing node stores a message; a new subscription fetches from the other nodes.
     Fetch,
 }
 
 impl RetainedMode {
-    /// Each with its word in the configuration.
+    /// The variants with their names in the configuration.
     pub const WORDS: &[(&'static str, Self)] = &[("replicate", Self::Replicate), ("fetch", Self::Fetch)];
 }
 
 /// Limits of the retained messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainedSettings {
-    /// Where they are kept in a cluster.
+    /// The placement of the messages in a cluster.
     pub mode: RetainedMode,
-    /// How long a new subscription waits for the other nodes' messages at most, where it asks for them.
+    /// In fetch mode, the time that a new subscription waits for the peers' messages.
     pub window: Duration,
-    /// Messages kept.
+    /// Maximum number of messages.
     pub messages_max: usize,
-    /// Bytes of one payload that is kept.
+    /// Maximum bytes of one payload.
     pub payload_max: usize,
-    /// Bytes of all of them.
+    /// Maximum total bytes.
     pub bytes_max: usize,
-    /// Bytes of memory for them where there is a data directory; the rest is only there, and is read when it is asked for.
+    /// Maximum bytes of memory, given a data directory. Further messages stay on disk and are read on demand.
     pub memory_max: usize,
 }
 
@@ -283,38 +285,38 @@ impl RetainedSettings {
     }
 }
 
-/// Choices for shared subscriptions. Whether there are any is a setting of the session.
+/// Options for shared subscriptions. The session settings decide whether they are available.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharedSettings {
-    /// Who gets the next message.
+    /// The strategy that chooses a member for each message.
     pub strategy: SharedStrategy,
 }
 
-/// How the member of a shared subscription is chosen that gets a message. In every case one that cannot take
-/// it at once (away, at its Receive Maximum, not reading) is passed over while another one can.
+/// The strategy that chooses the member of a shared subscription for a message. Every strategy skips a member
+/// that cannot take the message at once (offline, at its Receive Maximum, not reading) if another can.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SharedStrategy {
     /// Any member.
     Random,
-    /// The members in turn, for each publisher by itself (publishers beyond a few share their turns).
+    /// Round robin per publisher. Publishers are hashed onto a small number of counters.
     #[default]
     RoundRobin,
     /// The members in turn, for all publishers together.
     RoundRobinPerGroup,
-    /// One member until it is away, then another one.
+    /// One member until it goes offline, then another.
     Sticky,
     /// A member on the publisher's node if there is one; of several the next in turn.
     Local,
-    /// The same member for all messages of a publisher, by its Client Identifier.
+    /// One member per publisher, by a hash of its Client Identifier.
     HashClientId,
-    /// The same member for all messages of a topic.
+    /// One member per topic, by a hash of the Topic Name.
     HashTopic,
     /// The member with the fewest messages waiting or unacknowledged.
     LeastInflight,
 }
 
 impl SharedStrategy {
-    /// Each with its word in the configuration.
+    /// The variants with their names in the configuration.
     pub const WORDS: &[(&'static str, Self)] = &[
         ("random", Self::Random),
         ("round_robin", Self::RoundRobin),

@@ -197,14 +197,14 @@ impl Broker {
         }
     }
 
-    /// One that admits everybody, for the tests of modules above.
+    /// Creates a broker that admits every client, for the tests of higher modules.
     #[cfg(test)]
     pub(crate) fn for_tests(metrics: Arc<Metrics>, cluster: Option<Arc<Cluster>>) -> Arc<Self> {
         let authenticator = Authenticator::with_credentials(true, None);
         Arc::new(Self::new(Settings::default(), authenticator, metrics, cluster))
     }
 
-    /// The same broker, where clients may do what these rules allow.
+    /// Sets the authorization rules.
     #[must_use]
     pub fn with_rules(self, rules: RulesSettings) -> Self {
         self.access.set_rules(rules);

@@ -1,4 +1,4 @@
-//! Asking a node over HTTP.
+//! The CLI's client for a node's HTTP API.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,26 +15,28 @@ use super::serve::environment;
 use crate::config;
 use crate::net::ask::{Answer, AskError, Method, ask_with};
 
-/// A node on the same machine or network answers in milliseconds; one that does not answer by then will not.
+/// Request timeout. A healthy node on the same network answers in milliseconds.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Far above the listing of a million routes' worth of JSON that anybody would read.
+/// Size limit of a response; far above the JSON listing of a million routes.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// Which node to ask.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Target {
-    /// The node's HTTP address; else FLOCKMQ__HTTP__BIND, else http.bind of --config, else 127.0.0.1:8080
+    /// The node's HTTP address; defaults to FLOCKMQ__HTTP__BIND, then http.bind of --config, then
+    /// 127.0.0.1:8080
     #[arg(long, value_name = "HOST:PORT", global = true, value_parser = parse_host_port)]
     node: Option<String>,
     /// The node's configuration file, for its http.bind
     #[arg(short, long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
-    /// File with the node's token, to change something from another machine; else http.token_file of --config
+    /// File with the node's token, for making changes from another machine; defaults to http.token_file of
+    /// --config
     #[arg(long, value_name = "FILE", global = true, env = "FLOCKMQ_TOKEN_FILE")]
     token_file: Option<String>,
 }
 
-/// The token by which this process proves itself to the nodes that it asks.
+/// The bearer token that this process sends to nodes.
 static TOKEN: OnceLock<String> = OnceLock::new();
 
 fn token() -> Option<&'static str> {
@@ -45,7 +47,7 @@ impl Target {
     /// `host:port` to connect to.
     pub(super) fn address(&self) -> Result<String, Failure> {
         let failed = |error: config::ConfigError| Failure::new(error.to_string());
-        // An empty variable is none.
+        // An empty variable counts as unset.
         if let Some(file) = self.token_file.as_ref().filter(|file| !file.is_empty()) {
             let token = config::read_token(file.as_ref())
                 .map_err(|error| Failure::new(format!("cannot read {}: {error}", visible(file))))?;
@@ -63,7 +65,7 @@ impl Target {
     }
 }
 
-/// An address as it is given, once it is sure to name a port.
+/// Checks that an address has the form HOST:PORT, and returns it unchanged.
 pub(super) fn parse_host_port(text: &str) -> Result<String, String> {
     let is_bare_ipv6 = text.parse::<std::net::Ipv6Addr>().is_ok();
     let missing = |example: &str| Err(format!("the port is missing: HOST:PORT is wanted, such as {example}"));
@@ -76,7 +78,7 @@ pub(super) fn parse_host_port(text: &str) -> Result<String, String> {
     }
 }
 
-/// Where to connect to reach a server on this machine that listens there.
+/// The address at which to reach a local server bound to `bind`.
 fn reachable(bind: SocketAddr) -> SocketAddr {
     let mut address = bind;
     if bind.ip().is_unspecified() {
@@ -88,7 +90,7 @@ fn reachable(bind: SocketAddr) -> SocketAddr {
     address
 }
 
-/// For what a node looks into before it answers, such as whether another one answers it.
+/// Timeout for mutating requests, during which the node may have to contact other nodes.
 const PATIENCE_WITH_CHANGES: Duration = Duration::from_secs(10);
 
 /// The JSON that a node answers to GET `path`.
@@ -96,12 +98,12 @@ pub(super) async fn get(address: &str, path: &str) -> Result<Value, Failure> {
     exchange_in(PATIENCE, address, Method::GET, path, String::new()).await
 }
 
-/// Where one node of several is asked.
+/// The way to reach one node of a cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     /// Its HTTP address; empty when that is not known.
     http: String,
-    /// The HTTP address of the node that was asked first and asks on, and the id of the one that is meant.
+    /// The HTTP address of the node that proxies the request, and the id of the target node.
     through: Option<(String, String)>,
 }
 
@@ -111,21 +113,21 @@ impl Place {
         Self { http: http.to_owned(), through: None }
     }
 
-    /// Another one, which the first one has a link to; its own HTTP address may be out of reach from here.
+    /// A peer reached through the first node, since its own HTTP address may be unreachable from here.
     pub(super) fn other(first: &str, id: &str, http: &str) -> Self {
         Self { http: http.to_owned(), through: Some((first.to_owned(), id.to_owned())) }
     }
 
-    /// For messages about its answers.
+    /// The node's HTTP address, for error messages.
     pub(super) fn http(&self) -> &str {
         &self.http
     }
 
-    /// The JSON that it answers to GET `/api/v1/` with `path` behind it.
+    /// The node's JSON response to GET `/api/v1/` followed by `path`.
     pub(super) async fn get(&self, path: &str) -> Result<Value, Failure> {
         if let Some((first, id)) = &self.through {
             match get(first, &format!("/api/v1/at/{id}/{path}")).await {
-                // A first node of an earlier release does not ask on.
+                // An earlier release cannot proxy, so try the peer directly.
                 Err(_) if !self.http.is_empty() => {}
                 answered => return answered,
             }
@@ -144,7 +146,7 @@ pub(super) async fn delete(address: &str, path: &str) -> Result<Value, Failure> 
     exchange_in(PATIENCE_WITH_CHANGES, address, Method::DELETE, path, String::new()).await
 }
 
-/// What a node answers to GET `path`, as text.
+/// The node's response to GET `path`, as text.
 pub(super) async fn text(address: &str, path: &str) -> Result<String, Failure> {
     let body = answer_in(PATIENCE, address, Method::GET, path, String::new()).await?;
     Ok(String::from_utf8_lossy(&body).into_owned())
@@ -160,7 +162,7 @@ async fn exchange_in(
     read(address, &answer_in(patience, address, method, path, body).await?)
 }
 
-/// The JSON that a node answers to GET `path`, also when that is an error, and then the error for people.
+/// The node's JSON response to GET `path`, even for an error status, together with the error to display.
 pub(super) async fn look_up(address: &str, path: &str) -> Result<(Value, Option<Failure>), Failure> {
     let Answer { status, body } = ask(PATIENCE, address, Method::GET, path, String::new()).await?;
     let error = (!status.is_success()).then(|| error_of(address, status, path, &body));
@@ -183,7 +185,7 @@ async fn answer_in(
     if status.is_success() { Ok(body) } else { Err(error_of(address, status, path, &body)) }
 }
 
-/// An answer in the form that a command knows.
+/// Deserializes a response into the type that a command expects.
 pub(super) fn parse<T: DeserializeOwned>(address: &str, value: Value) -> Result<T, Failure> {
     serde_json::from_value(value)
         .map_err(|error| Failure::new(format!("{address} answers in a form that is not known here: {error}")))
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_wins() {
+    fn node_flag_overrides_the_config_file() {
         let target =
             Target { node: Some("node1:8080".to_owned()), config: Some("/nowhere".into()), token_file: None };
         assert_eq!(target.address().unwrap(), "node1:8080");

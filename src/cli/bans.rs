@@ -1,4 +1,4 @@
-//! `flockmq bans`: who may not connect to any node of a flock.
+//! `flockmq bans`: lists, adds and lifts cluster-wide bans.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Ban a client, a user or an address from all nodes, and disconnect whom that meets
+    /// Ban a client, a user or an address from all nodes, and disconnect the matching clients
     #[command(after_help = "Examples:
   flockmq bans add client:meter-7 --for 1h
   flockmq bans add user:fin --reason 'left the company'
@@ -40,10 +40,10 @@ Sessions are kept: flockmq clients ID --kick --session ends one.")]
         /// client:ID, user:NAME, or address:ADDRESS, which may be a network; client-of:USER:ID or client-at:ADDRESS:ID
         /// for one client of a user or an address
         who: String,
-        /// How long: seconds, or a duration such as 30m or 7d; without it, for ever
+        /// Length of the ban: seconds, or a duration such as 30m or 7d; permanent if omitted
         #[arg(long = "for", value_name = "TIME", value_parser = parse_seconds)]
         time: Option<Duration>,
-        /// For other operators
+        /// Reason for the ban, shown to other operators
         #[arg(long, value_name = "TEXT", default_value = "")]
         reason: String,
     },
@@ -51,7 +51,7 @@ Sessions are kept: flockmq clients ID --kick --session ends one.")]
     #[command(after_help = "Examples:
   flockmq bans remove address:10.7.0.0/16")]
     Remove {
-        /// As it is listed
+        /// The ban's target, as shown by flockmq bans
         who: String,
     },
 }
@@ -75,7 +75,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
                 (value, String::new())
             }
             Some(Command::Add { who, time, reason }) => {
-                // Not shorter than was asked for.
+                // Round up, so that the ban is never shorter than requested.
                 let seconds = time.map(|time| time.as_secs() + u64::from(0 < time.subsec_nanos()));
                 let order = json!({ "who": who, "seconds": seconds, "reason": reason });
                 let value = post(&address, "/api/v1/bans", &order).await?;

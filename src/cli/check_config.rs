@@ -1,4 +1,4 @@
-//! `flockmq check-config`: whether a node would start with a file, and what would be in force.
+//! `flockmq check-config`: checks that a node would start with a file, and shows the effective settings.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub(super) struct Arguments {
     /// Configuration file
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Print what is in force, key by key, and where it comes from
+    /// Print the effective value of every key, and its source
     #[arg(long)]
     show: bool,
 }
@@ -54,7 +54,7 @@ fn show(config: &Config) -> Result<(), Failure> {
         }
     }
     for (key, value, from) in config.values.iter() {
-        // The word says that the node chooses.
+        // For "auto", keep the value that the node chose.
         if value != "\"auto\"" || !rows.contains_key(key) {
             rows.insert(key.to_owned(), (value.to_owned(), from));
         }
@@ -65,7 +65,7 @@ fn show(config: &Config) -> Result<(), Failure> {
     say_table(&["key", "value", "from"], rows.into_iter().map(|(key, (value, from))| vec![key, value, from]))
 }
 
-/// Every key that has a value when nobody sets it, without those of sections that may stand several times.
+/// Every key that has a default, except those in repeatable sections.
 fn defaults() -> impl Iterator<Item = (String, (String, String))> {
     let mut section = String::new();
     let mut is_single = true;

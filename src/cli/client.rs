@@ -15,12 +15,12 @@ use crate::net::{TcpStream, names};
 
 /// Messages that may arrive while we wait for something else.
 const WAITING_MAX: usize = 10_000;
-/// Room that each read finds.
+/// Buffer space reserved for each read.
 const READ_BYTES: usize = 16 << 10;
-/// The User Property by which a node that has no time says when it may have.
+/// The User Property with a busy node's retry delay.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
 
-/// How to connect.
+/// Connection parameters.
 #[derive(Clone, Debug)]
 pub(super) struct Session<'a> {
     /// `host:port` of the broker.
@@ -57,7 +57,7 @@ pub(super) enum ClientError {
     Flooded,
 }
 
-/// A Reason Code with its number and what the broker says about it.
+/// Displays a Reason Code with its number and the broker's Reason String.
 struct Reason<'a>(ReasonCode, &'a str);
 
 impl std::fmt::Display for Reason<'_> {
@@ -73,7 +73,7 @@ pub(super) struct Client {
     version: ProtocolVersion,
     session_present: bool,
     receive_maximum: u16,
-    /// What has been read and not been used.
+    /// Bytes read but not yet decoded.
     inbox: Vec<u8>,
     outbox: Vec<u8>,
     waiting: VecDeque<Received>,
@@ -94,15 +94,15 @@ enum Answer {
         text: String,
         keep_alive: Option<u16>,
     },
-    /// Not connected, and when to come again.
+    /// The connection was refused with this retry delay.
     Busy(Duration),
     Acknowledged(Stage, PacketId, ReasonCode, String),
-    /// To a SUBSCRIBE or an UNSUBSCRIBE; MQTT 3 has no codes for the latter.
+    /// A SUBACK or UNSUBACK; in MQTT 3 the latter has no codes.
     Subscribed(PacketId, Vec<ReasonCode>, String),
     Other,
 }
 
-/// How far the broker has taken a message over.
+/// The kind of acknowledgement for a publish.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// PUBACK.
@@ -159,18 +159,17 @@ impl Client {
         self.session_present
     }
 
-    /// How many messages above QoS 0 the broker takes before it has finished the first of them.
+    /// The broker's Receive Maximum: the most QoS 1 and 2 messages in flight.
     pub(super) fn receive_maximum(&self) -> u16 {
         self.receive_maximum
     }
 
-    /// The connection for somebody who reads and writes it alone, with what was read and has not been used.
+    /// Gives up the raw connection, with any bytes read but not yet decoded.
     pub(super) fn into_parts(self) -> (TcpStream, ProtocolVersion, Vec<u8>) {
         (self.stream, self.version, self.inbox)
     }
 
-    /// Publishes and, above QoS 0, waits until the broker has taken the message over. The Packet Identifier is
-    /// set here.
+    /// Publishes and, above QoS 0, waits for the final acknowledgement. Assigns the Packet Identifier.
     pub(super) async fn publish(&mut self, publish: Publish<'_>) -> Result<(), ClientError> {
         if publish.qos == Qos::AtMostOnce {
             return self.send(&Packet::Publish(publish)).await;
@@ -246,7 +245,7 @@ impl Client {
         }
     }
 
-    /// The next message, however long it takes. May be dropped while it waits: nothing is lost.
+    /// Waits for the next message, without a timeout. Cancel-safe.
     pub(super) async fn next_message(&mut self) -> Result<Received, ClientError> {
         loop {
             if let Some(received) = self.waiting.pop_front() {
@@ -256,7 +255,7 @@ impl Client {
         }
     }
 
-    /// Says goodbye, so that no will is published.
+    /// Sends DISCONNECT, so that no Will is published.
     pub(super) async fn disconnect(mut self) -> Result<(), ClientError> {
         self.send(&Packet::Disconnect(Disconnect::new(ReasonCode::NormalDisconnection))).await?;
         Ok(self.stream.shutdown().await?)
@@ -284,7 +283,7 @@ impl Client {
         tokio::time::timeout(patience, wait).await.unwrap_or(Err(ClientError::Silent(what, patience)))
     }
 
-    /// Handles one packet: messages are acknowledged and put aside, everything else is given back.
+    /// Handles one packet. Messages are acknowledged and queued; other packets are returned.
     async fn next_answer(&mut self, waiting_for: &'static str) -> Result<Answer, ClientError> {
         self.flush().await?;
         let frame_len = self.next_frame(waiting_for).await?;
@@ -394,7 +393,7 @@ impl Client {
         }
     }
 
-    /// Half the keep alive since we last sent something, so that a ping is in time.
+    /// Time until the next PINGREQ, which is due half a Keep Alive after the last packet sent.
     fn ping_in(&self) -> Option<Duration> {
         if self.keep_alive.is_zero() {
             return None;
@@ -416,7 +415,7 @@ impl Client {
         self.flush().await
     }
 
-    /// Writes the outbox. What was written is removed at once, so that it may be dropped in between.
+    /// Writes the outbox. Written bytes are removed at once, which makes this cancel-safe.
     async fn flush(&mut self) -> Result<(), ClientError> {
         while !self.outbox.is_empty() {
             let written = self.stream.write(&self.outbox).await?;

@@ -1,4 +1,5 @@
-//! `flockmq clients` and `flockmq sessions`: who is connected to any node, whose session is kept, and whom to send away.
+//! `flockmq clients` and `flockmq sessions`: lists clients and sessions across the cluster, and disconnects
+//! clients.
 
 use serde::Deserialize;
 
@@ -21,7 +22,7 @@ pub(super) struct Arguments {
     /// Show this one client
     #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "limit"])]
     client: Option<String>,
-    /// Send it away; what is needed for that is http.allow_changes at its node
+    /// Disconnect the client; requires http.allow_changes on its node
     #[arg(long, requires = "client")]
     kick: bool,
     /// With --kick: end its session as well, with its subscriptions and messages
@@ -41,10 +42,10 @@ pub(super) struct Arguments {
 
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
 pub(super) struct SessionArguments {
-    /// Those of clients that are connected
+    /// Only sessions of connected clients
     #[arg(long, conflicts_with = "offline")]
     online: bool,
-    /// Those of clients that are away
+    /// Only sessions of offline clients
     #[arg(long)]
     offline: bool,
     #[command(flatten)]
@@ -53,13 +54,13 @@ pub(super) struct SessionArguments {
     scope: Scope,
 }
 
-/// Which clients are meant.
+/// Filters that select clients.
 #[derive(Debug, clap::Args)]
 struct Pattern {
-    /// Those whose Client Identifier has this in it, or is like this with * and ?
+    /// Only clients whose Client Identifier contains this text, or matches this pattern with * and ?
     #[arg(long, value_name = "PATTERN")]
     id: Option<String>,
-    /// Those whose user name has this in it, or is like this with * and ?
+    /// Only clients whose user name contains this text, or matches this pattern with * and ?
     #[arg(long, value_name = "PATTERN")]
     user: Option<String>,
 }
@@ -73,14 +74,14 @@ impl Pattern {
 /// Characters of an epoch in a table: the time, and the short id of the node.
 const EPOCH_CHARS: usize = 16 + 1 + 8;
 
-/// One session, as far as it is shown.
+/// The displayed fields of a session.
 #[derive(Clone, Debug, Deserialize)]
 struct Session {
     client: String,
     node: String,
     node_id: String,
     user: Option<String>,
-    /// Nodes of an older release do not say it.
+    /// Older releases omit this field.
     #[serde(default)]
     epoch: Option<String>,
     connected: bool,
@@ -256,7 +257,7 @@ fn one(client: &str, flags: &[(&str, &str)], scope: &Scope) -> String {
 }
 
 impl Session {
-    /// The time, and the beginning of the node's id.
+    /// The epoch, shortened to its time and the start of the node's id.
     fn short_epoch(&self) -> String {
         self.epoch.iter().flat_map(|epoch| epoch.chars()).take(EPOCH_CHARS).collect()
     }
@@ -269,7 +270,7 @@ impl Session {
         }
     }
 
-    /// When the session of a client that is away ends.
+    /// Time until an offline client's session expires.
     fn ends(&self) -> String {
         match (self.connected, self.expires_in_seconds) {
             (true, _) => String::new(),

@@ -1,4 +1,4 @@
-//! `flockmq cluster`: what a node says about its cluster, and what it is asked to change there.
+//! `flockmq cluster`: inspects and changes a cluster through one of its nodes.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use super::verify;
 use crate::net::ask::{AskError, Method, ask};
 use crate::net::clock::now;
 
-/// How often `wait` and `leave` ask.
+/// Polling interval of `wait` and `leave`.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long `leave` waits for one answer.
+/// Timeout of each poll by `leave`.
 const POLL_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a node may take to leave: what it gives its links, its gossip and its tasks, and some.
+/// Time allowed for a node to leave: the shutdown timeouts of its links, gossip and tasks, plus a margin.
 const LEAVE_MAX: Duration = Duration::from_secs(20);
-/// Far above the status of the largest flock.
+/// Response size limit; far above the status of the largest cluster.
 const STATUS_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, clap::Args)]
@@ -38,28 +38,28 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// The nodes with their state, and whether their routes agree
+    /// Show the state of each node, and whether their routes agree
     #[command(after_help = "Examples:
   flockmq cluster status
   flockmq cluster status --node 10.0.0.5:8080 --json")]
     Status,
-    /// The nodes with their ids, incarnations and routes
+    /// List the nodes with their ids, incarnations and routes
     #[command(after_help = "Examples:
   flockmq cluster nodes --config config/node1.toml")]
     Nodes,
-    /// Every topic filter with the nodes that have subscribers for it
+    /// List every topic filter with the nodes that have subscribers for it
     #[command(after_help = "Examples:
   flockmq cluster routes
   flockmq cluster routes --json | jq '.routes[].filter'")]
     Routes,
-    /// Wait until the cluster is as wanted
+    /// Wait until the cluster has converged or has a given number of live nodes
     #[command(after_help = "Examples:
   flockmq cluster wait --converged --nodes 3 --timeout 30
   flockmq cluster wait --nodes 2 --timeout 1m
 
 The exit code is 0 only when everything asked for holds, as the asked node sees it.")]
     Wait(Goal),
-    /// Compare what every node holds of each node's routes with what that node itself holds
+    /// Check that every node's copy of the routes matches that of the node that owns them
     #[command(after_help = "Examples:
   flockmq cluster verify
   flockmq cluster verify --node 10.0.0.5:8080 --json
@@ -67,7 +67,7 @@ The exit code is 0 only when everything asked for holds, as the asked node sees 
 The asked node asks the others. What changes meanwhile is looked at again. The exit code \
 is 0 only when all nodes could be asked and all agree; nodes that have left are not asked.")]
     Verify,
-    /// Make the asked node a member of the cluster that a node at this address belongs to
+    /// Join the node to the cluster that has a member at this address
     #[command(after_help = "Examples:
   flockmq cluster join 10.0.0.6:7946
   flockmq cluster join node2.example:7946 --node 10.0.0.5:8080
@@ -75,18 +75,18 @@ is 0 only when all nodes could be asked and all agree; nodes that have left are 
 The address is that node's cluster.advertise or cluster.listen. Until the asked node is stopped: to join at every start, \
 list the address in its cluster.node_address.")]
     Join {
-        /// Mesh address of any node of the cluster
+        /// Cluster address of any member
         #[arg(value_name = "HOST:PORT", value_parser = parse_host_port)]
         address: String,
     },
-    /// Let the asked node say goodbye to its clients and its cluster, and end
+    /// Shut the node down gracefully, disconnecting its clients and leaving the cluster
     #[command(after_help = "Examples:
   flockmq cluster leave --node 10.0.0.5:8080
 
 The same as SIGTERM. The others drop its routes at once and count it as left. The command ends when the node has let go \
 of its HTTP port, which is the last thing that can be seen of it from outside.")]
     Leave,
-    /// Have the asked node send its clients to other nodes, give them everything that only it has, and leave
+    /// Move the node's clients and unreplicated data to other nodes, then shut it down
     #[command(after_help = "Examples:
   flockmq cluster drain --node 10.0.0.5:8080
   flockmq cluster drain --node 10.0.0.5:8080 --timeout 10m --json
@@ -94,11 +94,11 @@ of its HTTP port, which is the last thing that can be seen of it from outside.")
 The exit code is 0 only when nothing is left that lives only on that node; then it leaves. When the time is up the node \
 goes on: the same command shows how far it is, and `cluster leave` lets it end in any case.")]
     Drain {
-        /// How long to wait at most: seconds, or a duration such as 500ms or 2m
+        /// Longest time to wait: seconds, or a duration such as 500ms or 2m
         #[arg(long, value_name = "S", default_value = "5m", value_parser = parse_seconds)]
         timeout: Duration,
     },
-    /// Have a node that is down or has left removed everywhere
+    /// Remove a node that is down or has left from the whole cluster
     #[command(after_help = "Examples:
   flockmq cluster forget node3
   flockmq cluster forget 0f3a92c1 --node 10.0.0.5:8080
@@ -106,10 +106,11 @@ goes on: the same command shows how far it is, and `cluster leave` lets it end i
 
 Any node can be asked, all hear of it. The forgotten node is refused from then on, until it is started anew.")]
     Forget {
-        /// Its id; or its short id or name, if only one node has it
+        /// The node's id, or its short id or name if unique
         #[arg(value_name = "NODE")]
         whom: String,
-        /// Even when it is alive: it serves its own clients only, and is not ready, until it is started anew
+        /// Forget the node even if it is alive; until restarted, it serves only its own clients and is not
+        /// ready
         #[arg(long)]
         force: bool,
     },
@@ -148,14 +149,14 @@ struct Route {
     nodes: Vec<String>,
 }
 
-/// A node as answers to changes name it.
+/// A node as identified in the responses to changes.
 #[derive(Deserialize)]
 struct NodeName {
     id: String,
     name: String,
 }
 
-/// The node that an answer has under `key`, and the answer itself on stdout when JSON is wanted.
+/// Posts a change. Prints the response if `json` is set; otherwise returns the node named under `key`.
 async fn change(
     address: &str,
     verb: &str,
@@ -187,7 +188,7 @@ async fn leave(address: &str, json: bool) -> Result<(), Failure> {
     if json { say_json(&answer) } else { say(format_args!("{node} has left")) }
 }
 
-/// Waits until this life of a node that leaves has ended.
+/// Waits until this incarnation of a leaving node has ended.
 pub(super) async fn await_end(address: &str, node: &str, leaving: &Value) -> Result<(), Failure> {
     let deadline = now() + LEAVE_MAX;
     while still_answers(address, leaving).await {
@@ -200,13 +201,13 @@ pub(super) async fn await_end(address: &str, node: &str, leaving: &Value) -> Res
     Ok(())
 }
 
-/// Whether that life of the node still holds its HTTP port. Another one may have been started there at once.
+/// Whether that incarnation still holds its HTTP port. A new one may have been started there already.
 async fn still_answers(address: &str, leaving: &Value) -> bool {
     let asked = ask(address, Method::GET, "/api/v1/cluster", String::new(), STATUS_BYTES_MAX);
     let answer = match tokio::time::timeout(POLL_PATIENCE, asked).await {
         Ok(Err(AskError::Connect(_))) => return false,
         Ok(Ok(answer)) => answer,
-        // It was cut off in the middle, or is busy with leaving.
+        // The response was cut off, or the node is busy leaving.
         Ok(Err(_)) | Err(_) => return true,
     };
     let status: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
@@ -246,7 +247,7 @@ async fn nodes(address: &str, json: bool) -> Result<(), Failure> {
 async fn routes(address: &str, json: bool) -> Result<(), Failure> {
     let mut value = get(address, "/api/v1/cluster/routes").await?;
     if let Some(routes) = value["routes"].as_array_mut() {
-        // A large table comes in the order in which it was read.
+        // A large table is streamed unsorted.
         routes.sort_by_cached_key(|it| [&it["filter"], &it["share"], &it["durable"]].map(Value::to_string));
     }
     if json {
@@ -260,17 +261,17 @@ async fn routes(address: &str, json: bool) -> Result<(), Failure> {
     say_list(&["filter", "share", "durable", "nodes"], rows.collect(), "there are no routes")
 }
 
-/// What `wait` waits for.
+/// The conditions that `wait` waits for.
 #[derive(Clone, Debug, clap::Args)]
 #[command(group(ArgGroup::new("wanted").required(true).multiple(true)))]
 pub(super) struct Goal {
     /// Until every live node has the routes of every live node
     #[arg(long, group = "wanted")]
     pub(super) converged: bool,
-    /// Until exactly so many nodes are live
+    /// Until exactly this many nodes are live
     #[arg(long, value_name = "N", group = "wanted")]
     pub(super) nodes: Option<NonZeroUsize>,
-    /// How long at most: seconds, or a duration such as 500ms or 2m
+    /// Longest time to wait: seconds, or a duration such as 500ms or 2m
     #[arg(long, value_name = "S", default_value = "30", value_parser = parse_seconds)]
     pub(super) timeout: Duration,
 }
@@ -283,7 +284,7 @@ pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| "expected seconds or a duration such as 500ms".to_owned())
 }
 
-/// Asks until the goal is reached and gives back what was said then.
+/// Polls until the goal is reached, and returns the final status.
 pub(super) async fn wait(address: &str, goal: &Goal) -> Result<Value, Failure> {
     let deadline = now() + goal.timeout;
     let mut progress = Progress::new();
@@ -308,7 +309,7 @@ pub(super) async fn wait(address: &str, goal: &Goal) -> Result<Value, Failure> {
 }
 
 impl Goal {
-    /// What keeps the status from being as wanted; `None` when nothing does.
+    /// Describes the unmet conditions; `None` if the goal is reached.
     fn missing(&self, status: &Status) -> Option<String> {
         let mut missing = Vec::new();
         let live = status.nodes.iter().filter(|node| node.is_live()).count();
@@ -363,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said_in_one_line() {
+    fn cluster_wait_describes_unmet_conditions_in_one_line() {
         let live = |name| node(name, "live", 0, true);
         check(&[live("a"), live("b")], true, (true, Some(2)), None);
         check(&[live("a"), live("b")], true, (false, None), None);

@@ -1,4 +1,4 @@
-//! What commands write: results on stdout, complaints as one line on stderr, progress on a terminal only.
+//! Command output: results on stdout, errors as one line on stderr, and progress only on a terminal.
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
@@ -8,9 +8,9 @@ use super::table;
 /// Why a command ends without success.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// One line for people: what went wrong and what helps.
+    /// One line that describes the problem and its remedy.
     Message(String),
-    /// Nobody reads what we write any more.
+    /// The reader of stdout has closed the pipe.
     OutputClosed,
 }
 
@@ -30,13 +30,13 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// One line on stderr. When even that fails, nobody is left to be told.
+/// Prints one line on stderr. A failure to do so cannot be reported and is ignored.
 pub(super) fn complain(message: &str) {
     let line = message.replace('\n', "; ");
     let _ = writeln!(io::stderr(), "flockmq: {}", visible(&line));
 }
 
-/// A line on stdout, at once.
+/// Prints a line on stdout and flushes it.
 pub(super) fn say(line: impl Display) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "{line}")?;
@@ -53,10 +53,11 @@ pub(super) fn say_table(header: &[&str], rows: impl IntoIterator<Item = Vec<Stri
     say(table::render(header, rows, table::width(), io::stdout().is_terminal()))
 }
 
-/// The same; when there are no rows it is said so, and a file has the head alone.
+/// Like `say_table`. Without rows, prints `nothing` on stderr, and the header only if stdout is not a
+/// terminal.
 pub(super) fn say_list(header: &[&str], rows: Vec<Vec<String>>, nothing: &str) -> Result<(), Failure> {
     if rows.is_empty() {
-        // Nobody is left to be told when this fails.
+        // A failure here cannot be reported.
         _ = writeln!(io::stderr(), "{nothing}");
         if io::stdout().is_terminal() {
             return Ok(());
@@ -65,7 +66,7 @@ pub(super) fn say_list(header: &[&str], rows: Vec<Vec<String>>, nothing: &str) -
     say_table(header, rows)
 }
 
-/// Text from elsewhere as it may be shown.
+/// Escapes untrusted text for display.
 pub(super) fn visible(text: &str) -> String {
     crate::visible::visible(text).into_owned()
 }

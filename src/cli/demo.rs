@@ -1,4 +1,5 @@
-//! `flockmq demo`: three nodes in one process, a message through them, and time to play.
+//! `flockmq demo`: runs three nodes in one process, sends a message through them, and leaves them running for
+//! experiments.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroUsize;
@@ -30,7 +31,7 @@ pub(super) struct Arguments {
     /// End after the message has arrived, instead of waiting for Ctrl-C
     #[arg(long)]
     once: bool,
-    /// What the three nodes write about themselves: error, warn, info, debug or trace
+    /// Log level of the three nodes: error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", default_value = "error")]
     log_level: String,
 }
@@ -49,7 +50,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
-/// Everything until the end of the demonstration. The nodes are the caller's to stop, however it ends.
+/// Runs the demonstration. The caller must stop the nodes, however it ends.
 async fn play(arguments: &Arguments, nodes: &mut Vec<Node>) -> Result<(), Failure> {
     let begun = now();
     let seeds = free_ports(NODES).await?;

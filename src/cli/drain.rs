@@ -1,4 +1,5 @@
-//! `flockmq cluster drain`: has a node give away what only it has, and tells how far it is.
+//! `flockmq cluster drain`: asks a node to hand over its clients and unreplicated data, and shows the
+//! progress.
 
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
@@ -12,11 +13,11 @@ use super::console::{Failure, Progress, say, say_json, visible};
 use crate::net::clock::now;
 
 const PATH: &str = "/api/v1/cluster/drain";
-/// How often it looks.
+/// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause between two lines where they are kept.
+/// Interval between progress lines when stdout is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
-/// Characters of the bar.
+/// Width of the progress bar.
 const BAR_LEN: u64 = 20;
 
 #[derive(Deserialize)]
@@ -26,7 +27,7 @@ struct Answer {
     drain: Option<Report>,
 }
 
-/// What is still on the node.
+/// The state that remains on the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 struct Report {
     done: bool,
@@ -74,7 +75,8 @@ pub(super) async fn run(address: &str, timeout: Duration, json: bool) -> Result<
     }
 }
 
-/// A node that has ended meanwhile did so for another reason: it waits for whoever drains it.
+/// Polls the progress. A drained node waits for this command before exiting, so if it is gone it stopped for
+/// another reason.
 async fn look(address: &str) -> Result<Value, Failure> {
     get(address, PATH).await.map_err(|failure| match failure {
         Failure::Message(message) => {
@@ -85,7 +87,7 @@ async fn look(address: &str) -> Result<Value, Failure> {
 }
 
 impl Report {
-    /// What there is to do, in things of about the same work.
+    /// The remaining work, counted in items of roughly equal cost.
     fn things(&self) -> u64 {
         self.connections + self.sessions + self.delayed
     }
@@ -120,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_is_said_in_one_line() {
+    fn drain_progress_is_described_in_one_line() {
         let check = |report: Report, expected: &str| assert_eq!(report.describe(), expected);
         let quiet = Report { peers: 2, ..Report::default() };
         check(quiet.clone(), "begins");
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bar_fills_with_what_is_done() {
+    fn progress_bar_fills_as_the_drain_proceeds() {
         assert_eq!(bar(10, 10), "....................");
         assert_eq!(bar(5, 10), "##########..........");
         assert_eq!(bar(0, 10), "####################");

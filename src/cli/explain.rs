@@ -1,4 +1,4 @@
-//! `flockmq explain`: who would get a message, asked of every node, in one table.
+//! `flockmq explain`: asks every node which clients would receive a message, and shows one table.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::console::{Failure, say, say_json, say_table, visible};
 use super::serve::runtime;
 use crate::net::ask::encode;
 
-/// A request line that a node takes has less than 16 KiB; the rest is for its headers.
+/// A node accepts 16 KiB for the request line and headers; this leaves room for the headers.
 const PATH_BYTES_MAX: usize = 15 << 10;
 
 #[derive(Debug, clap::Args)]
@@ -26,13 +26,13 @@ pub(super) struct Arguments {
     /// Ask about this receiver only, and why its other subscriptions do not match
     #[arg(long, value_name = "ID")]
     client: Option<String>,
-    /// Who publishes; No Local, share groups and rewrite rules may depend on it
+    /// Client Identifier of the publisher; No Local, share groups and rewrite rules may depend on it
     #[arg(long, value_name = "ID")]
     publisher: Option<String>,
     /// The QoS of the message
     #[arg(short, long, value_name = "QOS", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: u8,
-    /// Ask this one node only, not the others for their clients
+    /// Explain only for the clients of the contacted node
     #[arg(long)]
     here: bool,
     /// Print JSON instead of a table
@@ -52,12 +52,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     flock.show(&verdict)
 }
 
-/// What one node answers, as far as it is shown.
+/// The displayed fields of one node's answer.
 #[derive(Clone, Debug, Deserialize)]
 struct Answer {
     id: String,
     name: String,
-    /// Nodes of an earlier release do not say it.
+    /// Older releases omit this field.
     #[serde(default)]
     forgotten: bool,
     published_as: Option<String>,
@@ -70,7 +70,7 @@ struct Answer {
     unlisted: u64,
     not_matching: Vec<NotMatching>,
     nodes: Vec<Hop>,
-    /// None from nodes of earlier releases.
+    /// Older releases omit this field.
     #[serde(default)]
     groups: Vec<Group>,
 }
@@ -88,12 +88,12 @@ struct Group {
 #[derive(Clone, Debug, Deserialize)]
 struct Client {
     session: Option<Value>,
-    /// None from nodes of earlier releases.
+    /// Older releases omit this field.
     #[serde(default)]
     notes: Vec<Note>,
 }
 
-/// What keeps messages from a client, apart from its subscriptions.
+/// A reason, other than its subscriptions, that a client gets no messages.
 #[derive(Clone, Debug, Deserialize)]
 struct Note {
     why: String,
@@ -130,7 +130,7 @@ struct Hop {
     state: String,
     routes: Vec<Route>,
     forwarded: bool,
-    /// Nodes of an earlier release do not say it.
+    /// Older releases omit this field.
     #[serde(default)]
     spooled: bool,
     why: String,
@@ -143,7 +143,7 @@ struct Route {
     durable: bool,
 }
 
-/// The asked node's answer, and for each of the others its own, or why there is none.
+/// The contacted node's answer, and each other node's answer or error.
 struct Flock {
     first: Answer,
     first_value: Value,
@@ -173,7 +173,7 @@ async fn ask(address: &str, arguments: &Arguments) -> Result<Flock, Failure> {
     let mut others = Vec::new();
     if let (false, Some(topic)) = (arguments.here, &first.published_as) {
         let path = path(arguments, topic, true)?;
-        // Whoever has left has no clients any more.
+        // A node that has left has no clients.
         for hop in first.nodes.iter().filter(|hop| hop.state != "left").cloned() {
             let answer = ask_other(address, &hop, &path).await;
             others.push(Other { hop, answer });
@@ -296,7 +296,7 @@ impl Flock {
         format!("{id} would not get it: no node that answers has a session of that name")
     }
 
-    /// What else the nodes know of the asked client.
+    /// The nodes' additional notes on the client in question.
     fn notes(&self) -> String {
         let of = |answer: &Answer| {
             let notes = answer.client.iter().flat_map(|client| &client.notes);
@@ -305,7 +305,7 @@ impl Flock {
         self.answers().map(of).collect()
     }
 
-    /// Nodes of whose clients nothing is known, and why.
+    /// The nodes that gave no answer, each with the reason.
     fn unknown(&self) -> Vec<String> {
         self.others.iter().filter_map(Other::unknown).collect()
     }
@@ -380,7 +380,7 @@ fn has_session(answer: &Answer) -> bool {
 }
 
 impl Other {
-    /// A copy that its node would make if the message came there; it may not.
+    /// The row for a copy on another node, adjusted for whether the message would reach that node.
     fn row(&self, copy: &Copy, groups: &[Group]) -> Row {
         let row = Row::new(&self.hop.name, copy);
         let group = groups.iter().find(|group| copy.filters == [group.share.as_str()]);
@@ -443,7 +443,7 @@ impl Row {
     }
 }
 
-/// How many different ones there are.
+/// Counts the distinct items.
 fn count<T: Ord>(all: impl Iterator<Item = T>) -> usize {
     all.collect::<std::collections::BTreeSet<T>>().len()
 }

@@ -22,7 +22,7 @@ pub(super) struct Arguments {
     target: Target,
 }
 
-/// GET /api/v1/ledger, as far as it is shown.
+/// The displayed fields of GET /api/v1/ledger.
 #[derive(Debug, Deserialize)]
 struct Ledger {
     name: String,
@@ -68,7 +68,7 @@ fn show(ledger: &Ledger) -> Result<(), Failure> {
     say(format_args!("\ndropped: {}", visible(&counts(&ledger.dropped))))
 }
 
-/// What there is any of.
+/// Formats the non-zero counts.
 fn counts(counts: &BTreeMap<String, u64>) -> String {
     let counted = counts.iter().filter(|(_, count)| 0 < **count);
     let counted: Vec<String> = counted.map(|(name, count)| format!("{count} {name}")).collect();
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_there_is_any_of_is_shown() {
+    fn only_non_zero_counts_are_shown() {
         let check = |given: &[(&str, u64)], expected: &str| {
             assert_eq!(
                 counts(&given.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()),

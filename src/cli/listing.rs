@@ -1,4 +1,4 @@
-//! What the commands that list something have in common: all pages of it, and who did not answer.
+//! Shared by the listing commands: pagination, and reporting of unreachable nodes.
 
 use std::num::NonZeroUsize;
 
@@ -10,19 +10,19 @@ use super::api::{Target, get, parse};
 use super::console::{Failure, complain, say_json, visible};
 use crate::net::ask::encode;
 
-/// Rows that are asked for at once: an answer of a few hundred kilobytes.
+/// Rows requested per page, which makes a response of a few hundred kilobytes.
 const PAGE_ROWS: usize = 1_000;
 
-/// What all lists take.
+/// Options common to all listings.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Scope {
-    /// List what this node of the flock has: its name, short id or id
+    /// List only this node's entries; give its name, short id or id
     #[arg(long, value_name = "NODE", conflicts_with = "here")]
     on: Option<String>,
-    /// List what the asked node has, without asking the others
+    /// List only the entries of the contacted node
     #[arg(long)]
     here: bool,
-    /// List at most so many
+    /// List at most this many entries
     #[arg(long, value_name = "N", default_value = "1000")]
     limit: NonZeroUsize,
     /// Print JSON instead of a table
@@ -32,7 +32,7 @@ pub(super) struct Scope {
     target: Target,
 }
 
-/// A node of which nothing is known.
+/// A node that did not answer.
 #[derive(Clone, Debug, Deserialize)]
 struct Unreachable {
     id: String,
@@ -40,7 +40,7 @@ struct Unreachable {
     reason: String,
 }
 
-/// A list as far as it was wanted.
+/// The rows fetched, up to the limit.
 pub(super) struct List {
     name: &'static str,
     rows: Vec<Value>,
@@ -54,13 +54,13 @@ impl Scope {
         self.target.address()
     }
 
-    /// The parameters that say whom a question is for.
+    /// The query parameters that select the nodes.
     pub(super) fn parameters(&self) -> Vec<(&'static str, String)> {
         let on = self.on.clone().map(|node| ("node", node));
         on.into_iter().chain(self.here.then(|| ("scope", "node".to_owned()))).collect()
     }
 
-    /// Asks for page after page. `name` is that of the list in the path and in the answer.
+    /// Fetches pages up to the limit. `name` is the listing's name in the path and in the response.
     pub(super) async fn list(
         &self,
         name: &'static str,
@@ -101,7 +101,7 @@ impl List {
         Ok(())
     }
 
-    /// Prints the rows by `show`, or as JSON. A list that lacks a node's part is no success.
+    /// Prints the rows with `show`, or as JSON. Fails if any node did not answer.
     pub(super) fn show<T: DeserializeOwned>(
         self,
         scope: &Scope,
@@ -134,7 +134,7 @@ pub(super) fn path(path: &str, parameters: &[(&str, &str)]) -> String {
     if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }
 }
 
-/// Seconds as people read them.
+/// Formats seconds as a human-readable duration.
 pub(super) fn span(seconds: u64) -> String {
     humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string()
 }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_carries_any_text() {
+    fn query_parameters_are_percent_encoded() {
         assert_eq!(path("/a", &[]), "/a");
         assert_eq!(path("/a", &[("x", "1"), ("after", "c\0d/+")]), "/a?x=1&after=c%00d/%2B");
     }

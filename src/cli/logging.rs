@@ -1,4 +1,4 @@
-//! Sets up what the node writes about itself.
+//! Sets up logging.
 
 use std::fmt;
 use std::io::{self, IsTerminal};
@@ -12,25 +12,25 @@ use tracing_subscriber::fmt::format::Writer;
 use crate::config::log::{Format, Settings};
 use crate::visible::{quoted, visible};
 
-/// The engine of the data directory tells of its files, which says nothing to those who run a node.
+/// Silences the storage engine's messages about its files, which mean nothing to operators.
 const QUIET: &str = "fjall=warn,lsm_tree=warn";
 
 /// Sends the log to stdout, so that stderr holds only the one line that says why the process stopped.
 pub(super) fn start(settings: &Settings) {
     let builder = tracing_subscriber::fmt()
-        // What a user says of the same modules comes later, and counts.
+        // The user's directives come later, so they override these.
         .with_env_filter(EnvFilter::new(format!("{QUIET},{}", settings.level)))
         .with_writer(io::stdout)
         .with_ansi(io::stdout().is_terminal());
-    // It fails only when a log is set up already, which then is as good.
+    // This fails only if logging is already set up, which is fine.
     let _ = match settings.format {
         Format::Text => builder.fmt_fields(Plain).try_init(),
         Format::Json => builder.json().flatten_event(true).try_init(),
     };
 }
 
-/// Fields as `name=value` behind the message. Client Identifiers, topics and other text from outside stay text: they neither end the
-/// line nor look like further fields.
+/// Formats fields as `name=value` after the message. Escapes untrusted text, such as Client Identifiers and
+/// topics, so that it cannot forge lines or fields.
 struct Plain;
 
 impl<'writer> FormatFields<'writer> for Plain {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_users_stays_within_its_field() {
+    fn untrusted_text_cannot_inject_log_lines_or_fields() {
         let written = Written::default();
         let sink = written.clone();
         let subscriber = tracing_subscriber::fmt()

@@ -13,7 +13,7 @@ pub(super) struct Received {
     pub(super) payload: Vec<u8>,
     pub(super) qos: Qos,
     pub(super) retain: bool,
-    /// What travelled with it; empty before MQTT 5.
+    /// The message's properties; empty before MQTT 5.
     pub(super) properties: Map<String, Value>,
 }
 

@@ -1,4 +1,4 @@
-//! The command line: one file for each command, and what several of them need.
+//! The command line: one file per command, plus shared helpers.
 
 mod api;
 mod bans;
@@ -58,10 +58,10 @@ struct Arguments {
 enum Command {
     /// Run a node until it is told to stop (SIGINT or SIGTERM)
     Serve(serve::Arguments),
-    /// Read a configuration file and say whether a node would take it
+    /// Check that a node would start with a configuration file
     #[command(name = "check-config")]
     CheckConfig(check_config::Arguments),
-    /// Run three nodes in this process, send a message through them, and keep them for playing
+    /// Run three nodes in this process, send a message through them, and leave them running to try out
     Demo(demo::Arguments),
     /// Publish a message and wait until the broker has acknowledged it
     Pub(publish::Arguments),
@@ -69,25 +69,25 @@ enum Command {
     Sub(subscribe::Arguments),
     /// Set or remove a user's password in a file of credentials
     Passwd(passwd::Arguments),
-    /// Have a running node read users and rules again
+    /// Reload the users and access rules of a running node
     Reload(reload::Arguments),
-    /// Ask a node about its cluster
+    /// Inspect or change a cluster
     Cluster(cluster::Arguments),
-    /// List the connected clients of all nodes, show one of them, or send it away
+    /// List the connected clients of all nodes, or show or disconnect one
     Clients(clients::Arguments),
-    /// List the sessions of all nodes, with those of clients that are away
+    /// List the sessions of all nodes, including those of offline clients
     Sessions(clients::SessionArguments),
     /// List the subscriptions of all clients
     Subscriptions(subscriptions::Arguments),
     /// List the retained messages, or remove one
     Retained(retained::Arguments),
-    /// List who may not connect, ban somebody, or lift a ban
+    /// List, add or lift bans
     Bans(bans::Arguments),
-    /// Say who would get a message to a topic, and why the others would not
+    /// Show which clients would receive a message on a topic, and why the others would not
     Explain(explain::Arguments),
-    /// Say where every message copy of a node is or went, and whether any is missing
+    /// Account for every message copy on a node, and report any that are missing
     Ledger(ledger::Arguments),
-    /// Check, save and restore what a stopped node has in its data directory
+    /// Check, export or import the data directory of a stopped node
     Store(store::Arguments),
     /// Put load on nodes and measure them
     Bench(bench::Arguments),
@@ -97,7 +97,7 @@ enum Command {
     Man(manual::ManArguments),
 }
 
-/// Runs the command of the process's arguments. Whatever goes wrong is one line on stderr.
+/// Runs the command given on the command line. Any error is printed as one line on stderr.
 #[must_use]
 pub fn run() -> ExitCode {
     let arguments = match Arguments::try_parse() {
@@ -106,7 +106,7 @@ pub fn run() -> ExitCode {
     };
     match dispatch(arguments.command) {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever read our output has had enough, as in `flockmq sub | head -1`.
+        // The reader closed the pipe, as in `flockmq sub | head -1`.
         Err(Failure::OutputClosed) => ExitCode::SUCCESS,
         Err(Failure::Message(message)) => {
             complain(&message);
@@ -187,8 +187,8 @@ mod tests {
         check(&Arguments::command());
     }
 
-    /// Help is wrapped where it is shown: a paragraph that has line ends of its own comes out ragged, and so does an
-    /// example that is too long.
+    /// Help is wrapped for display, so hard line breaks in a paragraph, or an overlong example, come out
+    /// ragged.
     #[test]
     fn help_fits_the_width_at_which_it_is_shown() {
         const COLUMNS: usize = 100;

@@ -57,7 +57,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first user of a machine comes before anything else is set up there.
+/// Creates the file's directory, since the first user is often added before anything else is set up.
 fn make_directory(file: &Path) -> Result<(), Failure> {
     let directory = file.parent().filter(|path| !path.as_os_str().is_empty());
     let Some(directory) = directory.filter(|path| !path.exists()) else { return Ok(()) };
@@ -68,7 +68,7 @@ fn make_directory(file: &Path) -> Result<(), Failure> {
 fn read_password() -> Result<Password, Failure> {
     let line = if prompt::can_ask() {
         let line = prompt::ask("Password")?;
-        // A slip of the finger would show only when the client is turned away.
+        // Otherwise a typo would show only when a client is refused.
         if prompt::ask("The same again")? != line {
             return Err(Failure::new("the two passwords differ, nothing was changed"));
         }

@@ -1,10 +1,10 @@
-//! Asking for a secret: on a terminal without showing what is typed, else as one line of stdin.
+//! Reads a secret: from a terminal without echo, otherwise as one line of stdin.
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use super::console::Failure;
 
-/// Bytes of a line that are read; what is asked for is much shorter.
+/// Longest line read, in bytes; real secrets are much shorter.
 const LINE_BYTES_MAX: usize = 4 << 10;
 
 /// The first line of stdin without its end.
@@ -23,12 +23,12 @@ pub(super) fn read_line(input: impl BufRead) -> Result<Vec<u8>, Failure> {
     Ok(line)
 }
 
-/// Whether somebody can be asked.
+/// Whether stdin is a terminal.
 pub(super) fn can_ask() -> bool {
     io::stdin().is_terminal()
 }
 
-/// Shows `prompt` and reads what is typed until Enter, unseen.
+/// Shows `prompt` and reads a line without echo.
 pub(super) fn ask(prompt: &str) -> Result<Vec<u8>, Failure> {
     let mut stderr = io::stderr();
     let _unseen = Unseen::begin()?;
@@ -44,7 +44,7 @@ pub(super) fn ask(prompt: &str) -> Result<Vec<u8>, Failure> {
     Ok(line)
 }
 
-/// Changes the line by one byte from the terminal; something once it is complete or given up.
+/// Applies one byte from the terminal to the line. Returns `Some` once the line is complete or cancelled.
 fn on_key(line: &mut Vec<u8>, byte: u8) -> Option<Result<(), Failure>> {
     const INTERRUPT: u8 = 0x03;
     const END: u8 = 0x04;
@@ -73,8 +73,8 @@ fn unreadable(error: io::Error) -> Failure {
     Failure::new(format!("cannot read stdin: {error}"))
 }
 
-/// While it lives the terminal shows nothing that is typed, and passes on each key as it comes: also those that
-/// would end this process with the terminal left as it is now.
+/// A guard that disables terminal echo and line buffering. Also disables signal keys, which would end the
+/// process without restoring the terminal.
 #[cfg(unix)]
 struct Unseen(rustix::termios::Termios);
 
@@ -86,7 +86,7 @@ impl Unseen {
         let before = tcgetattr(io::stdin()).map_err(unusable)?;
         let mut unseen = before.clone();
         unseen.local_modes -= LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG;
-        // What was typed too early is thrown away: it was shown.
+        // Discard earlier input, which was echoed.
         tcsetattr(io::stdin(), OptionalActions::Flush, &unseen).map_err(unusable)?;
         Ok(Self(before))
     }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_make_a_line() {
+    fn password_prompt_handles_editing_keys() {
         let check = |keys: &str, expected: Option<&str>| {
             let mut line = Vec::new();
             let outcome = keys.bytes().find_map(|byte| on_key(&mut line, byte));

@@ -11,10 +11,10 @@ use super::serve::runtime;
 use crate::codec::{Connect, ProtocolVersion, Publish, Qos};
 use crate::topic::TopicRef;
 
-/// A message of the protocol's largest size; a file beyond it is not read.
+/// The protocol's largest message size; a larger file is rejected.
 const PAYLOAD_BYTES_MAX: u64 = 256 << 20;
 
-/// What `pub` and `sub` have in common.
+/// Connection options shared by `pub` and `sub`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Connection {
     /// The broker
@@ -26,19 +26,19 @@ pub(super) struct Connection {
         default_value = "127.0.0.1:1883"
     )]
     broker: String,
-    /// Its port, instead of the one behind HOST
+    /// The broker's port; overrides a port given with HOST
     #[arg(short = 'p', long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// Version of the protocol
     #[arg(short = 'V', long, value_name = "3.1|3.1.1|5", default_value = "5", value_parser = parse_version)]
     pub(super) mqtt_version: ProtocolVersion,
-    /// Client Identifier; without it a random one
+    /// Client Identifier; random by default
     #[arg(short = 'i', long, value_name = "ID")]
     id: Option<String>,
     /// User Name
     #[arg(short = 'u', long, value_name = "NAME")]
     username: Option<String>,
-    /// Password; the environment hides it from other users of the machine
+    /// Password; the environment variable keeps it hidden from other users of the machine
     #[arg(short = 'P', long, value_name = "PASSWORD", env = "FLOCKMQ_PASSWORD", hide_env_values = true)]
     password: Option<String>,
     /// Keep Alive in seconds; 0 turns it off
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_may_be_left_away() {
+    fn broker_port_defaults_to_1883() {
         let check = |broker: &str, expected: &str| {
             let arguments = parse(&format!("-t a -m x -h {broker}"));
             assert_eq!(arguments.connection.address(), expected);
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_the_kinds_of_message_is_needed() {
+    fn exactly_one_payload_option_is_required() {
         let check = |line: &str, ok: bool| {
             let parsed = Line::try_parse_from(std::iter::once("pub").chain(line.split(' ')));
             assert_eq!(parsed.is_ok(), ok, "{line}");
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_sent_is_said_before_connecting() {
+    fn invalid_publish_is_rejected_before_connecting() {
         let check = |line: &str, ok: bool| assert_eq!(parse(line).check().is_ok(), ok, "{line}");
         check("-t a/b -m x -D k=v", true);
         check("-t a/+ -m x", false);

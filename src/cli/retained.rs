@@ -1,4 +1,4 @@
-//! `flockmq retained`: what new subscribers would get at once, and what is to be forgotten.
+//! `flockmq retained`: lists and removes retained messages.
 
 use serde::Deserialize;
 
@@ -17,25 +17,25 @@ use super::serve::runtime;
 Every live node is asked. One that does not answer, and may have others than these, is named, and then the exit code is \
 not 0. Payloads are shown, and messages removed, where http.allow_changes says so.")]
 pub(super) struct Arguments {
-    /// Those that this Topic Filter matches; without it all but the nodes' own
+    /// Only topics that match this Topic Filter; by default all except those that begin with $
     #[arg(short, long, value_name = "FILTER")]
     filter: Option<String>,
-    /// Show so many bytes of each payload
+    /// Show this many bytes of each payload
     #[arg(long, value_name = "BYTES")]
     payload: Option<u32>,
-    /// Remove what is retained for this topic
+    /// Remove the retained message of this topic
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["filter", "payload", "limit"])]
     remove: Option<String>,
     #[command(flatten)]
     scope: Scope,
 }
 
-/// One retained message, as far as it is shown.
+/// The displayed fields of a retained message.
 #[derive(Debug, Deserialize)]
 struct Retained {
-    /// One node asked for itself.
+    /// The node, when a single one was queried.
     node: Option<String>,
-    /// The nodes that have the same.
+    /// The nodes that have this message.
     #[serde(default)]
     nodes: Vec<String>,
     topic: String,

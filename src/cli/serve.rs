@@ -17,7 +17,8 @@ use crate::net::turns;
 use crate::node::{Node, Renewal, Source};
 
 const FAILED: &str = "the node failed: its log says why";
-/// How long a start may go on when the node is asked to stop: one that is nearly done ends in order, with a goodbye to the peers.
+/// Time that startup may continue after a stop signal, so that a nearly started node shuts down gracefully
+/// and notifies its peers.
 const START_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
@@ -48,13 +49,13 @@ pub(super) struct Arguments {
     /// Address for peers; makes the node a member of a cluster
     #[arg(long, value_name = "IP:PORT")]
     cluster_listen: Option<String>,
-    /// A node to join by; may be repeated
+    /// Address of a cluster member to join through; may be repeated
     #[arg(long, value_name = "HOST:PORT")]
     seed: Vec<String>,
     /// File with the cluster's secret
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
-    /// Whether clients without credentials are taken
+    /// Whether to accept clients without credentials
     #[arg(long, value_name = "true|false")]
     allow_anonymous: Option<String>,
     /// error, warn, info, debug or trace, or per module: info,flockmq::cluster=debug
@@ -94,7 +95,8 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         Arc::new(move || config::load_for(Machine::here, file.as_deref(), environment(), &overrides));
     let mut start = Start::First;
     loop {
-        // On a thread of its own, because a disk or a large store may hold it up, and signals are heard all the time.
+        // Start on a separate thread: a slow disk or large store may block it, and signals must still be
+        // handled.
         let context = runtime.handle().clone();
         let own = Arc::clone(&source);
         let starting = runtime.spawn_blocking(move || context.block_on(start.run(own)));
@@ -103,7 +105,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
             Started::Refused(failure) => return Err(failure),
             Started::Abandoned => {
                 info!("stopped during the start");
-                // Nobody has been promised anything, and whatever the start waits for may never come.
+                // Nothing has been acknowledged yet, and startup may be blocked indefinitely.
                 runtime.shutdown_background();
                 return Ok(());
             }
@@ -115,10 +117,10 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     }
 }
 
-/// What a node is started with.
+/// The kind of start.
 enum Start {
     First,
-    /// In the same process, to be in its flock again.
+    /// A restart within the same process, to rejoin the cluster.
     Again(Box<Config>, Renewal),
 }
 
@@ -145,7 +147,7 @@ enum Started {
     /// The node runs; the flag says whether it has been asked to stop meanwhile.
     Running(Box<Node>, Box<Config>, bool),
     Refused(Failure),
-    /// Asked to stop, and not started soon after that.
+    /// A stop was requested and startup did not finish within the grace period.
     Abandoned,
 }
 
@@ -165,7 +167,8 @@ async fn started(
     }
 }
 
-/// Runs the node until it is asked to stop, leaves or fails, and stops it. Returns how it is to start again, if it is.
+/// Runs the node until it is asked to stop, leaves or fails, then stops it. Returns the renewal if it must
+/// restart.
 async fn serve(
     node: Node,
     is_asked_to_stop: bool,
@@ -176,7 +179,7 @@ async fn serve(
     let reloading = async move {
         while hang_ups.next().await == HangUp::Reload {
             if let Some(reloader) = &reloader {
-                // The log says what came of it.
+                // The outcome is logged.
                 _ = reloader.reload().await;
             }
         }
@@ -200,12 +203,12 @@ async fn serve(
             (true, false) => Err(Failure::new("stopped before everything was given away: the log says what was left")),
             (false, _) => Err(Failure::new(FAILED)),
         },
-        // Whoever asks twice does not want to wait.
+        // A second signal forces an immediate exit.
         () = signals.requested() => Err(Failure::new("stopped before everything was closed")),
     }
 }
 
-/// Stops the node; it stays so when it is asked to stop meanwhile.
+/// Stops the node for a restart. A stop signal meanwhile cancels the restart.
 async fn stop_to_start_again(
     node: Node,
     renewal: Renewal,
@@ -219,7 +222,7 @@ async fn stop_to_start_again(
     if whole { Ok(Some(renewal).filter(|_| !is_asked_to_stop)) } else { Err(Failure::new(FAILED)) }
 }
 
-/// The process's environment, as far as it is text: our own variables are.
+/// The environment variables that are valid UTF-8, which includes all of ours.
 pub(super) fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))

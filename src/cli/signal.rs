@@ -8,19 +8,19 @@ pub(super) async fn stop_requested() {
     StopSignals::listen().requested().await;
 }
 
-/// SIGHUP from the moment on in which this is made.
+/// Receives SIGHUP from the moment it is created.
 pub(super) struct HangUps {
     #[cfg(unix)]
     signals: Option<Signal>,
-    /// The node began with one that it writes to.
+    /// Whether stdout was a terminal at startup.
     #[cfg(unix)]
     has_terminal: bool,
 }
 
-/// Why it came.
+/// The meaning of a SIGHUP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HangUp {
-    /// Somebody wants the configuration to be read again.
+    /// A request to reload the configuration.
     Reload,
     /// The terminal was closed: the process is to end.
     TerminalGone,
@@ -45,7 +45,7 @@ impl HangUps {
         if let Some(signals) = &mut self.signals
             && signals.recv().await.is_some()
         {
-            // One that was closed is none any more.
+            // After a hangup, stdout no longer counts as a terminal.
             let is_gone = self.has_terminal && !std::io::IsTerminal::is_terminal(&std::io::stdout());
             return if is_gone { HangUp::TerminalGone } else { HangUp::Reload };
         }
@@ -53,10 +53,10 @@ impl HangUps {
     }
 }
 
-/// Ctrl-C and SIGTERM from the moment on in which this is made: one that comes before anybody waits is not lost. Process 1 of a
-/// container gets no other signals than those for which it listens.
+/// Receives Ctrl-C and SIGTERM from the moment it is created, so an early signal is not lost. PID 1 in a
+/// container gets only the signals for which it has handlers.
 pub(super) struct StopSignals {
-    /// None where the system refuses: then a signal ends the process at once, which is what it asks for.
+    /// `None` if the handlers cannot be installed; a signal then terminates the process by default.
     #[cfg(unix)]
     signals: Option<[Signal; 2]>,
 }

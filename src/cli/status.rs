@@ -1,4 +1,4 @@
-//! `flockmq cluster status`: the nodes as the asked one sees them, and what is wrong.
+//! `flockmq cluster status`: one node's view of the cluster, with warnings.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use serde_json::Value;
 use super::api::{get, parse};
 use super::console::{Failure, say, say_json, say_table, visible};
 
-/// GET /api/v1/cluster, as far as it is shown.
+/// The displayed fields of GET /api/v1/cluster.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Status {
     pub(super) cluster: String,
     name: String,
     ready: bool,
     pub(super) converged: bool,
-    /// Nodes of an earlier release do not say it.
+    /// Older releases omit this field.
     #[serde(default)]
     partition_suspected: bool,
     #[serde(default)]
@@ -44,7 +44,7 @@ pub(super) struct NodeStatus {
     seen_ms_ago: u64,
     unacked: u64,
     pub(super) reason: String,
-    /// Nodes of an earlier release raise none.
+    /// Older releases raise no alarms.
     #[serde(default)]
     alarm: String,
 }
@@ -54,7 +54,7 @@ impl NodeStatus {
         self.state == "live"
     }
 
-    /// Whether the others have had it forgotten; only the node itself says so.
+    /// Whether the cluster has forgotten this node. Only the node itself reports this state.
     pub(super) fn is_forgotten(&self) -> bool {
         self.state == "forgotten"
     }
@@ -109,7 +109,7 @@ pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
     )
 }
 
-/// What somebody should look after, a line each.
+/// Problems that need an operator's attention, one per line.
 fn warnings(status: &Status) -> Vec<String> {
     let mut lines = Vec::new();
     let own = status.nodes.iter().find(|node| node.is_forgotten());
@@ -137,7 +137,7 @@ fn ago(ms: u64) -> String {
     format!("{} ago", time(ms))
 }
 
-/// To the millisecond as long as that says something.
+/// Formats a duration, with milliseconds only below ten seconds.
 fn time(ms: u64) -> humantime::FormattedDuration {
     let precise = Duration::from_millis(ms);
     let rounded = if ms < 10_000 { precise } else { Duration::from_secs(precise.as_secs()) };
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_above_the_table() {
+    fn status_warns_of_partitions_alarms_and_forgotten_nodes() {
         let check = |nodes: Vec<Value>, suspected: bool, expected: &[&str]| {
             let value = serde_json::json!({
                 "cluster": "flock", "name": "node1", "ready": true, "converged": false, "nodes": nodes,

@@ -1,4 +1,4 @@
-//! `flockmq store`: what a stopped node has in its data directory, damaged or not.
+//! `flockmq store`: checks, exports and imports a stopped node's store, which may be damaged.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write as _};
@@ -18,11 +18,11 @@ pub(super) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Say what a data directory has and what of it is damaged
+    /// Report the contents of a data directory and any damage
     Check(CheckArguments),
     /// Write everything that can be read to a file, one line of JSON for each entry
     Export(ExportArguments),
-    /// Make the store of a data directory out of an exported file
+    /// Create a data directory's store from an exported file
     Import(ImportArguments),
 }
 
@@ -75,7 +75,8 @@ struct ImportArguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    // Damage can make the store panic: that is caught, and told in our words.
+    // Damage can make the storage engine panic. Those panics are caught and reported as errors, so silence
+    // the hook.
     std::panic::set_hook(Box::new(|_| {}));
     let done = match &arguments.command {
         Command::Check(arguments) => check(arguments),

@@ -27,13 +27,13 @@ pub(super) struct Arguments {
     /// Topic Filter; may be repeated
     #[arg(short, long, required = true, value_name = "FILTER")]
     topic: Vec<String>,
-    /// Quality of Service that is asked for
+    /// Quality of Service to request
     #[arg(short, long, value_name = "0|1|2", default_value = "0", value_parser = parse_qos)]
     qos: Qos,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// End after this time: seconds, or a duration such as 500ms
+    /// Exit after this time: seconds, or a duration such as 500ms
     #[arg(short = 'W', long, value_name = "S", value_parser = parse_seconds)]
     wait: Option<Duration>,
     /// Print the topic before each message
@@ -45,10 +45,10 @@ pub(super) struct Arguments {
     /// Say `subscribed` on stderr once the broker has acknowledged the subscriptions
     #[arg(long)]
     announce: bool,
-    /// Continue the session of this Client Identifier, and leave it when we go
+    /// Resume the session of this Client Identifier, and keep it after exiting
     #[arg(short = 'c', long, requires = "id")]
     keep_session: bool,
-    /// How long the broker keeps the session after we are gone, in seconds (MQTT 5, with --keep-session)
+    /// Session Expiry Interval in seconds (MQTT 5, with --keep-session)
     #[arg(long, value_name = "S", default_value_t = 3600, requires = "keep_session")]
     session_expiry: u32,
     /// Do not send back what this client publishes (MQTT 5)
@@ -79,7 +79,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     runtime()?.block_on(async {
         tokio::select! {
             ended = listen(arguments) => ended,
-            // Whoever interrupts without a count has seen enough.
+            // Without a count, an interrupt is the normal way to exit.
             () = signal::stop_requested() => match arguments.count {
                 None => Ok(()),
                 Some(count) => Err(Failure::new(format!("interrupted before {count} messages came"))),
@@ -107,7 +107,7 @@ async fn listen(arguments: &Arguments) -> Result<(), Failure> {
         arguments.topic.iter().map(|filter| SubscribeFilter { filter, options }).collect();
     client.subscribe(&filters).await.map_err(refused)?;
     if arguments.announce {
-        // Nobody may be listening there, which harms nothing.
+        // A closed stderr is harmless.
         let _ = writeln!(std::io::stderr(), "subscribed");
     }
     let mut seen = 0;
@@ -119,7 +119,7 @@ async fn listen(arguments: &Arguments) -> Result<(), Failure> {
         }
     };
     ended?;
-    // What has not been acknowledged by now is sent again to whoever continues the session.
+    // Unacknowledged messages are redelivered when the session is resumed.
     let _ = client.disconnect().await;
     match (arguments.count, arguments.wait) {
         (Some(count), Some(wait)) if seen < count => {

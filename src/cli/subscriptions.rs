@@ -1,4 +1,4 @@
-//! `flockmq subscriptions`: who has subscribed to what, at whatever node.
+//! `flockmq subscriptions`: lists subscriptions across the cluster.
 
 use serde::Deserialize;
 
@@ -16,23 +16,23 @@ use super::serve::runtime;
 Every live node is asked. One that does not answer is named, and then the exit code is not 0. What would become of a \
 message, and not only who has subscribed, is said by flockmq explain.")]
 pub(super) struct Arguments {
-    /// Those that match this topic
+    /// Only subscriptions that match this topic
     #[arg(short, long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Those whose filter has this in it, or is like this with * and ?
+    /// Only subscriptions whose filter contains this text, or matches this pattern with * and ?
     #[arg(short, long, value_name = "PATTERN")]
     filter: Option<String>,
-    /// Those of this share group
+    /// Only subscriptions of this share group
     #[arg(long, value_name = "GROUP")]
     share: Option<String>,
-    /// Those of clients whose Client Identifier has this in it, or is like this with * and ?
+    /// Only clients whose Client Identifier contains this text, or matches this pattern with * and ?
     #[arg(long, value_name = "PATTERN")]
     id: Option<String>,
     #[command(flatten)]
     scope: Scope,
 }
 
-/// One subscription, as far as it is shown.
+/// The displayed fields of a subscription.
 #[derive(Debug, Deserialize)]
 struct Subscription {
     node: String,
@@ -67,7 +67,7 @@ fn show(rows: Vec<Subscription>) -> Result<(), Failure> {
 }
 
 impl Subscription {
-    /// What differs from the default.
+    /// The options that differ from their defaults.
     fn options(&self) -> String {
         let handling = match self.retain_handling {
             0 => None,

@@ -1,4 +1,4 @@
-//! Tables that fit the terminal: what matters least goes first, and no cell is broken over lines.
+//! Tables that fit the terminal: the least important columns are dropped first, and cells never wrap.
 
 use std::io::{self, IsTerminal as _};
 
@@ -8,7 +8,7 @@ use unicode_width::UnicodeWidthStr as _;
 
 use crate::visible::visible;
 
-/// Columns that a narrow terminal does without, the first one first. Whoever wants them all takes a wider one, or `--json`.
+/// Columns dropped on a narrow terminal, in this order. A wider terminal or `--json` shows them all.
 const EXPENDABLE: &[&str] = &[
     "epoch",
     "incarnation",
@@ -26,22 +26,22 @@ const EXPENDABLE: &[&str] = &[
     "lag",
     "link",
 ];
-/// The same once the texts of others are short.
+/// Columns dropped only after the remaining cells have been shortened.
 const EXPENDABLE_AT_LAST: &[&str] = &["subs", "qos", "publisher", "queued", "connected", "user", "address"];
-/// Between two columns.
+/// Spaces between two columns.
 const GAP: usize = 2;
-/// A column is not made narrower than this as long as there are others to do without, and then than this.
+/// Smallest column widths: the first while other columns can still be dropped, the second after that.
 const NARROW: usize = 24;
 const NARROWEST: usize = 8;
 
-/// The characters in a line of the terminal; `None` where nobody has said so, as in a file.
+/// The terminal's width; `None` if unknown, as when writing to a file.
 pub(super) fn width() -> Option<usize> {
     if io::stdout().is_terminal()
         && let Some(width) = Table::new().width()
     {
         return Some(width.into());
     }
-    // Such as `watch` says it.
+    // Programs such as `watch` set this variable.
     std::env::var("COLUMNS").ok()?.parse().ok()
 }
 
@@ -59,7 +59,7 @@ pub(super) fn render(
         }
     }
     if let Some(width) = width {
-        // A rule goes on below the gap behind the last column.
+        // A horizontal rule extends across the padding after the last column.
         fit(&mut columns, width.saturating_sub(usize::from(has_rules)));
     }
     let mut table = Table::new();
@@ -71,7 +71,7 @@ pub(super) fn render(
     for n in 1..lines {
         table.add_row(line(n));
     }
-    // The lines of the rules are a column of blanks between two others.
+    // The ruled style adds one blank of its own between columns.
     let padding = GAP as u16 - u16::from(has_rules);
     table.column_iter_mut().for_each(|column| _ = column.set_padding((0, padding)));
     let text = table.to_string();
@@ -94,7 +94,7 @@ fn fit(columns: &mut Vec<Vec<String>>, width: usize) {
     }
 }
 
-/// How many characters there are too many in a line.
+/// Number of characters by which a line exceeds the width.
 fn excess(columns: &[Vec<String>], width: usize) -> usize {
     let all = columns.iter().map(|column| width_of(column) + GAP).sum::<usize>();
     all.saturating_sub(width + GAP)
@@ -106,7 +106,7 @@ fn narrow(columns: &mut [Vec<String>], width: usize, narrowest: usize) {
         let excess = excess(columns, width);
         let Some(widest) = columns.iter_mut().max_by_key(|column| width_of(column)) else { return };
         let own = width_of(widest);
-        // Not all at once: others may be as wide.
+        // Shorten in small steps, since other columns may be equally wide.
         let wanted = own.saturating_sub(excess.min(4)).max(narrowest);
         if excess == 0 || own <= wanted {
             return;
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_everything() {
+    fn table_without_a_width_is_not_truncated() {
         let shown = render(CLIENTS, rows(), None, false);
         assert!(
             shown.contains("zigbee2mqtt_0x00158d0001a2b3c4_living_room")

@@ -1,4 +1,4 @@
-//! `flockmq cluster verify`: what every node holds of each owner's routes, against what the owner itself holds.
+//! `flockmq cluster verify`: compares every node's copy of each owner's routes with the owner's own.
 
 mod compare;
 
@@ -13,8 +13,8 @@ use super::api::{Place, parse};
 use super::console::{Failure, say, say_json, say_table, visible};
 use super::status::{NodeStatus, Status};
 
-/// How often what differs is looked at before it counts, and the pause between: longer than a gossip round and a
-/// pull of what was lost take together.
+/// Number of checks before a difference counts, and the pause between them. Together they outlast a gossip
+/// round plus a pull of missed changes.
 const LOOKS_MAX: usize = 6;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Routes of one difference that the table shows; JSON has all.
@@ -22,13 +22,13 @@ const SHOWN_MAX: usize = 20;
 /// Pages of one owner's routes; more than the largest table has.
 const PAGES_MAX: usize = 2_000;
 
-/// A node that is to be asked, or cannot be.
+/// A node to verify.
 #[derive(Clone, Debug)]
 struct Subject {
     name: String,
-    /// Where, or why not.
+    /// The way to reach the node, or the reason it cannot be reached.
     place: Result<Place, String>,
-    /// It says that the others have had it forgotten.
+    /// The node reports that the cluster has forgotten it.
     is_forgotten: bool,
 }
 
@@ -48,7 +48,7 @@ struct Page {
     next: Option<usize>,
 }
 
-/// What a node holds too much or too little of an owner's routes.
+/// The missing and extra routes in one node's copy of an owner's routes.
 struct Difference {
     node: String,
     owner: String,
@@ -83,7 +83,7 @@ pub(super) async fn run(address: &str, json: bool) -> Result<(), Failure> {
     report(&subjects, &differences, json)
 }
 
-/// Every node that the asked one, or any that it names, knows and that has not left.
+/// Discovers all nodes that have not left, transitively from the contacted one.
 async fn find_nodes(address: &str) -> Result<BTreeMap<String, Subject>, Failure> {
     let mut subjects: BTreeMap<String, Subject> = BTreeMap::new();
     let mut asked = BTreeSet::new();
@@ -93,7 +93,7 @@ async fn find_nodes(address: &str) -> Result<BTreeMap<String, Subject>, Failure>
         let status = match place.get("cluster").await.and_then(|value| parse::<Status>(place.http(), value)) {
             Ok(status) => status,
             Err(failure) if is_first => return Err(failure),
-            // Asking it for its routes fails again, and then it is said.
+            // The later query for its routes fails too, and reports the error.
             Err(_) => continue,
         };
         for node in status.nodes.into_iter().filter(|node| node.state != "left") {
@@ -110,7 +110,7 @@ async fn find_nodes(address: &str) -> Result<BTreeMap<String, Subject>, Failure>
             }
             let known = subjects.entry(node.id).or_insert_with(|| subject.clone());
             known.is_forgotten |= subject.is_forgotten;
-            // What answered is right; what is said of it elsewhere may be old.
+            // Prefer the contacted node's report about itself; other nodes' views may be stale.
             if node.is_self && is_first || known.place.is_err() {
                 *known = subject;
             }
@@ -127,7 +127,7 @@ fn where_to_ask(first: &str, node: &NodeStatus) -> Result<Place, String> {
     }
 }
 
-/// What each node that can be asked holds; and why some could not be.
+/// The route views of all reachable nodes, and the errors of the others.
 async fn ask_all(subjects: &BTreeMap<String, Subject>) -> (Vec<Beliefs>, BTreeMap<String, String>) {
     let (mut beliefs, mut failures) = (Vec::new(), BTreeMap::new());
     for (id, subject) in subjects {
@@ -156,7 +156,7 @@ async fn ask(place: &Place, id: &str) -> Result<Beliefs, String> {
     Err(format!("{} answers at {http}, the address that it advertises", visible(&held.name)))
 }
 
-/// The routes themselves of what still differs. Nothing when they turn out to be the same.
+/// Fetches and compares the full route sets for a suspected difference. Returns `None` if they are equal.
 async fn look_closely(
     subjects: &BTreeMap<String, Subject>,
     doubt: &Doubt,
@@ -177,7 +177,7 @@ async fn look_closely(
     Err(Failure::new(reason))
 }
 
-/// An owner's routes at one node; `None` when they changed meanwhile. Whoever holds nothing has no routes.
+/// An owner's routes on one node, empty if the node has no copy. `None` if they changed while being read.
 async fn routes_at(subject: Option<&Subject>, owner: &str) -> Result<Option<BTreeSet<Route>>, Failure> {
     let Some(Subject { place: Ok(place), .. }) = subject else { return Ok(Some(BTreeSet::new())) };
     let mut routes = BTreeSet::new();
@@ -254,7 +254,7 @@ fn report(
     Err(Failure::new(problems.join("; ") + &others))
 }
 
-/// How many of the asked nodes hold what the owners hold.
+/// Number of queried nodes whose copies all match their owners.
 fn asked_alike(asked: usize, differences: &[Difference]) -> usize {
     let wrong: BTreeSet<&str> = differences.iter().map(|difference| difference.node.as_str()).collect();
     asked.saturating_sub(wrong.len())
@@ -287,7 +287,7 @@ mod tests {
     use crate::net::TcpListener;
     use crate::tasks::Tasks;
 
-    /// What two nodes answer: `a` owns the route `x`, and `b` holds these of it.
+    /// The responses of two mock nodes: `a` owns the route `x`, and `b`'s copy contains `held`.
     fn answer(path: &str, own: &str, addresses: &[String; 2], held: &[&str]) -> Value {
         let routes = |filters: &[&str]| -> Vec<Value> {
             filters
@@ -335,7 +335,7 @@ mod tests {
                     let len = stream.read(&mut request).await.unwrap();
                     let request = String::from_utf8_lossy(&request[..len]).into_owned();
                     let path = request.split(' ').nth(1).unwrap().split('?').next().unwrap();
-                    // As a node of an earlier release: it does not ask others.
+                    // Behave like an older release, which cannot proxy.
                     let status = if path.contains("/at/") { "404 Not Found" } else { "200 OK" };
                     let body = answer(path, own, &addresses, held).to_string();
                     let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n", body.len());

@@ -22,15 +22,15 @@ use crate::metrics::{Metrics, ReasonLabel};
 use crate::net::clock::{now, unix_ms};
 use crate::tasks::Tasks;
 
-/// The pause between two warnings about strangers.
+/// Minimum interval between warnings that a remote party can trigger.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long after its start a node may wait for the retained messages before it is ready without all of them.
+/// Maximum time that a starting node waits for retained messages before it reports ready anyway.
 const JOIN_MAX: Duration = Duration::from_secs(30);
 
-/// From here on the log says that a node's clock is ahead.
+/// Clock skew above which a warning is logged.
 const SKEW_MAX: Duration = Duration::from_secs(60);
-/// What is wrong with a peer that sends times which are not kept.
+/// Operator advice for a peer whose timestamps are rejected.
 const AHEAD_ADVICE: &str = "times that it sends are more than a year ahead, and what has them is not taken: set its clock, then restart \
                             it";
 
@@ -46,7 +46,7 @@ pub struct Context {
     pub(super) links: Links,
     pub(super) queues: Arc<PeerQueues>,
     inbound: OnceLock<Arc<dyn Inbound>>,
-    /// Orders what this node writes among what it has heard of.
+    /// The hybrid logical clock, which orders local writes after all observed timestamps.
     stamps: StampClock,
     message_seq: AtomicU64,
     warned_at: Mutex<Option<Instant>>,
@@ -93,15 +93,14 @@ impl Context {
         self.identity.id
     }
 
-    /// Begins to join the others. Whatever the node did before, such as reading its store, takes nothing off the time for
-    /// that.
+    /// Starts the join timer, so earlier startup work such as reading the store does not count against it.
     pub(super) fn start_joining(&self, inbound: Arc<dyn Inbound>) {
         self.started_at.get_or_init(now);
         // Nobody else sets it, and this runs once.
         let _ = self.inbound.set(inbound);
     }
 
-    /// For how long this node has been there for the others.
+    /// Time since this node started joining.
     pub(super) fn age(&self) -> Duration {
         self.started_at.get().map_or(Duration::ZERO, |at| now().saturating_duration_since(*at))
     }
@@ -111,7 +110,7 @@ impl Context {
         self.settings.join_grace <= self.age()
     }
 
-    /// Whether the time is over that a node that joins may wait for the retained messages.
+    /// Whether the startup wait for retained messages has timed out.
     pub(super) fn is_join_over(&self) -> bool {
         JOIN_MAX <= self.age()
     }
@@ -134,7 +133,7 @@ impl Context {
         self.metrics.cluster_rejected.get_or_create(&ReasonLabel { reason }).inc();
     }
 
-    /// Whether it is time for another warning about strangers; they decide how often they come.
+    /// Rate-limits warnings that a remote party can trigger. Returns true if one may be logged now.
     pub(super) fn may_warn(&self) -> bool {
         let now = now();
         let mut warned_at = self.warned_at.lock();
@@ -145,7 +144,7 @@ impl Context {
         may
     }
 
-    /// The name of the next message that a client of this node publishes.
+    /// Allocates the id of the next message published on this node.
     #[must_use]
     pub fn name_message(&self) -> MessageId {
         let Identity { id, incarnation, .. } = &self.identity;
@@ -161,7 +160,7 @@ impl Context {
         self.message_seq.load(Ordering::Relaxed)
     }
 
-    /// A stamp above every one that this node has given or seen.
+    /// A timestamp greater than any that this node has issued or seen.
     #[must_use]
     pub fn stamp(&self) -> Stamp {
         self.stamps.stamp(unix_ms())
@@ -172,8 +171,8 @@ impl Context {
         self.stamps.stamp_from(unix_ms(), ago)
     }
 
-    /// What this node writes from now on is above this stamp, which a peer has sent. False when it comes from a broken clock: whatever
-    /// has it is not to be kept.
+    /// Advances the clock past a peer's timestamp. Returns false if the timestamp is too far ahead; the data
+    /// that carries it must then be discarded.
     pub(super) fn observe(&self, from: NodeId, stamp: Stamp) -> bool {
         match self.stamps.observe(stamp, unix_ms()) {
             Ok(ahead) => {
@@ -217,13 +216,13 @@ impl Context {
         }
     }
 
-    /// Why times of a peer are not taken; empty when they are.
+    /// Operator advice if a peer's timestamps are rejected; otherwise empty.
     pub(super) fn clock_advice(&self, peer: NodeId) -> &'static str {
         if self.links.get(peer).is_some_and(|link| link.is_ahead()) { AHEAD_ADVICE } else { "" }
     }
 }
 
-/// Asks again and again until it is so.
+/// Polls until the condition holds.
 pub(super) async fn come_true(is_so: impl Fn() -> bool) {
     while !is_so() {
         tokio::time::sleep(Duration::from_millis(5)).await;

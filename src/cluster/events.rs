@@ -18,10 +18,10 @@ use crate::log_position::LogPosition;
 use crate::net::clock::now;
 use crate::session::ClientId;
 
-/// How often what is due is looked for.
+/// Interval for checking timeouts.
 const TICK: Duration = Duration::from_millis(20);
 
-/// How often it is looked for what is still on its way to sessions that have left.
+/// Interval for checking patient flush markers, which wait for late messages to moved sessions.
 const FLUSH_MARKERS_PAUSE: Duration = Duration::from_millis(200);
 
 impl PeerObserver for Cluster {
@@ -101,7 +101,7 @@ impl PeerObserver for Cluster {
             }
             PeerEvent::Forgotten { peer, floor } => {
                 warn!(peer = %peer.short(), incarnation = floor, "node forgotten");
-                // Else a later life of it is here, and what that one does goes on.
+                // If the peer is still known, it is a later incarnation and is unaffected.
                 if self.membership.with_peers(|peers| peers.get(peer).is_none()) {
                     self.on_ended(peer);
                 }
@@ -122,7 +122,7 @@ impl RegistryListener for Cluster {
 }
 
 impl Cluster {
-    /// One look at everything, each gossip round.
+    /// Runs the maintenance of one gossip round.
     pub(super) fn on_round(&self, members: &[Member]) {
         let now = now();
         let members = self.membership.on_members(now, members, || self.routing.returning());
@@ -134,7 +134,7 @@ impl Cluster {
         self.routing.update_metrics();
     }
 
-    /// Does what is due, until the cluster stops.
+    /// Runs the takeover, registry and Will timers until the cluster stops.
     pub(super) async fn run_session_timer(&self) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -163,7 +163,8 @@ impl Cluster {
         }
     }
 
-    /// This life of the peer is over for good, and what it did not say any more is lost with it.
+    /// Discards the state for a peer whose incarnation has ended permanently. Anything it had not sent is
+    /// lost.
     pub(super) fn on_ended(&self, peer: NodeId) {
         self.takeover.on_peer_gone(peer, true);
         self.context.with_sessions(|sessions| sessions.on_heard_out(peer));
@@ -175,9 +176,11 @@ impl Cluster {
         self.routing.forget_wanted(peer, LogPosition::MAX);
     }
 
-    /// Events keep links and peers in step; this makes sure of it, whatever crossed whatever.
+    /// Reconciles the links with the peer table. A safety net for races between the events that normally do
+    /// this.
     fn update_links(&self) {
-        // A link is made after its peer is known, so whoever is missing in this order is gone.
+        // Read the links first. A link is created after its peer is known, so a linked peer that is then
+        // missing from the table is gone.
         let linked: Vec<NodeId> = self.context.links.peers_where(|_| true);
         let wanted: BTreeMap<NodeId, Option<String>> = self.membership.with_peers(|peers| {
             let address = |peer: &Peer| {

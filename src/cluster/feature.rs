@@ -59,7 +59,7 @@ pub(super) trait Feature: Send + Sync {
     /// The peer has begun to speak on a control connection that it dialed.
     fn on_control_accepted(&self, _peer: NodeId) {}
 
-    /// Frames about sessions can be sent to a peer.
+    /// Handles the opening of the session sender to a peer.
     fn on_sessions_open(&self, _peer: NodeId) {}
 
     /// Frames about sessions cannot be sent to a peer any more, and those that waited are lost.
@@ -120,7 +120,7 @@ impl Features {
     /// The feature that takes frames of this kind on this stream.
     pub(super) fn owner(&self, stream: StreamKind, kind: u8) -> Result<&dyn Feature, LinkError> {
         let (at, kinds) = self.find(stream, kind)?;
-        // Whoever is sent what it did not say that it knows would be, as another release, at a loss.
+        // Refuse frames of features that this node did not announce, as a release without them would.
         if kinds.needs & !self.announced != 0 {
             return Err(LinkError::Misplaced(kinds.name));
         }

@@ -1,5 +1,5 @@
-//! The hash that digests are made of. It is part of the protocol, so it depends on no library, seed or platform; it finds
-//! mistakes, not forgers: peers are authenticated.
+//! The hash function for digests. As part of the protocol, it depends on no library, seed or platform. It
+//! detects accidental divergence only, which suffices because peers are authenticated.
 
 pub(super) const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;

@@ -16,9 +16,9 @@ use crate::log_position::LogPosition;
 use crate::message::{MessageId, Publication, Receipt, Room};
 use crate::topic::{SubscriptionFilter, TopicRef};
 
-/// What the cluster calls when something arrives for this node's clients. The broker implements it.
+/// The cluster's callbacks for data that arrives for this node's clients. Implemented by the broker.
 pub trait Inbound: Send + Sync + 'static {
-    /// Some publishes have arrived and are handed over one after the other, without a wait between them.
+    /// Starts a burst: a batch of received publishes, handed over back to back.
     fn burst(&self) -> Box<dyn InboundBurst + '_>;
 
     /// The retained messages that are to be the same on all nodes; `None` where none are kept.
@@ -34,64 +34,68 @@ pub trait Inbound: Send + Sync + 'static {
         None
     }
 
-    /// The disk for messages that wait for peers; `None` keeps them in memory.
+    /// The store for spooled messages; `None` keeps them in memory.
     fn spool_store(&self) -> Option<&dyn SpoolStore> {
         None
     }
 
-    /// Who may not connect, where anybody does.
+    /// The ban list, if there is one.
     fn bans(&self) -> Option<&dyn Bans> {
         None
     }
 
-    /// The data directory with which this node has begun is older than what the flock has had until then: what the others have counts.
-    /// `until` is `None` for a time that the clock of instants does not know.
+    /// Reports that this node started from an outdated data directory, so the peers' state takes precedence.
+    /// `until` is when the cluster last saw this node, or `None` if the monotonic clock cannot represent that
+    /// time.
     fn on_out_of_date(&self, _now: Instant, _until: Option<Instant>, _out_of_date: OutOfDate) {}
 
-    /// Calls when what has this ticket is written, however long that takes; at once where nothing is.
+    /// Runs `then` once this ticket's commit is on disk, or immediately without a disk.
     fn when_written(&self, _ticket: u64, then: Box<dyn FnOnce() + Send>) {
         then();
     }
 
-    /// A peer has answered a question of [`super::RetainedDriver::fetch_retained`]; or none of all that it was asked, with which
-    /// there is no link any longer.
+    /// Reports that a peer has answered a [`super::RetainedDriver::fetch_retained`] request. `None` means
+    /// that the link is lost and none of its pending requests will be answered.
     fn on_fetched(&self, _now: Instant, _peer: NodeId, _ask: Option<u64>) {}
 
-    /// Something long is on its way from this peer, perhaps a part of what it answers to [`super::RetainedDriver::fetch_retained`].
+    /// Reports that a long frame is arriving from this peer, possibly part of an answer to
+    /// [`super::RetainedDriver::fetch_retained`].
     fn on_arriving(&self, _now: Instant, _peer: NodeId) {}
 
-    /// Whether the disk is slower than what comes, so that peers should send more slowly.
+    /// Whether the disk is falling behind, so peers should be slowed down.
     fn is_behind(&self) -> bool {
         false
     }
 
-    /// There is room again on the way to a peer: publishers that wait for it may go on, so many of them, those first that have
-    /// waited longest. More follow as there is more room.
+    /// Resumes up to the given number of publishers that wait for this peer, longest waiting first. Called
+    /// again as more room becomes free.
     fn on_relief(&self, _now: Instant, _peer: NodeId, _publishers_max: usize) {}
 
-    /// A newer message than this stamp's is kept elsewhere: what is kept here for the topic is out of date.
+    /// Invalidates the topic's local retained message if it is older than this timestamp. Another node has
+    /// the newer one.
     fn on_retain_moved(&self, _topic: TopicRef<'_>, _stamp: Stamp) {}
 }
 
-/// Who gets what has waited for members that are away.
+/// The recipients for redispatching messages that were spooled for offline members.
 #[derive(Clone, Copy, Debug)]
 pub struct Takers {
-    /// This node's members, if they have at least such a place for it.
+    /// The minimum availability that a local member needs to take a message.
     pub least: Room,
-    /// Or else this node, for its members.
+    /// The peer whose members get the messages otherwise.
     pub elsewhere: Option<NodeId>,
 }
 
-/// The members that this node has of shared subscriptions.
+/// This node's members of shared subscriptions.
 pub trait Members: Send + Sync {
-    /// How they stand, group by group. Since when they are connected is not theirs to say.
+    /// The member load of each group. The cluster fills in `since`.
     fn states(&self) -> Vec<(SubscriptionFilter, GroupState)>;
 
-    /// Somebody has to be chosen again for these: those who had them did not take them, or are gone.
+    /// Redispatches deliveries whose node refused them or is gone.
     fn dispatch_again(&self, now: Instant, deliveries: Vec<SharedDelivery>);
 
-    /// These wait for members of one group at a node that is away, and others are there. They are to be taken in their order,
-    /// and `let_go` is to be called with the place of the last one that was, if any, in the turn that writes where they are.
+    /// Redispatches messages spooled for one group's members on an offline node. The implementation must take
+    /// them in order and call `let_go` with the position of the last one taken, if any, in the transaction
+    /// that persists their new location.
     fn take_kept(
         &self,
         now: Instant,
@@ -100,19 +104,18 @@ pub trait Members: Send + Sync {
         let_go: &mut dyn FnMut(Option<LogPosition>),
     );
 
-    /// Members of these groups at another node can be sent messages at once, and could not before.
+    /// Reports that these groups newly have a ready member on another node.
     fn on_open(&self, now: Instant, shares: &[SubscriptionFilter]);
 }
 
-/// The publishes that one read of a link brought. Dropping it means that these are all: what they have touched
-/// is to be written then.
+/// The publishes from one read of a link. Dropping the burst ends it and flushes the affected clients.
 pub trait InboundBurst: Send {
-    /// A peer's client published this, and this node had told the peer that it wants it. To be delivered to
-    /// this node's clients only, never forwarded.
+    /// Delivers a publish that a peer forwarded for this node's routes. Must reach local clients only and
+    /// never be forwarded again.
     fn on_publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>);
 
-    /// The message that comes next is the one up to which this node has taken what the peer has entrusted to it. That is to
-    /// be written together with what becomes of the message. One that `is_late` is for persistent sessions only.
+    /// Gives the spool position of the next message. The position must be persisted atomically with the
+    /// message's effects. A message that `is_late` is for persistent sessions only.
     fn on_spooled(&mut self, _from: NodeId, _mark: LogPosition, _is_late: bool) {}
 
     /// The ticket of everything that this burst has written so far.
@@ -120,8 +123,8 @@ pub trait InboundBurst: Send {
         0
     }
 
-    /// A peer's client published this while this node was away and nobody else had members of this shared subscription. One
-    /// of them is to get it, wherever they are by now.
+    /// Delivers a message that was spooled for a shared subscription while this node was offline and no other
+    /// node had members. One member must get it, on whichever node the members are now.
     fn on_spooled_for_group(
         &mut self,
         now: Instant,
@@ -130,8 +133,8 @@ pub trait InboundBurst: Send {
         publication: &Publication<'_>,
     );
 
-    /// A peer gives this node a message for one of its members of a shared subscription. It is to be refused when none
-    /// of them has a place as good as `least`.
+    /// Handles a shared delivery for one local member. Must refuse it if no member's availability reaches
+    /// `least`.
     fn on_shared_delivery(
         &mut self,
         now: Instant,
@@ -142,8 +145,8 @@ pub trait InboundBurst: Send {
         publication: &Publication<'_>,
     );
 
-    /// A retained message of the flock, or with an empty payload a deletion, to be kept when it is news. One that
-    /// arrives live is to be delivered as well, whether it is news or not.
+    /// Stores a retained message, or a deletion if the payload is empty, when it is newer than the local
+    /// entry. A live publish must also be delivered, newer or not.
     fn on_retain(
         &mut self,
         now: Instant,

@@ -16,7 +16,7 @@ use crate::message::MessageId;
 use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
 
-/// Hands publishes up, each once.
+/// Deduplicates incoming publishes and passes them to the broker.
 pub(super) struct Intake<'a> {
     pub(super) context: &'a Context,
     pub(super) link: &'a Link,
@@ -25,15 +25,16 @@ pub(super) struct Intake<'a> {
     pub(super) from: &'a Hello,
     /// The last number that was taken on any connection.
     through: &'a mut u64,
-    /// The last number on this one.
+    /// The last number on this connection.
     number: u64,
-    /// What the present read brings, and when that was.
+    /// The burst for the current read, and its start time.
     burst: Option<(Instant, Box<dyn InboundBurst + 'a>)>,
-    /// Whether that has something which this node has to keep.
+    /// Whether the burst contains spooled messages, which this node must store.
     has_spooled: bool,
-    /// The messages among it that were not counted yet.
+    /// Number of messages not yet added to the metrics.
     messages: u64,
-    /// Something had to stay with the peer because this node's disk is full. It comes again on the next connection.
+    /// Whether a spooled message was refused because the disk is full. The peer resends it on the next
+    /// connection.
     has_refused: bool,
 }
 
@@ -81,7 +82,7 @@ impl<'a> Intake<'a> {
         self.messages += 1;
     }
 
-    /// Counts one frame. False when it was taken before.
+    /// Counts one frame. Returns false for a duplicate.
     pub(super) fn counts(&mut self) -> bool {
         self.number += 1;
         if self.number <= *self.through && !seeded_bugs::has(Bug::NoDeduplication) {
@@ -95,7 +96,7 @@ impl<'a> Intake<'a> {
         MessageId { node: self.from.node.as_u128(), incarnation: self.from.incarnation, seq }
     }
 
-    /// Whether a message that this node has to keep is to be taken: each once, whatever happened to either node.
+    /// Whether to accept a spooled message. Each is accepted once, even across restarts of either node.
     pub(super) fn takes(&mut self, mark: LogPosition, before: LogPosition) -> bool {
         if !self.counts() {
             return false;
@@ -120,7 +121,8 @@ impl<'a> Intake<'a> {
     }
 
     pub(super) fn end_burst(&mut self) {
-        // Before the burst writes to clients, so that nobody who has got one finds it missing in a figure.
+        // Count before the burst writes to clients, so the metrics already include any message that a client
+        // has received.
         self.count_messages();
         let burst = self.burst.take();
         let ticket = burst.as_ref().map_or(0, |(_, burst)| burst.ticket());
@@ -134,19 +136,19 @@ impl<'a> Intake<'a> {
         self.context.metrics.messages_from_peers.inc_by(std::mem::take(&mut self.messages));
     }
 
-    /// Whether messages that this node has to keep are to wait at their senders: its disk is full.
+    /// Whether the disk is full, so incoming spooled messages must wait at their senders.
     pub(super) fn is_disk_full(&self) -> bool {
         self.context.spool_store().is_some_and(|spool_store| spool_store.is_full())
     }
 
-    /// What was taken from the peer so far has this ticket: the peer is told when it is written.
+    /// Acknowledges the spooled messages received so far once this ticket's commit is on disk.
     fn await_kept(&self, queue: &Arc<PeerQueue>, ticket: u64) {
         if let Some(inbound) = self.context.inbound().map(Arc::clone) {
             queue.on_taken(ticket, Arc::new(move |ticket, then| inbound.when_written(ticket, then)));
         }
     }
 
-    /// A panic up there must not make the peer send the same message again and again.
+    /// Catches a panic in the broker, which would otherwise make the peer resend the same message forever.
     pub(super) fn guard(&self, act: impl FnOnce()) {
         if catch_unwind(AssertUnwindSafe(act)).is_err() {
             error!(peer = %self.from.node.short(), "taking a message from a peer panicked");
@@ -155,7 +157,7 @@ impl<'a> Intake<'a> {
     }
 }
 
-/// A frame that is malformed ends the connection in the middle of a burst.
+/// Counts the remaining messages when a malformed frame ends the connection during a burst.
 impl Drop for Intake<'_> {
     fn drop(&mut self) {
         self.count_messages();

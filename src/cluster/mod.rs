@@ -122,7 +122,7 @@ pub struct Cluster {
     address: String,
 }
 
-/// Where the others find this node, and where it finds them.
+/// The listener, advertised address and membership through which nodes find each other.
 struct Entrance {
     listener: TcpListener,
     /// `host:port` that peers dial.
@@ -304,26 +304,25 @@ impl Cluster {
         &self.address
     }
 
-    /// Who this node is.
+    /// This node's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.context.identity
     }
 
-    /// Clients that this node is to send away per second.
+    /// Number of clients to disconnect per second while draining.
     #[must_use]
     pub fn drain_rate(&self) -> NonZeroU32 {
         self.context.settings.drain_rate
     }
 
-    /// How long this node is drained at most that a signal asks to stop; zero: it stops at once.
+    /// Maximum drain time after a stop signal. Zero stops the node immediately.
     #[must_use]
     pub fn drain_timeout(&self) -> Duration {
         self.context.settings.drain_timeout
     }
 
-    /// Tells peers where this node's HTTP interface is. One that listens on every address is reached where the links
-    /// are.
+    /// Advertises this node's HTTP address. A wildcard address is replaced by the host of the mesh address.
     pub fn set_http(&self, address: SocketAddr) {
         self.rounds.set_http(reachable(address, &self.address));
     }
@@ -342,8 +341,8 @@ impl Cluster {
         self.is_ready() || self.context.is_join_over()
     }
 
-    /// Waits until this node is [ready](Cluster::is_ready) for the first time, or has had time enough for that. What a client
-    /// published before would miss the subscribers at the other nodes.
+    /// Waits until this node first becomes [ready](Cluster::is_ready) or the join times out. Earlier
+    /// publishes would miss subscribers on other nodes.
     pub async fn caught_up(&self) {
         let is_parting = || {
             self.membership.is_forgotten() || self.membership.is_draining() || self.membership.is_leaving()
@@ -351,19 +350,21 @@ impl Cluster {
         come_true(|| self.has_retained() || is_parting()).await;
     }
 
-    /// Lets sessions arrive that are on their way elsewhere, says goodbye on every link and by gossip, waits until peers have what
-    /// they were sent, all that within `grace`, and stops.
+    /// Leaves gracefully within `grace`: finishes outgoing session transfers, says goodbye on every link and
+    /// by gossip, waits for acknowledgements, and stops.
     pub async fn leave(&self, grace: Duration) {
         let deadline = now() + grace;
-        // After the goodbye no peer takes the rest of a session. Clients may come for theirs all the time, and the rest has to be said.
+        // Peers abandon session transfers after the goodbye. New transfers can keep starting, so they get
+        // only half the time; the rest is for flushing.
         let parting = now() + grace / 2;
-        // Peers that have heard the goodbye let in the clients that were here, whose last publishes and Wills are to come first.
+        // After the goodbye, peers admit this node's former clients, so those clients' last publishes and
+        // Wills must arrive first.
         let checkpoint = self.publish_order.make_checkpoint();
         come_true(|| parting <= now() || self.publish_order.has_reached(checkpoint)).await;
         come_true(|| self.takeover.start_leaving(parting <= now())).await;
         self.say_everything(deadline).await;
         self.gossip.stop().await;
-        // Peers that had not heard the goodbye may have asked for retained messages meanwhile, and get them.
+        // Flush again: peers that had not yet received the goodbye may have requested retained messages.
         if !self.say_everything(deadline).await {
             warn!("left the cluster with messages unacknowledged");
         }
@@ -371,14 +372,14 @@ impl Cluster {
         self.context.stop.cancel();
     }
 
-    /// Waits until peers have what they were sent. False when that took too long.
+    /// Waits until the links are flushed. Returns false on timeout.
     async fn say_everything(&self, deadline: Instant) -> bool {
         let said = come_true(|| self.has_said_everything());
         tokio::time::timeout_at(deadline.into(), said).await.is_ok()
     }
 
-    /// Whether everything that is buffered was acknowledged, every question about retained messages answered, and
-    /// goodbye said, on every link that is up.
+    /// Whether every link that is up is flushed: all frames acknowledged, repair requests answered and the
+    /// goodbye sent.
     fn has_said_everything(&self) -> bool {
         if seeded_bugs::has(Bug::HurriedLeave) {
             return true;
@@ -387,7 +388,7 @@ impl Cluster {
         let up: BTreeSet<NodeId> = self
             .membership
             .with_peers(|peers| peers.iter().filter(|(_, peer)| peer.link_up).map(|(id, _)| id).collect());
-        // The answer first: what is taken out of it is in the buffer.
+        // Check the answer first, since its entries move into the outbox.
         let has_said_everything = |link: &Arc<Link>| {
             link.has_said_bye()
                 && self.retained.has_answered(link)

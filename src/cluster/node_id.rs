@@ -1,4 +1,4 @@
-//! Who a node is: random, made at its first start, kept for its life. Names and addresses may change, this may not.
+//! The identity of a node: random, generated at its first start, and permanent, unlike its name and address.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,9 +12,10 @@ const DIGITS: usize = 32;
 /// Hex digits of the short form.
 const SHORT_DIGITS: usize = 8;
 
-/// 128 random bits that name one node. Text form: exactly 32 hex digits; binary form: 16 bytes.
+/// 128 random bits that identify one node. Text form: exactly 32 hex digits; binary form: 16 bytes.
 ///
-/// Packed, since millions of stamps have one: a number of 16 bytes would have each of them end at a multiple of 16.
+/// Packed to 8-byte alignment, because millions of timestamps contain one and would otherwise be padded to a
+/// multiple of 16 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(Rust, packed(8))]
 pub struct NodeId(u128);
@@ -90,10 +91,11 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// Incarnations are milliseconds, and no node numbers a million things of a kind in one.
+/// Incarnations count milliseconds, and no counter advances by a million per millisecond.
 const NUMBER_BITS: u32 = 20;
 
-/// Where a life of a node begins to number what it asks of others. Their answers to its earlier lives fit none of its questions.
+/// The first request number of an incarnation. Answers to earlier incarnations therefore match none of its
+/// requests.
 #[must_use]
 pub(super) const fn first_number(incarnation: u64) -> u64 {
     incarnation << NUMBER_BITS
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_comes_back() {
+    fn node_id_round_trips_in_every_encoding() {
         let id = NodeId::new(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(id.short(), "01234567");

@@ -1,5 +1,5 @@
-//! Which of some nodes look after a client: every node that knows the same nodes chooses the same ones, and when a node
-//! comes or goes only what concerns it changes. Sans-io.
+//! Rendezvous hashing: chooses the nodes responsible for a client. Nodes with the same member list choose
+//! alike, and a join or leave changes only that node's assignments. Sans-io.
 
 use super::hash::{FNV_OFFSET, fnv, mix};
 use super::node_id::NodeId;
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn every_node_gets_its_share() {
+    fn rendezvous_hashing_spreads_clients_evenly() {
         let mut shares: BTreeMap<NodeId, usize> = BTreeMap::new();
         for client in clients(10_000) {
             for node in first_nodes(2, &client, nodes(10)) {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_goes_changes_only_what_it_had() {
+    fn removing_a_node_reassigns_only_its_clients() {
         for client in clients(1_000) {
             let before = first_nodes(2, &client, nodes(10));
             let after = first_nodes(2, &client, nodes(9));

@@ -1,4 +1,4 @@
-//! What the cluster module is told at its start: the settings and who this node is.
+//! The cluster's settings and this node's identity.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,7 +16,7 @@ pub struct Settings {
     pub listen: SocketAddr,
     /// `host:port` that peers use to reach this node; `None` means the address it listens on.
     pub advertise: Option<String>,
-    /// `host:port` at which MQTT clients reach this node, for those that other nodes send here while they are drained.
+    /// `host:port` at which MQTT clients reach this node. Draining peers redirect their clients to it.
     pub server_reference: Option<String>,
     /// Seeds, `host:port`; this node's own address may be among them.
     pub node_address: Vec<String>,
@@ -28,43 +28,45 @@ pub struct Settings {
     pub dead_after: Duration,
     /// Pause between two pings on a link.
     pub heartbeat_interval: Duration,
-    /// What a SUBACK waits for.
+    /// The condition for sending a SUBACK.
     pub suback: SubackMode,
     /// The longest that a SUBACK waits for the peers.
     pub suback_timeout: Duration,
     /// Whether sessions move to the node where their client connects.
     pub sessions: bool,
-    /// The longest that a peer may take for its next word about a session that is asked for.
+    /// Timeout for a peer's next frame during a session takeover.
     pub session_timeout: Duration,
-    /// From so many nodes on a claim asks the registrars of its client and not every peer.
+    /// Cluster size from which a claim uses the session registry instead of asking every peer.
     pub directory_nodes_min: usize,
     /// Memory for the Wills of other nodes' clients.
     pub held_will_bytes_max: usize,
     /// Bytes that one link keeps of publishes that are unsent or unacknowledged.
     pub link_buffer_bytes: usize,
-    /// How long the acknowledgement of a message waits for peers that have to keep it; then for this node's disk.
+    /// Time that an acknowledgement waits for peers to store the message. After it, the message is persisted
+    /// locally instead.
     pub forward_timeout: Duration,
-    /// Memory for the messages that wait for one peer to keep them. They are on the disk as well, where there is one.
+    /// Memory limit of one peer's spool. With a data directory, the spool is also backed by the disk.
     pub spool_bytes_max: usize,
-    /// How long each of them waits at most.
+    /// Maximum time that a message stays in a spool.
     pub spool_age_max: Duration,
     /// Route changes kept per owner, so that a peer that lags gets a range and not a snapshot.
     pub route_log_max: usize,
-    /// How long a peer that is down or has left is kept; then this node forgets it by itself. `None`: for ever.
+    /// Time after which a peer that is down or has left is removed automatically. `None` means never.
     pub autoclean: Option<Duration>,
-    /// Clients that a node sends away per second while it is drained.
+    /// Number of clients to disconnect per second while draining.
     pub drain_rate: NonZeroU32,
-    /// How long a node is drained at most that is asked by a signal to stop; zero: it stops at once.
+    /// Maximum drain time after a stop signal. Zero stops the node immediately.
     pub drain_timeout: Duration,
-    /// Whether each retained message is kept by the node alone where it was published, instead of by all.
+    /// Whether each retained message is stored only on the node where it was published, instead of on all
+    /// nodes.
     pub retained_fetch: bool,
-    /// Whether the persistent sessions of this node outlive it.
+    /// Whether this node's persistent sessions survive a restart.
     pub keeps_sessions: bool,
-    /// The life that had written the data directory with which this one begins; 0 when there was none.
+    /// The incarnation that last wrote the data directory; 0 if there was none.
     pub data_of: u64,
-    /// When that life last noted in it that it lived, in milliseconds since 1970; 0 when that is not known.
+    /// That incarnation's last liveness timestamp, in Unix milliseconds; 0 if unknown.
     pub data_until_ms: u64,
-    /// How long after its start a node waits for seeds that it does not hear from before it is ready.
+    /// Time that a starting node waits for silent seeds before it reports ready.
     pub join_grace: Duration,
 }
 
@@ -103,16 +105,16 @@ impl Default for Settings {
     }
 }
 
-/// What a SUBACK waits for.
+/// The condition for sending a SUBACK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubackMode {
     /// Every live peer has acknowledged the route, or the time is up.
     Reachable,
-    /// Nothing outside this node.
+    /// The subscription is active on this node; peers are not awaited.
     Local,
 }
 
-/// A random text of so many bytes cannot be guessed.
+/// Length from which a random secret cannot be guessed.
 pub(super) const SECRET_BYTES_ENOUGH: usize = 16;
 
 /// The cluster's shared secret. It never shows itself in logs.
@@ -133,12 +135,12 @@ impl Secret {
         Ok(Self(secret))
     }
 
-    /// Whether somebody who tries could find it out.
+    /// Whether the secret is short enough to be guessed.
     pub(crate) fn is_short(&self) -> bool {
         self.0.len() < SECRET_BYTES_ENOUGH
     }
 
-    /// Whether everybody can read it in the examples of this project.
+    /// Whether the secret is one of this project's published examples.
     pub(crate) fn is_example(&self) -> bool {
         EXAMPLES.contains(&self.0.as_slice())
     }
@@ -158,12 +160,12 @@ impl fmt::Debug for Secret {
 /// Why a secret was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// It has no bytes.
+    /// The secret is empty.
     #[error("the cluster secret is empty")]
     Empty,
 }
 
-/// Who this node is.
+/// This node's identity.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The persistent id.

@@ -1,8 +1,9 @@
-//! Stamps order what different nodes write about the same thing: the higher one wins, everywhere.
+//! Timestamps that order conflicting writes from different nodes: the higher one wins everywhere.
 //!
-//! A stamp is a hybrid logical clock and a node (Kulkarni et al., "Logical Physical Clocks and Consistent Snapshots
-//! in Globally Distributed Databases", 2014). It follows the wall clock as long as clocks agree, and it is above every
-//! stamp that its node has seen, however wrong the clocks are: who overwrites what it knows always wins. Sans-io.
+//! A timestamp is a hybrid logical clock value and a node id (Kulkarni et al., "Logical Physical Clocks and
+//! Consistent Snapshots in Globally Distributed Databases", 2014). It follows the wall clock while clocks
+//! agree, and exceeds every timestamp that its node has seen regardless of skew. A write therefore always
+//! wins over the values that its node knew. Sans-io.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,19 +13,22 @@ use serde::{Deserialize, Serialize};
 
 use super::node_id::NodeId;
 
-/// Bits of the logical part: so many stamps in one millisecond before the physical part runs ahead of the clock.
+/// Bits of the logical counter. When it overflows within a millisecond, the physical part runs ahead of the
+/// clock.
 const LOGICAL_BITS: u32 = 16;
 
-/// No clock is so far ahead of another that is right: such a stamp comes from a broken one, and would win for good.
+/// Maximum accepted clock skew. A timestamp further ahead comes from a broken clock and would win
+/// indefinitely.
 pub const AHEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
-/// A clock that says less was not set yet, as this program is younger. Nothing can be measured by it.
+/// A wall clock before this date predates the program, so it has not been set and cannot be used to measure
+/// skew.
 const SET_MS: u64 = 1_767_225_600_000; // The beginning of 2026.
 
 /// A stamp is further ahead than [`AHEAD_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooFarAhead;
 
-/// When something was written, and by whom. Ordered by time, then by node; no two writes have the same one.
+/// The time and node of a write. Ordered by time, then by node; unique per write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp {
     /// Milliseconds since 1970 in the upper 48 bits, a logical counter in the lower 16.
@@ -41,7 +45,7 @@ impl Stamp {
     }
 }
 
-/// Texts of stamps are in the order of the stamps.
+/// The text forms sort like the timestamps.
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{}", self.time, self.node)
@@ -73,18 +77,19 @@ impl StampClock {
         Stamp { time: next(last), node: self.node }
     }
 
-    /// A stamp for what was written so long ago, and is heard of now: below those that were given since. Two of them may be the
-    /// same.
+    /// A timestamp backdated by `ago`, for an event noticed late. Sorts below those issued since the event,
+    /// and need not be unique.
     pub fn stamp_from(&self, unix_ms: u64, ago: Duration) -> Stamp {
         let Stamp { time, node } = self.stamp(unix_ms);
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX).saturating_mul(1 << LOGICAL_BITS);
         Stamp { time: time.saturating_sub(ago), node }
     }
 
-    /// Takes note of another node's stamp. Returns how far it is ahead of this node's wall time.
+    /// Advances the clock past another node's timestamp. Returns how far it is ahead of this node's wall
+    /// time.
     ///
     /// # Errors
-    /// It is too far ahead to be kept. Nothing is noted.
+    /// The timestamp is too far ahead; the clock is unchanged.
     pub fn observe(&self, stamp: Stamp, unix_ms: u64) -> Result<Duration, TooFarAhead> {
         let ahead = Duration::from_millis(stamp.unix_ms().saturating_sub(unix_ms));
         if SET_MS <= unix_ms && AHEAD_MAX < ahead {
@@ -120,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_after_something_was_seen_is_above_it() {
+    fn new_timestamp_exceeds_every_observed_one() {
         let (fast, slow) = (clock(9), clock(1));
         let seen = fast.stamp(1_000_000);
         assert_eq!(slow.observe(seen, 400_000), Ok(Duration::from_secs(600)));
@@ -128,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_of_a_broken_clock_is_not_learned() {
+    fn timestamp_too_far_ahead_is_rejected() {
         let (broken, right) = (clock(9), clock(1));
         let year_ms = u64::try_from(AHEAD_MAX.as_millis()).unwrap();
         assert_eq!(right.observe(broken.stamp(SET_MS + year_ms), SET_MS), Ok(AHEAD_MAX));
@@ -139,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_before_is_below_what_was_written_since() {
+    fn backdated_timestamp_sorts_before_later_writes() {
         let (late, other) = (clock(1), clock(2));
         let since = other.stamp(3_000);
         assert!(late.stamp_from(5_000, Duration::from_secs(3)) < since);
@@ -148,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_the_same_time_differ() {
+    fn node_id_breaks_timestamp_ties() {
         let (one, two) = (clock(1).stamp(7), clock(2).stamp(7));
         assert!(one < two);
         assert_eq!(one.time, two.time);

@@ -20,7 +20,7 @@ use crate::net::mesh::TcpListener;
 use crate::net::names;
 use crate::tasks::Tasks;
 
-/// Ports that are tried until one is free for TCP and UDP, when the system chooses.
+/// Number of attempts to find a system-assigned port that is free for both TCP and UDP.
 const PORT_ATTEMPTS_MAX: usize = 16;
 
 /// Why the cluster did not start.
@@ -31,15 +31,15 @@ pub enum StartError {
     Bind {
         /// The address.
         listen: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         error: std::io::Error,
     },
-    /// The advertised address is none.
+    /// The advertised address does not resolve.
     #[error("cluster.advertise \"{text}\" does not name an address: {error}")]
     Advertise {
         /// As configured.
         text: String,
-        /// What resolving it gave.
+        /// The resolver's error.
         error: std::io::Error,
     },
     /// Gossip did not start.
@@ -79,7 +79,7 @@ impl Cluster {
                 Gossip::start(gossip_settings, id, incarnation, name, &address, &metrics, &tasks).await;
             match started {
                 Ok(gossip) => break (listener, gossip, address),
-                // The system gave a TCP port whose UDP twin is taken.
+                // The system assigned a TCP port that is in use for UDP.
                 Err(GossipError::Bind { .. })
                     if settings.listen.port() == 0 && attempts < PORT_ATTEMPTS_MAX =>
                 {
@@ -93,7 +93,7 @@ impl Cluster {
         Self::with_entrance(settings, identity, release, tasks, metrics, entrance)
     }
 
-    /// A cluster over any kind of membership, and of any release.
+    /// Creates a cluster with the given membership implementation and release.
     pub(super) fn with_entrance(
         settings: Settings,
         identity: Identity,
@@ -175,7 +175,7 @@ async fn bind_tcp(listen: SocketAddr) -> Result<(TcpListener, SocketAddr), Start
     Ok((listener, local_addr))
 }
 
-/// What peers dial, as text and as address.
+/// The address that peers dial, as text and resolved.
 async fn advertised_address(
     settings: &Settings,
     local_addr: SocketAddr,

@@ -85,7 +85,7 @@ impl Layout for Acknowledgement<'_> {
     }
 }
 
-/// The properties of all packets that have but a Reason String and User Properties.
+/// The properties of packets that have only a Reason String and User Properties.
 pub(super) struct ReasonProperties<'a> {
     pub(super) reason_string: Option<&'a str>,
     pub(super) user: UserProperties<'a>,

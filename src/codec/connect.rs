@@ -24,7 +24,7 @@ pub struct Connect<'a> {
     pub clean_start: bool,
     /// Keep Alive in seconds; 0 turns it off.
     pub keep_alive: u16,
-    /// Client Identifier, possibly empty; which ones are taken is the session's matter.
+    /// Client Identifier, possibly empty; validated by the session layer.
     pub client_id: &'a str,
     /// Will Message.
     pub will: Option<Will<'a>>,
@@ -79,7 +79,7 @@ pub fn connect_version(frame: &[u8]) -> Option<ProtocolVersion> {
     decode_version(&mut Reader::new(frame.get(header.header_len..)?)).ok().map(|(version, _)| version)
 }
 
-/// The version, and whether a bridge says that it is one.
+/// Decodes the version and the bridge flag.
 fn decode_version(reader: &mut Reader<'_>) -> Result<(ProtocolVersion, bool), DecodeError> {
     let name = reader.string()?;
     let is_mqtt = match name {
@@ -119,7 +119,8 @@ impl<'a> Connect<'a> {
         }
     }
 
-    /// `is_minimal` says whether the Remaining Length was, which matters once the version is known.
+    /// `is_minimal` says whether the Remaining Length was minimally encoded, which matters once the version
+    /// is known.
     pub(super) fn decode(mut reader: Reader<'a>, is_minimal: bool) -> Result<Self, DecodeError> {
         let (version, is_bridge) = decode_version(&mut reader)?;
         if version.has_properties() && !is_minimal {
@@ -203,7 +204,7 @@ impl<'a> Connect<'a> {
 
 /// QoS and retain of the will, when there is one.
 fn decode_flags(version: ProtocolVersion, flags: u8) -> Result<Option<(Qos, bool)>, DecodeError> {
-    // 3.1 does not use it.
+    // 3.1 ignores the reserved flag.
     if flags & RESERVED != 0 && version != ProtocolVersion::V31 {
         return Err(DecodeError::ReservedConnectFlag);
     }

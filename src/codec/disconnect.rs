@@ -9,10 +9,10 @@ use super::user_properties::UserProperties;
 use super::version::ProtocolVersion;
 use super::writer::{self, Layout, Sink};
 
-/// A DISCONNECT packet. Which side may send which code and property is the session's matter.
+/// A DISCONNECT packet. The session layer checks which side may send each code and property.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Disconnect<'a> {
-    /// Why; 3.x has only the normal disconnection.
+    /// The Reason Code; 3.x has only the normal disconnection.
     pub reason: ReasonCode,
     /// Session Expiry Interval in seconds, from the client.
     pub session_expiry: Option<u32>,
@@ -71,11 +71,12 @@ impl<'a> Disconnect<'a> {
         Ok(())
     }
 
-    /// Appends the packet: nothing but its header when all is well, else the code and the properties' length.
+    /// Appends the packet: only the fixed header for a normal disconnection without properties, otherwise
+    /// also the code and the property section.
     ///
     /// # Errors
-    /// See [`EncodeError`]; `out` is unchanged then. In 3.x, where DISCONNECT says that all is well, that is
-    /// every code but the normal disconnection.
+    /// See [`EncodeError`]; `out` is unchanged then. In 3.x every code except the normal disconnection is an
+    /// error.
     pub fn encode(&self, version: ProtocolVersion, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.check(version)?;
         writer::write_packet(PacketType::Disconnect.first_byte(), self, version, out)
@@ -133,8 +134,8 @@ impl Layout for Disconnect<'_> {
             return;
         }
         sink.u8(self.reason as u8);
-        // The standard lets a length of no properties be left out (section 3.14.2.2.1), but there are clients that
-        // take that for malformed, and so never learn the code.
+        // The standard allows omitting a zero Property Length (section 3.14.2.2.1), but some clients treat
+        // that as malformed and never see the code.
         sink.properties(&properties);
     }
 }

@@ -1,4 +1,4 @@
-//! What can be wrong with bytes that should be a packet, and with a packet that should become bytes.
+//! Decoding and encoding errors.
 
 use super::header::PacketType;
 use super::property::PropertyId;

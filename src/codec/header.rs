@@ -105,11 +105,11 @@ pub fn peek(bytes: &[u8], packet_size_max: u32) -> Result<Option<FrameHeader>, D
     peek_in(ProtocolVersion::V5, bytes, packet_size_max)
 }
 
-/// The same for a connection of this version: 3.1 does not use the flags of most packets, and old clients set them. So they
-/// may stand in a CONNECT, before which nobody knows the version.
+/// Like `peek`, for a connection of this version. 3.1 ignores the flags of most packets, and old clients set
+/// them. They are also tolerated on a CONNECT, whose version is not yet known.
 ///
 /// # Errors
-/// The same.
+/// As for `peek`.
 #[inline]
 pub fn peek_in(
     version: ProtocolVersion,

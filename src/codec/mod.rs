@@ -1,19 +1,19 @@
-//! MQTT 3.1, 3.1.1 and 5.0 packets, both directions: bytes to borrowed packets and back. Sans-io, and
-//! without a notion of sessions: it knows neither which side sent a packet nor what came before it.
+//! Encodes and decodes MQTT 3.1, 3.1.1 and 5.0 packets; decoded packets borrow from their bytes. Sans-io and
+//! stateless: the codec knows neither which side sent a packet nor what preceded it.
 //!
-//! What comes in is checked for all that one packet alone can show, and refused with an error that names
-//! its Reason Code; nothing is allocated from an announced length. What goes out is measured first, written
-//! once, and always something that [`decode`] accepts, given relayed parts that were accepted before.
+//! Decoding checks everything that a single packet can show, and each error names its Reason Code. Nothing is
+//! allocated from an announced length. Encoding measures first and writes once, and its output is always
+//! accepted by [`decode`], provided that relayed parts were accepted before.
 //!
-//! Where the standards leave a choice:
-//! - A variable byte integer that is not minimal is malformed in 5.0 [MQTT5-1.5.5-1]; 3.x does not forbid it.
-//! - Reserved bits must be zero in 3.1 too, but for what 3.1 says is disregarded or may be missing: Will QoS
-//!   and Will Retain without a will, DUP on PUBREL, SUBSCRIBE and UNSUBSCRIBE, User Name and Password beyond
-//!   the Remaining Length.
+//! Choices that the standards leave open:
+//! - A non-minimal variable byte integer is malformed in 5.0 [MQTT5-1.5.5-1]; 3.x does not forbid it.
+//! - Reserved bits must be zero in 3.1 too, except where 3.1 calls a field unused, disregarded or optional:
+//!   unused fixed header flags (such as DUP on PUBREL, SUBSCRIBE and UNSUBSCRIBE), the reserved connect flag,
+//!   Will QoS and Will Retain without a Will, and User Name and Password beyond the Remaining Length.
 //! - Control characters and non-characters in strings are accepted.
-//! - What cannot be parsed is malformed (0x81); what can be but has a value that the standard forbids is a
-//!   protocol error (0x82), unless the standard names another code.
-//! - Topic Names and Topic Filters are strings here; the `topic` module knows their syntax.
+//! - An unparsable packet is malformed (0x81). A parsable one with a forbidden value is a protocol error
+//!   (0x82), unless the standard names another code.
+//! - Topic Names and Topic Filters are plain strings here; the `topic` module checks their syntax.
 
 mod acknowledgement;
 mod auth;
@@ -138,7 +138,7 @@ pub fn decode(version: ProtocolVersion, frame: &[u8]) -> Result<Packet<'_>, Deco
         PacketType::SubAck => SubAck::decode(version, reader).map(Packet::SubAck),
         PacketType::Unsubscribe => Unsubscribe::decode(version, reader).map(Packet::Unsubscribe),
         PacketType::UnsubAck => UnsubAck::decode(version, reader).map(Packet::UnsubAck),
-        // `peek` saw that they have no body.
+        // `peek` has checked that pings have no body.
         PacketType::PingReq => Ok(Packet::PingReq),
         PacketType::PingResp => Ok(Packet::PingResp),
         PacketType::Disconnect => Disconnect::decode(version, reader).map(Packet::Disconnect),
@@ -147,7 +147,7 @@ pub fn decode(version: ProtocolVersion, frame: &[u8]) -> Result<Packet<'_>, Deco
 }
 
 impl Packet<'_> {
-    /// Appends the packet to `out`. What `version` does not have (properties, most reason codes) is left out;
+    /// Appends the packet to `out`, omitting fields that `version` lacks (properties, most reason codes).
     /// CONNECT is written in its own version.
     ///
     /// # Errors

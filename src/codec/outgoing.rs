@@ -14,7 +14,7 @@ use super::writer::{self, Layout, Sink};
 /// A PUBLISH to one subscriber.
 #[derive(Clone, Copy)]
 pub struct Outgoing<'a> {
-    /// Whether this is a repetition; never with QoS 0.
+    /// Whether this is a retransmission; never with QoS 0.
     pub dup: bool,
     /// Quality of Service.
     pub qos: Qos,
@@ -24,7 +24,7 @@ pub struct Outgoing<'a> {
     pub topic: &'a str,
     /// Packet Identifier: with QoS 1 and 2, not with QoS 0.
     pub packet_id: Option<PacketId>,
-    /// What is left of the Message Expiry Interval, in seconds.
+    /// The remaining Message Expiry Interval, in seconds.
     pub message_expiry: Option<u32>,
     /// Topic Alias towards this receiver.
     pub topic_alias: Option<NonZeroU16>,
@@ -54,7 +54,7 @@ impl Outgoing<'_> {
         writer::write_packet(self.check(version)?, self, version, out)
     }
 
-    /// Appends everything that stands before the payload. The packet is whole when that follows.
+    /// Appends the packet up to its payload, which the caller must send next.
     ///
     /// # Errors
     /// As with [`Outgoing::encode`].
@@ -63,7 +63,7 @@ impl Outgoing<'_> {
         writer::write_head(self.check(version)?, &head, self.payload.len(), version, out)
     }
 
-    /// The first byte of a packet that can be written.
+    /// Validates the packet and returns its first byte.
     #[inline]
     fn check(&self, version: ProtocolVersion) -> Result<u8, EncodeError> {
         check_flags(self.dup, self.qos, self.packet_id)?;

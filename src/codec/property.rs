@@ -83,7 +83,7 @@ property_ids! {
 }
 
 impl PropertyId {
-    /// A bit of its own; the greatest identifier is 0x2A.
+    /// A unique bit for this property; the greatest identifier is 0x2A.
     const fn bit(self) -> u64 {
         1 << (self as u8)
     }
@@ -107,13 +107,13 @@ impl<'a> PropertyReader<'a> {
         Ok(Self::over(reader.take(len as usize)?, packet_type))
     }
 
-    /// Over a section without the length before it.
+    /// Creates a reader over a section that has no length prefix.
     #[inline]
     pub(super) const fn over(section: &'a [u8], packet_type: PacketType) -> Self {
         Self { packet_type, section, values: Reader::new(section), seen: 0 }
     }
 
-    /// The next identifier; each but the User Property once only.
+    /// Reads the next identifier, rejecting duplicates of non-repeatable properties.
     #[inline]
     pub(super) fn next(&mut self) -> Result<Option<PropertyId>, DecodeError> {
         if self.values.is_empty() {

@@ -1,4 +1,4 @@
-//! PUBLISH, decoded without an allocation. What a broker sends on is written by [`Outgoing`](super::Outgoing).
+//! PUBLISH, decoded without allocation. Relayed messages are written by [`Outgoing`](super::Outgoing).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -19,7 +19,7 @@ use super::writer::{self, Layout, Sink};
 /// A PUBLISH packet.
 #[derive(Clone, PartialEq)]
 pub struct Publish<'a> {
-    /// Whether this may be a repetition; never with QoS 0.
+    /// Whether this may be a retransmission; never with QoS 0.
     pub dup: bool,
     /// Quality of Service.
     pub qos: Qos,
@@ -35,7 +35,7 @@ pub struct Publish<'a> {
     pub payload: &'a [u8],
 }
 
-/// What the Payload Format Indicator says of a payload.
+/// The value of the Payload Format Indicator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PayloadFormat {
@@ -59,7 +59,7 @@ pub struct PublishProperties<'a> {
     pub payload_format: Option<PayloadFormat>,
     /// Message Expiry Interval in seconds.
     pub message_expiry: Option<u32>,
-    /// Topic Alias; whether it is in the range that was agreed is the session's matter.
+    /// Topic Alias; the session layer checks it against the agreed maximum.
     pub topic_alias: Option<NonZeroU16>,
     /// Response Topic, its syntax not checked yet.
     pub response_topic: Option<&'a str>,
@@ -83,11 +83,11 @@ pub struct AsReceived<'a>(Option<Section<'a>>);
 #[derive(Clone, Copy, Debug)]
 struct Section<'a> {
     bytes: &'a [u8],
-    /// All of it is relayed.
+    /// Whether every property in the section is relayed.
     is_forwarded: bool,
 }
 
-/// Where the values came from is no part of them: always equal.
+/// Always equal, so that equality of properties ignores the bytes they were decoded from.
 impl PartialEq for AsReceived<'_> {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -95,7 +95,7 @@ impl PartialEq for AsReceived<'_> {
 }
 
 impl<'a> AsReceived<'a> {
-    /// Of a packet that has no properties.
+    /// The value for a packet without properties.
     const NOTHING: Self = Self(Some(Section { bytes: &[], is_forwarded: true }));
 
     #[inline]
@@ -104,7 +104,8 @@ impl<'a> AsReceived<'a> {
         Self(Some(Section { bytes: section.section(), is_forwarded }))
     }
 
-    /// The section without `not_forwarded`; when there is none, the bytes of `layout`.
+    /// The received section without the properties in `not_forwarded`; for constructed properties, the
+    /// encoding of `layout`.
     #[inline]
     pub(super) fn forwarded(&self, not_forwarded: &[PropertyId], layout: &impl Layout) -> Cow<'a, [u8]> {
         match self.0 {
@@ -113,7 +114,7 @@ impl<'a> AsReceived<'a> {
                 let relayed = pieces(bytes).filter(|(id, _)| !not_forwarded.contains(id));
                 Cow::Owned(relayed.flat_map(|(_, piece)| piece).copied().collect())
             }
-            // Whoever builds properties has `check`; what fails it has no bytes to relay.
+            // Callers validate constructed properties with `check`; invalid ones relay nothing.
             None => Cow::Owned(writer::properties_bytes(layout).unwrap_or_default()),
         }
     }
@@ -195,7 +196,7 @@ pub(super) fn first_byte(dup: bool, qos: Qos, retain: bool) -> u8 {
     PacketType::Publish.first_byte() | (u8::from(dup) << 3) | (u8::from(qos) << 1) | u8::from(retain)
 }
 
-/// The rules for sending about the three fields that depend on each other.
+/// Checks that DUP, QoS and Packet Identifier are consistent for sending.
 pub(super) fn check_flags(dup: bool, qos: Qos, packet_id: Option<PacketId>) -> Result<(), EncodeError> {
     if packet_id.is_some() != (qos != Qos::AtMostOnce) {
         return Err(EncodeError::PacketIdMismatch);
@@ -238,8 +239,8 @@ impl<'a> PublishProperties<'a> {
         Ok(properties)
     }
 
-    /// Properties that were kept or relayed as [`PublishProperties::forwarded`] bytes: what is `Ok` here may
-    /// go into [`Outgoing::forwarded`](super::Outgoing::forwarded), wherever the bytes come from.
+    /// Decodes bytes that were stored or relayed from [`PublishProperties::forwarded`]. Bytes that pass are
+    /// safe for [`Outgoing::forwarded`](super::Outgoing::forwarded), regardless of their origin.
     ///
     /// # Errors
     /// `bytes` is not a sequence of PUBLISH properties, or has one that is not relayed.
@@ -251,7 +252,7 @@ impl<'a> PublishProperties<'a> {
         Self::decode(PropertyReader::over(bytes, PacketType::Publish))
     }
 
-    /// Whether properties that did not come from a packet can become one.
+    /// Checks that constructed properties can be encoded.
     ///
     /// # Errors
     /// See [`EncodeError`].
@@ -259,10 +260,10 @@ impl<'a> PublishProperties<'a> {
         writer::check_properties(self)
     }
 
-    /// The property bytes that a broker relays unaltered, without the length before them: all but Topic
-    /// Alias, Message Expiry and Subscription Identifiers. Of decoded properties these are the received bytes
-    /// in their order, borrowed from the packet when it had none of those three; later changes to the
-    /// fields do not show in them. Of others it is the fields, or nothing if they fail
+    /// The property bytes that a broker relays unaltered, without the length prefix: all except Topic Alias,
+    /// Message Expiry and Subscription Identifiers. For decoded properties these are the received bytes in
+    /// order, borrowed if the packet had none of those three; later changes to the fields are not reflected.
+    /// Constructed properties are encoded from their fields, or yield nothing if they fail
     /// [`PublishProperties::check`].
     #[must_use]
     pub fn forwarded(&self) -> Cow<'a, [u8]> {

@@ -12,7 +12,7 @@ use super::version::ProtocolVersion;
 /// A PUBREC packet.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PubRec<'a> {
-    /// That of the PUBLISH.
+    /// The Packet Identifier of the PUBLISH.
     pub packet_id: PacketId,
     /// The outcome; 3.x has none on the wire, which reads as success.
     pub reason: ReasonCode,

@@ -1,6 +1,6 @@
 //! Quality of Service levels.
 
-/// How often a message may arrive, from weakest to strongest.
+/// The delivery guarantee, from weakest to strongest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Qos {

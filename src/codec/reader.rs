@@ -4,7 +4,7 @@ use super::error::DecodeError;
 use super::header::read_varint;
 use super::packet_id::PacketId;
 
-/// What is left to read.
+/// The unread bytes of a packet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader<'a>(&'a [u8]);
 

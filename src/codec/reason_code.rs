@@ -86,9 +86,9 @@ reason_codes! {
 
 #[expect(non_upper_case_globals, reason = "a second name of a code reads, and matches, like the first")]
 impl ReasonCode {
-    /// What DISCONNECT calls 0x00.
+    /// The name of 0x00 in DISCONNECT.
     pub const NormalDisconnection: Self = Self::Success;
-    /// What SUBACK calls 0x00.
+    /// The name of 0x00 in SUBACK.
     pub const GrantedQos0: Self = Self::Success;
 }
 
@@ -109,8 +109,8 @@ impl ReasonCode {
         }
     }
 
-    /// Whether one of the five return codes of MQTT 3.1 and 3.1.1 says it. For the rest the connection is closed without a
-    /// CONNACK [MQTT311-3.2.2-6].
+    /// Whether this maps to one of the five error return codes of MQTT 3.1 and 3.1.1. Otherwise the
+    /// connection is closed without a CONNACK [MQTT311-3.2.2-6].
     #[must_use]
     pub const fn has_return_code(self) -> bool {
         matches!(
@@ -130,8 +130,8 @@ impl ReasonCode {
         )
     }
 
-    /// The CONNACK return code of MQTT 3.1 and 3.1.1 (0 to 5) that says this best; what has no
-    /// counterpart becomes 3, Server unavailable.
+    /// The closest CONNACK return code of MQTT 3.1 and 3.1.1 (0 to 5). Codes without a counterpart become 3,
+    /// Server unavailable.
     #[must_use]
     pub const fn connect_return_code(self) -> u8 {
         match self {

@@ -16,7 +16,7 @@ use super::writer::{self, Layout, Sink};
 /// A SUBACK packet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SubAck<'a> {
-    /// That of the SUBSCRIBE.
+    /// The Packet Identifier of the SUBSCRIBE.
     pub packet_id: PacketId,
     /// Reason String, since 5.0.
     pub reason_string: Option<&'a str>,

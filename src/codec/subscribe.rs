@@ -28,7 +28,7 @@ pub struct Subscribe<'a> {
 pub struct SubscribeFilter<'a> {
     /// Topic Filter, its syntax not checked yet.
     pub filter: &'a str,
-    /// How to deliver what matches.
+    /// Subscription Options.
     pub options: SubscribeOptions,
 }
 
@@ -37,7 +37,7 @@ pub struct SubscribeFilter<'a> {
 pub struct SubscribeOptions {
     /// The greatest QoS to deliver with.
     pub qos: Qos,
-    /// No Local: not what this client itself publishes.
+    /// No Local: do not deliver this client's own messages.
     pub no_local: bool,
     /// Retain As Published: the retain flag stays as the publisher set it.
     pub retain_as_published: bool,
@@ -72,7 +72,7 @@ impl<'a> Subscribe<'a> {
         } else {
             (None, UserProperties::default())
         };
-        // Counted before anything is allocated, so that what does not fit costs nothing.
+        // Count before allocating, so that a truncated packet allocates nothing.
         let mut count = 0;
         let mut ahead = reader;
         while !ahead.is_empty() {

@@ -16,7 +16,7 @@ use super::writer::{self, Layout, Sink};
 /// An UNSUBACK packet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UnsubAck<'a> {
-    /// That of the UNSUBSCRIBE.
+    /// The Packet Identifier of the UNSUBSCRIBE.
     pub packet_id: PacketId,
     /// Reason String, since 5.0.
     pub reason_string: Option<&'a str>,

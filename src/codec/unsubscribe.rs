@@ -28,7 +28,7 @@ impl<'a> Unsubscribe<'a> {
         } else {
             UserProperties::default()
         };
-        // Counted before anything is allocated, so that what does not fit costs nothing.
+        // Count before allocating, so that a truncated packet allocates nothing.
         let mut count = 0;
         let mut ahead = reader;
         while !ahead.is_empty() {

@@ -13,7 +13,7 @@ use super::user_properties::UserProperties;
 use super::version::ProtocolVersion;
 use super::writer::{Layout, Sink};
 
-/// What the server publishes when the client ends abnormally.
+/// The message that the server publishes when the connection ends abnormally.
 #[derive(Clone, PartialEq)]
 pub struct Will<'a> {
     /// Topic Name, its syntax not checked yet.

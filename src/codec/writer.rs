@@ -7,12 +7,12 @@ use super::property::PropertyId;
 use super::user_properties::UserProperties;
 use super::version::ProtocolVersion;
 
-/// Something that lies in a packet: its body, or the properties in it.
+/// A part of a packet that can be encoded: its body or its properties.
 pub(super) trait Layout {
     fn lay_out(&self, version: ProtocolVersion, sink: &mut impl Sink);
 }
 
-/// Where a layout goes.
+/// The destination of a layout.
 pub(super) trait Sink: Sized {
     fn raw(&mut self, bytes: &[u8]);
     /// A length-prefixed field.
@@ -21,7 +21,7 @@ pub(super) trait Sink: Sized {
     fn string(&mut self, text: &str);
     /// A value up to [`REMAINING_LENGTH_MAX`].
     fn varint(&mut self, value: u32);
-    /// The length of `properties` and then they themselves.
+    /// A property section, prefixed with its length.
     fn properties(&mut self, properties: &impl Layout);
 
     fn u8(&mut self, value: u8) {
@@ -149,7 +149,7 @@ impl Sink for Vec<u8> {
 
     #[inline]
     fn binary(&mut self, bytes: &[u8]) {
-        // `Measure` saw these bytes before and let nothing longer pass.
+        // `Measure` has already rejected longer fields.
         let len = bytes.len() as u16;
         self.extend_from_slice(&len.to_be_bytes());
         self.extend_from_slice(bytes);
@@ -221,7 +221,7 @@ pub(super) fn write_packet(
     Ok(())
 }
 
-/// Appends a whole packet but for its last `tail_len` bytes, which `body` leaves out, or nothing.
+/// Appends a packet except for its last `tail_len` bytes, which `body` omits. Appends nothing on error.
 pub(super) fn write_head(
     first_byte: u8,
     body: &impl Layout,

@@ -1,4 +1,4 @@
-//! `[cluster]`: the node's place among its peers. A node without this section stands alone.
+//! `[cluster]`: the node's cluster settings. A node without this section runs standalone.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -16,7 +16,7 @@ use crate::cluster::{Secret, Settings, SubackMode};
 const MS: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// What the section says, each value by itself; [`Draft::settle`] looks at them together.
+/// The section's values, each validated individually; [`Draft::settle`] cross-checks them.
 pub(super) struct Draft {
     settings: Settings,
     listen: Place,
@@ -26,7 +26,7 @@ pub(super) struct Draft {
     secret_file: Option<Placed<PathBuf>>,
 }
 
-/// `None` when the section is not there. `settings` are those that hold where it says nothing.
+/// Reads the section over the defaults in `settings`. Returns `None` if it is absent.
 pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Draft>, ConfigError> {
     let mut section = reader.section("cluster")?;
     let draft = read_section(&mut section, settings)?;
@@ -76,7 +76,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
 }
 
 impl Draft {
-    /// The place and address of the mesh port.
+    /// The source location and address of the cluster port.
     pub(super) fn listen(&self) -> (&Place, SocketAddr) {
         (&self.listen, self.settings.listen)
     }
@@ -112,13 +112,14 @@ impl Draft {
     }
 }
 
-/// The hosts by whose names nodes of the flock are reached.
+/// The host names in the cluster's configured addresses.
 pub(super) fn host_names(settings: &Settings) -> impl Iterator<Item = String> {
     let addresses = settings.advertise.iter().chain(&settings.server_reference).chain(&settings.node_address);
     addresses.filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned()))
 }
 
-/// The secret from whichever key was set at the higher place; both at one place contradict each other.
+/// Reads the secret from the key whose source has higher precedence. Setting both keys in one source is an
+/// error.
 fn read_secret(
     secret: Option<Placed<String>>,
     secret_file: Option<Placed<PathBuf>>,

@@ -10,7 +10,7 @@ const OTHERS: &[&str] = &["FLOCKMQ_PASSWORD", "FLOCKMQ_TOKEN_FILE"];
 /// Sections in double brackets. Their variables carry the number of the entry.
 const LISTS: &[&str] = &["listener.", "auth.rule.", "rewrite.", "auto_subscribe."];
 
-/// What is wrong with a variable that looks like one of ours, and has one `_` where two belong.
+/// Returns a warning for a variable that would name a key if it had `__` where it has `_`.
 pub(super) fn misnamed(name: &str, keys: &[String]) -> Option<String> {
     let rest =
         name.strip_prefix("FLOCKMQ_").filter(|rest| !rest.starts_with('_') && !OTHERS.contains(&name))?;
@@ -28,7 +28,7 @@ pub(super) fn misnamed(name: &str, keys: &[String]) -> Option<String> {
     Some(format!("{name} is not read: the variable for {key} is {meant}"))
 }
 
-/// Lays every variable that is meant for us over the tree.
+/// Overlays every `FLOCKMQ__` variable on the tree.
 pub(super) fn overlay_environment(
     root: &mut Table,
     variables: impl IntoIterator<Item = (String, String)>,
@@ -45,7 +45,7 @@ pub(super) fn overlay_environment(
         }
         ours.push((path, text, origin));
     }
-    // The order of the environment is chance: entries of an array are appended in the order of their numbers.
+    // The environment's order is arbitrary, and array entries must be appended in index order.
     ours.sort_by_cached_key(|(path, _, _)| {
         path.iter()
             .map(|segment| (segment.parse::<usize>().unwrap_or(usize::MAX), segment.clone()))

@@ -1,4 +1,4 @@
-//! What is wrong with the configuration, and where it stands: one line that names the key and its place.
+//! Configuration errors: one line that names the key and its source location.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ impl ConfigError {
         Self { origin: origin.clone(), key: key.into(), problem: problem.into().replace('\n', "; ") }
     }
 
-    /// The configuration cannot be read at all.
+    /// An error for a configuration that cannot be read at all.
     #[must_use]
     pub fn unreadable(problem: &str) -> Self {
         Self::new(&Origin::Default, "", problem)
@@ -42,10 +42,10 @@ impl ConfigError {
     }
 }
 
-/// Where a value came from. A later variant wins over an earlier one.
+/// The source of a value. Later variants take precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// The code.
+    /// The built-in default.
     Default,
     /// The file; without a line when the file as a whole is meant.
     File { path: Arc<str>, line: Option<usize> },
@@ -67,7 +67,7 @@ impl Origin {
     }
 }
 
-/// As the head of a message: `path:line: `, `VARIABLE: `, `--flag: ` or nothing.
+/// Formats as a message prefix: `path:line: `, `VARIABLE: `, `--flag: ` or nothing.
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

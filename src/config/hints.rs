@@ -1,8 +1,8 @@
-//! Hints for lines that are no TOML. None shows a value, which may be a secret.
+//! Hints for lines that are not valid TOML. No hint includes a value, which might be a secret.
 
 /// Quotation marks that word processors and phones write.
 const TYPOGRAPHIC: &[char] = &['“', '”', '„', '‟', '‘', '’', '‚', '«', '»', '″'];
-/// How lines of mosquitto.conf begin that other files do not have.
+/// Line prefixes that are characteristic of mosquitto.conf.
 const MOSQUITTO: &[&str] = &[
     "listener ",
     "pid_file ",
@@ -31,7 +31,7 @@ const MOSQUITTO: &[&str] = &[
     "autosave_interval ",
 ];
 
-/// The words to write instead; `None` when the parser's own word is the best.
+/// A message to show instead of the parser's; `None` if the parser's is best.
 pub(super) fn hint(line: &str) -> Option<&'static str> {
     let line = line.trim();
     let line = line.split(" #").next().unwrap_or_default().trim_end();
@@ -98,7 +98,7 @@ mod tests {
     use super::hint;
 
     #[test]
-    fn common_slips_have_a_remedy() {
+    fn common_toml_mistakes_get_a_hint() {
         for (line, words) in [
             ("allow_anonymous = no", Some("write false")),
             ("allow_anonymous = Yes # for now", Some("write true")),

@@ -1,5 +1,5 @@
-//! What a value has to be: each function turns a value into the kind that its key wants, or says in one
-//! sentence what was expected.
+//! Value parsers: each converts a value to the type that its key needs, or describes in one sentence what was
+//! expected.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -11,11 +11,11 @@ use ipnet::IpNet;
 use super::error::Origin;
 use super::tree::{Node, Table, Value, parse_value};
 
-/// Why a value does not fit.
+/// The reason a value is invalid.
 #[derive(Debug)]
 pub(super) struct Misfit {
     pub(super) problem: String,
-    /// The array entry that it is about: its number and its own place.
+    /// The index and origin of the offending array entry.
     pub(super) entry: Option<(usize, Origin)>,
 }
 
@@ -39,7 +39,7 @@ pub(super) fn text(node: &Node) -> Fit<String> {
     }
 }
 
-/// A name for people: 1 to 64 bytes, visible characters only.
+/// A human-readable name: 1 to 64 bytes, visible characters only.
 pub(super) fn name(node: &Node) -> Fit<String> {
     let name = text(node)?;
     let is_visible = |c: char| !c.is_control() && !c.is_whitespace();
@@ -65,7 +65,7 @@ pub(super) fn path(node: &Node) -> Fit<PathBuf> {
     }
 }
 
-/// A section within a section; in the environment as a whole a TOML table in braces.
+/// A nested section; in an environment variable, an inline TOML table.
 pub(super) fn table(node: &Node) -> Fit<Table> {
     match &node.value {
         Value::Table(table) => Ok(table.clone()),
@@ -80,7 +80,7 @@ pub(super) fn table(node: &Node) -> Fit<Table> {
 pub(super) fn boolean(node: &Node) -> Fit<bool> {
     match &node.value {
         Value::Boolean(flag) => Ok(*flag),
-        // In the environment, in flags and within quotation marks people write it as elsewhere.
+        // Environment variables, flags and quoted strings accept the other common spellings.
         Value::Text(text) | Value::String(text) => match text.trim().to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "1" => Ok(true),
             "false" | "no" | "off" | "0" => Ok(false),
@@ -113,7 +113,7 @@ pub(super) fn duration(range: RangeInclusive<Duration>) -> impl Fn(&Node) -> Fit
         let (Value::Text(text) | Value::String(text)) = &node.value else {
             return wrong_kind("a duration such as \"500ms\" or \"24h\"", node);
         };
-        // Upper case only means something in M, a month.
+        // Case matters only for `M`, which means months.
         let parsed = humantime::parse_duration(text)
             .or_else(|_| humantime::parse_duration(&text.to_ascii_lowercase()));
         let parsed = parsed
@@ -131,7 +131,7 @@ pub(super) fn duration_or_never(range: RangeInclusive<Duration>) -> impl Fn(&Nod
     }
 }
 
-/// The same, or `"auto"` for `None`: the node chooses.
+/// A value parsed by `fit`, or `None` for `"auto"`, which lets the node choose.
 pub(super) fn or_auto<T>(fit: impl Fn(&Node) -> Fit<T>) -> impl Fn(&Node) -> Fit<Option<T>> {
     move |node| match &node.value {
         Value::Text(text) | Value::String(text) if text == "auto" => Ok(None),
@@ -181,7 +181,7 @@ fn parse_bytes(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
-/// The same number as [`parse_bytes`] reads it, in the largest unit that leaves no rest.
+/// Formats a size so that [`parse_bytes`] reads it back, in the largest unit that divides it.
 pub(super) fn show_bytes(bytes: u64) -> String {
     let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     let unit = units.iter().find(|(factor, _)| 0 < bytes && bytes.is_multiple_of(*factor));
@@ -297,7 +297,7 @@ pub(super) fn list<T>(entry: impl Fn(&Node) -> Fit<T>) -> impl Fn(&Node) -> Fit<
     }
 }
 
-/// The same with one entry at least: a list that is left out means something else than one that is empty.
+/// A non-empty array, for keys where an empty list would not mean the same as an omitted one.
 pub(super) fn entries<T>(entry: impl Fn(&Node) -> Fit<T>) -> impl Fn(&Node) -> Fit<Vec<T>> {
     let all = list(entry);
     move |node| match all(node)? {
@@ -308,7 +308,7 @@ pub(super) fn entries<T>(entry: impl Fn(&Node) -> Fit<T>) -> impl Fn(&Node) -> F
     }
 }
 
-/// A text that a module reads itself.
+/// A string converted by a module's own parser.
 pub(super) fn parsed<T, E: std::fmt::Display>(
     parse: impl Fn(&str) -> Result<T, E>,
 ) -> impl Fn(&Node) -> Fit<T> {

@@ -1,5 +1,4 @@
-//! Limits that the configuration leaves to the node: chosen from the memory and the disk that there are, and from the
-//! largest packet.
+//! Automatic limits, derived from the available memory and disk and from the largest packet size.
 
 use super::machine::Machine;
 use crate::broker::Settings as BrokerSettings;
@@ -9,29 +8,29 @@ use crate::session::Settings as SessionSettings;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// Memory that a node takes for itself, with a data directory at work, whatever the limits say.
+/// Baseline memory of a node with an active data directory, independent of the limits.
 const NODE_BYTES: u64 = 96 * MIB;
-/// A session that moves to another node is whole in the memory of that one for a while.
+/// Cap on one queue, because a session in takeover is temporarily held entirely in the new node's memory.
 const MOVING_BYTES_MAX: u64 = 512 * MIB;
-/// All queues together may have so many times the bytes of the disk. They take less there than they count, and a full disk has
-/// publishers refused, while a full queue drops what was acknowledged.
+/// The limit for all queues, as a multiple of the disk's size. Queues use less disk than their accounted
+/// size, and a full disk only refuses publishers, whereas a full queue drops acknowledged messages.
 const QUEUED_PER_DISK: u64 = 16;
 
-/// What the limits depend on besides the machine.
+/// The configured values that automatic limits depend on.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Needs {
     /// The largest packet that any listener takes.
     pub(super) packet_size_max: usize,
-    /// What the queue of one client may have, as far as the configuration says it.
+    /// The configured limits of one client's queue.
     pub(super) queue_len_max: usize,
     pub(super) queue_bytes_max: usize,
-    /// What may wait for the socket of one client.
+    /// The limit on bytes waiting for one client's socket.
     pub(super) outbox_bytes_max: usize,
     pub(super) has_data_dir: bool,
     pub(super) is_in_cluster: bool,
 }
 
-/// The settings of a configuration that says nothing.
+/// The settings for an empty configuration.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Defaults {
     pub(super) session: SessionSettings,
@@ -39,10 +38,10 @@ pub(super) struct Defaults {
     pub(super) cluster: ClusterSettings,
 }
 
-/// On a machine that says nothing of its memory the limits are those that suit 4 GiB.
+/// Derives the limits from the machine. If its memory is unknown, they suit 4 GiB.
 ///
-/// All that is kept in memory has to fit at the same time: the shares below are two thirds of it together, with what each
-/// message and each session costs beside its bytes.
+/// All in-memory data must fit at once: the shares below add up to two thirds of memory, including
+/// per-message and per-session overhead.
 pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
     let mut defaults = Defaults::default();
     let Defaults { session, broker, cluster } = &mut defaults;
@@ -63,7 +62,8 @@ pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
         cluster.held_will_bytes_max = size(percent(2));
         cluster.spool_bytes_max = size(percent(4));
         let disk = machine.disk.filter(|_| needs.has_data_dir);
-        // One queue, all queues, all retained messages. What waits on the disk takes little memory.
+        // Byte limits for one queue, all queues and all retained messages. Messages spilled to disk use
+        // little memory.
         let (queue, queued, retained) = match disk {
             Some(disk) if needs.is_in_cluster => {
                 (percent(13).min(MOVING_BYTES_MAX), disk * QUEUED_PER_DISK, disk / 4)
@@ -80,7 +80,7 @@ pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
     sessions.queued_max = sessions.queued_max.max(needs.queue_len_max);
     sessions.queued_bytes_max = sessions.queued_bytes_max.max(needs.queue_bytes_max);
     sessions.outbox_memory_max = sessions.outbox_memory_max.max(2 * needs.outbox_bytes_max);
-    // One of the largest messages finds room, with all that belongs to it.
+    // Every limit must fit one message of the largest size, with its overhead.
     let follow = |limit: &mut usize| *limit = (*limit).max(needs.packet_size_max + (1 << 20));
     follow(&mut session.inflight_bytes_max);
     follow(&mut session.queue_bytes_max);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_follow_from_memory_and_disk() {
+    fn automatic_limits_follow_memory_and_disk() {
         let check = |memory_mib, disk_gib, is_in_cluster, expected| {
             let found = mib(&on(memory_mib, disk_gib, is_in_cluster));
             assert_eq!(found, expected, "{memory_mib} MiB, disk {disk_gib:?}, cluster {is_in_cluster}");
@@ -148,7 +148,7 @@ mod tests {
         check(65_536, Some(1_000), false, [4_580, 4_580, 64_000, 16_384_000, 256_000]);
     }
 
-    /// What was enough for a machine of some size before limits were chosen is so today.
+    /// On 4 GiB, the automatic limits are at least the fixed defaults of earlier releases.
     #[test]
     fn four_gib_have_no_lower_limits_than_fixed_ones_were() {
         for (disk, is_in_cluster) in [(None, false), (None, true), (Some(10), false), (Some(10), true)] {
@@ -175,7 +175,7 @@ mod tests {
         }
     }
 
-    /// Everything in memory at once, with what a message costs beside its bytes, leaves room for the node.
+    /// With every in-memory limit reached at once, including per-message overhead, room remains for the node.
     #[test]
     fn all_limits_together_fit_into_memory() {
         for memory_mib in [192, 256, 512, 1_024, 8_192, 131_072] {
@@ -201,11 +201,11 @@ mod tests {
         }
     }
 
-    /// Memory of a message that waits on the disk only.
+    /// Memory used by a message that is spilled to disk.
     const SPILLED_BYTES: usize = 90;
 
     #[test]
-    fn a_larger_packet_finds_room_everywhere() {
+    fn max_packet_size_raises_every_byte_limit() {
         for machine in [Machine::default(), Machine { memory: Some(256 * MIB), disk: None }] {
             let needs = Needs { packet_size_max: 200 << 20, ..needs(false, true) };
             let Defaults { session, broker, cluster } = choose(&machine, needs);

@@ -17,13 +17,14 @@ use crate::http::Settings as HttpSettings;
 use crate::server::{Listener, Settings as ServerSettings};
 use crate::session::Settings as SessionSettings;
 
-/// Listeners and their places.
+/// The listeners and their source locations.
 pub(super) struct Listeners(Vec<Placed<Listener>>);
 
-/// Without any `[[listener]]` there is one, on loopback. What a listener's own limits do not name is as in `session`.
+/// Reads the listeners; the default is one on loopback. Limits that a listener does not set come from
+/// `session`.
 pub(super) fn read(reader: &mut Reader, session: &SessionSettings) -> Result<Listeners, ConfigError> {
     let Some(sections) = reader.sections("listener")? else {
-        // Asked of an empty one, so that its keys are known for suggestions and listings.
+        // Read an empty section, so that its keys are known for suggestions and listings.
         let mut section = reader.stand_in("listener", "listener.0".to_owned());
         let listener = read_one(reader, &mut section, session)?;
         reader.close(section);
@@ -72,7 +73,7 @@ fn transport(node: &Node) -> Fit<()> {
     }
 }
 
-/// Where the HTTP server listens, and its place.
+/// Reads the HTTP settings, and the source location of `http.bind`.
 pub(super) fn read_http(reader: &mut Reader) -> Result<(HttpSettings, Place), ConfigError> {
     let mut settings = HttpSettings::default();
     let mut section = reader.section("http")?;
@@ -87,13 +88,13 @@ pub(super) fn read_http(reader: &mut Reader) -> Result<(HttpSettings, Place), Co
     Ok((settings, place))
 }
 
-/// `[auth]`, as far as it is set.
+/// The values of `[auth]`, before cross-checking.
 pub(super) struct AuthDraft {
     allow_anonymous: Option<bool>,
     pub(super) password_file: Option<Placed<PathBuf>>,
     binds_sessions: bool,
     rules: RulesSettings,
-    /// Where the rules ask for User Names.
+    /// Source locations of the rules that depend on User Names.
     asking: Vec<Place>,
 }
 
@@ -109,17 +110,17 @@ pub(super) fn read_auth(reader: &mut Reader) -> Result<AuthDraft, ConfigError> {
 }
 
 impl Listeners {
-    /// Of the addresses, in order.
+    /// The source locations of the bind addresses, in order.
     pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
         self.0.iter().map(|listener| &listener.place)
     }
 
-    /// The limits of those that have their own.
+    /// The session limits of listeners that have their own.
     pub(super) fn sessions(&self) -> impl Iterator<Item = &SessionSettings> {
         self.0.iter().filter_map(|listener| listener.value.session.as_ref())
     }
 
-    /// Anonymous clients are taken without being asked only where nobody else can come.
+    /// Cross-checks `[auth]`. Anonymous clients are allowed by default only if every listener is on loopback.
     pub(super) fn settle_auth(&self, draft: AuthDraft) -> Result<AuthSettings, ConfigError> {
         let AuthDraft { allow_anonymous, password_file, binds_sessions, rules, asking } = draft;
         if let (None, Some(place)) = (&password_file, asking.first()) {
@@ -177,7 +178,7 @@ fn covers_ipv4(wide: SocketAddr, other: SocketAddr) -> bool {
     is_dual_stack && other.is_ipv4() && wide.port() != 0 && wide.port() == other.port()
 }
 
-/// Whether one of the two keeps the other from being opened.
+/// Whether binding one address prevents binding the other.
 fn collide(a: SocketAddr, b: SocketAddr) -> bool {
     let same_place = a.ip() == b.ip()
         || (a.is_ipv4() == b.is_ipv4() && (a.ip().is_unspecified() || b.ip().is_unspecified()));

@@ -1,4 +1,4 @@
-//! `[log]`: what the node writes about itself.
+//! `[log]`: logging.
 
 use tracing_subscriber::EnvFilter;
 
@@ -7,14 +7,14 @@ use super::kind::{Fit, boolean, text, word};
 use super::section::Reader;
 use super::tree::Node;
 
-/// What is logged and how.
+/// Log settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// A level (`error`, `warn`, `info`, `debug`, `trace`), or a list of them per module with commas between.
     pub level: String,
-    /// How a line looks.
+    /// The format of log lines.
     pub format: Format,
-    /// Whether every connect and disconnect of a client is told.
+    /// Whether every client connect and disconnect is logged.
     pub connections: bool,
 }
 
@@ -24,10 +24,10 @@ impl Default for Settings {
     }
 }
 
-/// How a line of the log looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object on each line.
     Json,
@@ -45,7 +45,7 @@ pub(super) fn read(reader: &mut Reader) -> Result<Settings, ConfigError> {
 
 fn level(node: &Node) -> Fit<String> {
     let level = text(node)?.trim().to_owned();
-    // Only a level alone: names of modules are as they are.
+    // Lower-case only a bare level, since module names are case-sensitive.
     let level = if level.contains('=') { level } else { level.to_ascii_lowercase() };
     let is_word = |part: &str| {
         let level = part.rsplit_once('=').map_or(part, |(_, level)| level);

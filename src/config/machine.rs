@@ -1,23 +1,24 @@
-//! The memory and the disk that this process may use, as the system says it.
+//! Detects the memory and disk space available to this process.
 
 use std::path::{Component, Path, PathBuf};
 use std::{fmt, fs};
 
 use super::kind::show_bytes;
 
-/// What limits are chosen from. Bytes; `None` where the system does not say it.
+/// The resources from which automatic limits are derived, in bytes; `None` if unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
-    /// Memory of the machine, or of the control group that allows this process the least.
+    /// Installed memory, or the lowest cgroup limit of this process if that is less.
     pub memory: Option<u64>,
-    /// Free room of the data directory's file system, with what the directory has already. `None` without a data directory.
+    /// Free space on the data directory's file system, plus the directory's current size. `None` without a
+    /// data directory.
     pub disk: Option<u64>,
 }
 
-/// For people: `512MiB of memory, 20GiB of disk`.
+/// Formats as `512MiB of memory, 20GiB of disk`.
 impl fmt::Display for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // No more exact than people want it.
+        // Round down to whole MiB.
         let show = |bytes: u64| show_bytes(bytes & !((1 << 20) - 1));
         match self.memory {
             Some(memory) => write!(f, "{} of memory", show(memory))?,
@@ -27,7 +28,7 @@ impl fmt::Display for Machine {
     }
 }
 
-/// Version 1 says about so much when a group has no limit.
+/// cgroup v1 reports an unlimited group as a value at least this large.
 const NO_LIMIT: u64 = 1 << 60;
 
 impl Machine {
@@ -38,7 +39,7 @@ impl Machine {
     }
 }
 
-/// The same for a system whose files are below `root`.
+/// The available memory, read from the system files under `root`.
 fn memory_below(root: &Path) -> Option<u64> {
     let installed = fs::read_to_string(root.join("proc/meminfo")).ok().and_then(|text| installed(&text));
     installed.into_iter().chain(group_limits(root)).min()
@@ -60,7 +61,7 @@ fn group_limits(root: &Path) -> Vec<u64> {
         let group = groups.lines().find_map(|line| mount.group(line));
         for directory in from_group_to_top(&top, &mount, group.unwrap_or_default()) {
             let values = mount.files.iter().filter_map(|file| fs::read_to_string(directory.join(file)).ok());
-            // What has no limit says "max", or a number that no machine has.
+            // An unlimited group reports "max", or an impossibly large number.
             let values = values.filter_map(|value| value.trim().parse::<u64>().ok());
             limits.extend(values.filter(|bytes| *bytes < NO_LIMIT));
         }
@@ -68,8 +69,8 @@ fn group_limits(root: &Path) -> Vec<u64> {
     limits
 }
 
-/// The group's directory and those above it. In a container the group may be named as the host names it, and only its own
-/// directory can be seen, at the top.
+/// The group's directory and its ancestors. In a container the group may have its host-side name while only
+/// its own directory is visible, at the mount point.
 fn from_group_to_top(top: &Path, mount: &Mount<'_>, group: &str) -> Vec<PathBuf> {
     let below = Path::new(group).strip_prefix(mount.root).unwrap_or(Path::new(group));
     let below: PathBuf = below.components().filter(|part| matches!(part, Component::Normal(_))).collect();
@@ -83,9 +84,9 @@ struct Mount<'a> {
     /// The group at its top.
     root: &'a str,
     at: &'a str,
-    /// The files that say a group's limits.
+    /// The files that hold a group's limits.
     files: &'static [&'static str],
-    /// Of version 1, which has a hierarchy for each controller.
+    /// Whether this is cgroup v1, which has one hierarchy per controller.
     is_old: bool,
 }
 
@@ -117,7 +118,7 @@ impl<'a> Mount<'a> {
     }
 }
 
-/// The room that a data directory has or can have. It need not be there yet.
+/// The space that a data directory uses or could use. The directory need not exist yet.
 fn disk_of(data_dir: &Path) -> Option<u64> {
     let there =
         data_dir.ancestors().map(|path| if path.as_os_str().is_empty() { Path::new(".") } else { path });
@@ -155,7 +156,7 @@ mod tests {
     const V1: &str = "36 32 0:33 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n\
                       33 32 0:30 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n";
 
-    /// What a system says whose files are these.
+    /// The memory detected on a system with these files.
     fn memory(mounts: &str, groups: &str, files: &[(&str, &str)]) -> Option<u64> {
         let root = tempfile::tempdir().unwrap();
         let proc = [("proc/meminfo", MEMINFO), ("proc/self/mountinfo", mounts), ("proc/self/cgroup", groups)];
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_on_the_way_up_counts() {
+    fn lowest_cgroup_memory_limit_applies() {
         const MIB: u64 = 1 << 20;
         let check = |mounts, groups, files: &[_], mib| {
             assert_eq!(memory(mounts, groups, files), Some(mib * MIB), "{groups:?} {files:?}");
@@ -184,7 +185,7 @@ mod tests {
         check(V2, service, &[(own, "max\n"), (slice, "1073741824\n")], 1_024);
         let high = "sys/fs/cgroup/system.slice/flockmq.service/memory.high";
         check(V2, service, &[(own, "536870912\n"), (high, "402653184\n")], 384);
-        // In a container with a name space of its own, and in one that is named as the host names it.
+        // In a container with its own cgroup namespace, and in one that sees host-side group names.
         check(V2, "0::/\n", &[("sys/fs/cgroup/memory.max", "536870912\n")], 512);
         check(V2, "0::/docker/4711\n", &[("sys/fs/cgroup/memory.max", "536870912\n")], 512);
         check(V2, "0::/../other\n", &[("sys/fs/cgroup/memory.max", "536870912\n")], 512);
@@ -199,20 +200,20 @@ mod tests {
         let container = "36 32 0:33 /docker/4711 /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
         let limit = "sys/fs/cgroup/memory/memory.limit_in_bytes";
         check(container, "4:memory:/docker/4711\n", &[(limit, "268435456\n")], 256);
-        // Both versions at the same time, as systemd mounts them for a while.
+        // Both versions at once, as in systemd's hybrid layout.
         let both = format!("{V1}{}", V2.replace("/sys/fs/cgroup", "/sys/fs/cgroup/unified"));
         check(&both, "4:memory:/a\n0::/a\n", &[(outer, "536870912\n")], 512);
     }
 
     #[test]
-    fn a_group_beyond_the_machine_is_no_limit_and_an_unreadable_system_says_nothing() {
+    fn oversized_cgroup_limit_is_ignored_and_unreadable_memory_is_unknown() {
         let root = tempfile::tempdir().unwrap();
         assert_eq!(memory_below(root.path()), None);
         assert_eq!(memory(V2, "0::/\n", &[("sys/fs/cgroup/memory.max", "99999999999\n")]), Some(8 << 30));
     }
 
     #[test]
-    fn a_directory_that_is_not_there_yet_has_the_room_of_its_file_system() {
+    fn missing_data_dir_uses_the_free_space_of_its_file_system() {
         let root = tempfile::tempdir().unwrap();
         let free = |path: &Path| disk_of(path).unwrap();
         assert!(0 < free(&root.path().join("data/node1")));

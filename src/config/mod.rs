@@ -35,46 +35,46 @@ pub use text_file::read_token;
 use tree::{Node, Table, Value, overlay};
 pub use values::Values;
 
-/// A configuration file is a page or two: whatever is larger is the wrong file.
+/// Size limit of a configuration file. Real ones are a page or two, so anything larger is the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const FLUSH_INTERVALS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(60);
 
 /// Everything that a node needs to know to start; every value has been checked.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where the node keeps its identity and state; `None` keeps everything in memory.
+    /// The directory for the node's identity and state; `None` keeps everything in memory.
     pub data_dir: Option<PathBuf>,
-    /// How state is written there.
+    /// Storage settings for that directory.
     pub storage: crate::storage::Settings,
-    /// A label for people; need not be unique.
+    /// A human-readable label; need not be unique.
     pub node_name: String,
-    /// The node's place in a cluster; `None` for a node that stands alone.
+    /// Cluster settings; `None` for a standalone node.
     pub cluster: Option<crate::cluster::Settings>,
     /// The MQTT listeners.
     pub server: crate::server::Settings,
     /// Limits of one client's session, where its listener has none of its own.
     pub session: crate::session::Settings,
-    /// Limits of what is kept for everybody.
+    /// Node-wide limits and broker settings.
     pub broker: crate::broker::Settings,
-    /// Who may connect.
+    /// Authentication and authorization.
     pub auth: crate::auth::Settings,
     /// Health, metrics and API.
     pub http: crate::http::Settings,
-    /// What the node writes about itself.
+    /// Logging.
     pub log: log::Settings,
-    /// Where the paths and addresses were set.
+    /// Source locations of the paths and addresses.
     pub places: Places,
     /// Everything that the sources set.
     pub values: Values,
-    /// What is not wrong and yet hardly meant, each as a line.
+    /// One-line warnings about settings that are valid but probably unintended.
     pub warnings: Vec<String>,
-    /// What suited limits were chosen from.
+    /// The resources from which automatic limits were derived.
     pub machine: Machine,
-    /// The limits that were left to the node, each as `section.key=value`.
+    /// The automatic limits, each as `section.key=value`.
     pub chosen_limits: Vec<String>,
 }
 
-/// What the command line sets; it wins over everything else.
+/// Values from command-line flags, which override all other sources.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
     values: Vec<(&'static str, &'static str, String)>,
@@ -117,11 +117,11 @@ impl Overrides {
     }
 }
 
-/// Reads and checks the whole configuration. Without a file the defaults are one node on loopback, in memory. Limits that it
-/// leaves open are the same on every machine.
+/// Reads and validates the whole configuration. Without a file the default is one in-memory node on loopback.
+/// Unset limits get machine-independent defaults.
 ///
 /// # Errors
-/// The first thing that is wrong, with its key and its place.
+/// The first problem, with its key and source location.
 pub fn load(
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -130,10 +130,10 @@ pub fn load(
     load_for(|_| Machine::default(), file, environment, flags)
 }
 
-/// The same, and limits that it leaves open are those that suit the machine, which is asked for with the data directory.
+/// Like `load`, but derives unset limits from the resources that `machine` reports for the data directory.
 ///
 /// # Errors
-/// The same.
+/// As for `load`.
 pub fn load_for(
     machine: impl FnOnce(Option<&Path>) -> Machine,
     file: Option<&Path>,
@@ -148,7 +148,7 @@ pub fn load_for(
     let keys = reader.finish()?;
     let mut warnings: Vec<String> =
         names.iter().filter_map(|name| environment::misnamed(name, &keys)).collect();
-    // What the file says decides what suits it, so it is read again.
+    // The automatic defaults depend on configured values, so read the sources again with those defaults.
     let data_dir = draft.data_dir.as_ref().map(|placed| placed.value.as_path());
     let machine = machine(data_dir);
     let defaults = limits::choose(&machine, draft.needs());
@@ -161,8 +161,8 @@ pub fn load_for(
     Ok(Config { warnings, ..config })
 }
 
-/// Where the node of this configuration answers over HTTP: for commands that talk to it, so the rest of the
-/// configuration may be wrong or meant for another machine.
+/// The HTTP address in this configuration, for CLI commands that contact the node. The rest of the
+/// configuration may be invalid or meant for another machine.
 ///
 /// # Errors
 /// The file cannot be read, or `http.bind` is not an address.
@@ -172,14 +172,14 @@ pub fn http_bind(
 ) -> Result<SocketAddr, ConfigError> {
     let (mut root, _) = read_sources(file, environment, &Overrides::default())?;
     if let Some(Value::Table(http)) = root.get_mut("http").map(|http| &mut http.value) {
-        // It may be for the node alone to read.
+        // The token file may be readable only by the node.
         http.remove("token_file");
     }
     let (settings, _) = listener::read_http(&mut Reader::new(root))?;
     Ok(settings.bind)
 }
 
-/// The token that the node of this configuration asks for, as far as it can be read: for the same commands.
+/// The HTTP token in this configuration, if readable, for CLI commands that contact the node.
 #[must_use]
 pub fn http_token(
     file: Option<&Path>,
@@ -200,7 +200,7 @@ pub fn keys() -> Vec<String> {
     keys.unwrap_or_default()
 }
 
-/// The tree of all sources, and the host's name as far as the environment knows it.
+/// The merged tree of all sources, and `HOSTNAME` from the environment if set.
 fn read_sources(
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -238,7 +238,7 @@ fn read_file(file: &Path) -> Result<Table, ConfigError> {
     tree::parse_file(&path, &text)
 }
 
-/// What the sources say, each value by itself.
+/// The configured values, each validated individually.
 struct Draft {
     data_dir: Option<Placed<PathBuf>>,
     storage: crate::storage::Settings,
@@ -254,7 +254,7 @@ struct Draft {
 }
 
 impl Draft {
-    /// `defaults` hold where the sources say nothing.
+    /// Reads all sections; `defaults` apply to unset keys.
     fn read(reader: &mut Reader, defaults: Defaults) -> Result<Self, ConfigError> {
         let mut root = reader.root(&["data_dir", "durability", "flush_interval", "disk_reserve"]);
         let data_dir = root.take("data_dir", kind::path)?;
@@ -292,7 +292,7 @@ impl Draft {
         })
     }
 
-    /// What the limits that are left open depend on.
+    /// The configured values that automatic limits depend on.
     fn needs(&self) -> Needs {
         let all: Vec<_> = self.listeners.sessions().chain([&self.session]).collect();
         let most = |limit: fn(&crate::session::Settings) -> usize| all.iter().map(|it| limit(it)).max();
@@ -306,7 +306,7 @@ impl Draft {
         }
     }
 
-    /// Checks what the values must agree on.
+    /// Cross-checks the values and builds the configuration.
     fn settle(
         self,
         machine: Machine,
@@ -325,7 +325,7 @@ impl Draft {
         let server = self.listeners.settle(&ports)?;
         let cluster = self.cluster.map(cluster::Draft::settle).transpose()?;
         let mut http = self.http.0;
-        // By these its peers and its machine's owner know the node.
+        // Accept the names by which peers and the machine's operator know this node.
         http.host_names.extend(host_name.clone().or_else(system_host_name));
         http.host_names.extend(self.node_name.clone());
         http.host_names.extend(cluster.iter().flat_map(cluster::host_names));
@@ -361,7 +361,7 @@ fn system_host_name() -> Option<String> {
     std::fs::read_to_string("/proc/sys/kernel/hostname").ok().map(|name| name.trim().to_owned())
 }
 
-/// The host's name, as far as it is a name in our sense; else "node".
+/// The host name if it is a valid node name, otherwise "node".
 fn default_name(from_environment: Option<String>) -> String {
     let host_name = from_environment.or_else(system_host_name).unwrap_or_default();
     let node = Node { value: Value::Text(host_name.trim().to_owned()), origin: Origin::Default };

@@ -1,5 +1,5 @@
-//! `[mqtt]` and `[listener.mqtt]`: the limits of one client's session. `[sessions]`, `[retained]`, `[delayed]`,
-//! `[flapping]`: those of everybody together.
+//! `[mqtt]` and `[listener.mqtt]`: the limits of one client's session. `[sessions]`, `[retained]`,
+//! `[delayed]` and `[flapping]`: node-wide limits.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::session::Settings;
 /// The name of the section; a listener's own limits stand in a section of the same name below it.
 pub(super) const SECTION: &str = "mqtt";
 
-/// `settings` are those that hold where the section says nothing.
+/// Reads the section over the defaults in `settings`.
 pub(super) fn read(reader: &mut Reader, mut settings: Settings) -> Result<Settings, ConfigError> {
     let mut section = reader.section(SECTION)?;
     fill(&mut section, &mut settings)?;
@@ -21,7 +21,7 @@ pub(super) fn read(reader: &mut Reader, mut settings: Settings) -> Result<Settin
     Ok(settings)
 }
 
-/// Takes what the section names over into `settings`.
+/// Applies the section's keys to `settings`.
 pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(), ConfigError> {
     section.fill("receive_maximum", integer(1..=u16::MAX), &mut settings.receive_maximum)?;
     section.fill("max_inflight", integer(1..=u16::MAX), &mut settings.inflight_max)?;
@@ -83,7 +83,7 @@ fn mqtt_text(node: &Node) -> Fit<String> {
     Ok(text)
 }
 
-/// The limits of what the broker keeps; `settings` are those that hold where the sections say nothing.
+/// Reads the node-wide broker settings over the defaults in `settings`.
 pub(super) fn read_broker(
     reader: &mut Reader,
     mut settings: BrokerSettings,
@@ -138,7 +138,7 @@ pub(super) fn read_broker(
     Ok(settings)
 }
 
-/// A number of things.
+/// A count within the range.
 pub(super) fn count(range: std::ops::RangeInclusive<u32>) -> impl Fn(&Node) -> Fit<usize> {
     let integer = integer(range);
     move |node| integer(node).map(|count| count as usize)

@@ -1,4 +1,4 @@
-//! Where the keys stand whose values only their use can judge: paths and addresses.
+//! Source locations of paths and addresses, whose errors appear only when they are used.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use super::error::{ConfigError, Origin};
 use super::section::Place;
 
-/// The places of paths and addresses, by dotted key: `http.bind`, `listener.0.bind`.
+/// Source locations of paths and addresses, by dotted key: `http.bind`, `listener.0.bind`.
 #[derive(Clone)]
 pub struct Places(BTreeMap<String, Origin>);
 
@@ -15,7 +15,7 @@ impl Places {
         Self(places.into_iter().map(|place| (place.key.clone(), place.origin.clone())).collect())
     }
 
-    /// The value of this key has turned out not to work.
+    /// Builds the error for a key whose value failed at run time.
     #[must_use]
     pub fn error(&self, key: &str, problem: impl fmt::Display) -> ConfigError {
         let origin = self.0.get(key).unwrap_or(&Origin::Default);
@@ -23,7 +23,7 @@ impl Places {
     }
 }
 
-/// Without the lines: configurations that say the same look the same, wherever they say it.
+/// Omits the locations, so that configurations with equal values print the same.
 impl fmt::Debug for Places {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()

@@ -1,5 +1,5 @@
-//! `[[rewrite]]`, `[[auto_subscribe]]` and `[[auth.rule]]`: what the node makes of the topics that clients ask for,
-//! what it subscribes them to, and what they may do.
+//! `[[rewrite]]`, `[[auto_subscribe]]` and `[[auth.rule]]`: topic rewrites, automatic subscriptions and
+//! access rules.
 
 use super::error::ConfigError;
 use super::kind::{boolean, entries, integer, network, parsed, text, word};
@@ -23,7 +23,7 @@ pub(super) fn read_auto_subscribe(reader: &mut Reader) -> Result<AutoSubscribeSe
     Ok(settings)
 }
 
-/// The rules of `[auth]`, and the places of those that ask for User Names.
+/// Reads the rules of `[auth]`, and the source locations of those that depend on User Names.
 pub(super) fn read_auth_rules(
     reader: &mut Reader,
     auth: &mut Section,
@@ -80,7 +80,7 @@ fn add_auth_rule(
     asking.extend(asks.into_iter().filter(|(_, asks)| *asks).map(|(place, _)| place));
     let place = section.place("permission");
     if permission.is_none() {
-        // A key that nobody knows may be a misspelt one, and is told of.
+        // An unknown key may be a misspelling of `permission`, and is reported instead.
         return if section.has_rest() { Ok(()) } else { Err(place.error("has to be set")) };
     }
     settings.add(rule).map_err(|problem| place.error(problem))
@@ -137,7 +137,7 @@ fn add_auto_subscription(
     })
 }
 
-/// A text that every section of the kind has; `None` only in one that stands in no source.
+/// Takes a mandatory string key. Returns `None` only if the whole section is absent.
 fn required(section: &mut Section, key: &'static str) -> Result<Option<Placed<String>>, ConfigError> {
     let placed = section.take(key, text)?;
     if placed.is_none() && section.is_present() {

@@ -1,5 +1,5 @@
-//! Takes the tree apart section by section. Whoever asks for a key makes it known; what nobody asked for is
-//! an error with the nearest known name.
+//! Consumes the tree section by section. Requesting a key registers it as known; any key left over is an
+//! error, with the nearest known name as a suggestion.
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -10,15 +10,15 @@ use super::error::{ConfigError, Origin};
 use super::kind::{Fit, bytes, integer, or_auto, show_bytes, table, text};
 use super::tree::{Node, Table, Value, parse_value};
 
-/// The whole tree, as far as it has not been asked for.
+/// The part of the tree that has not been consumed yet.
 pub(super) struct Reader {
     root: Table,
     /// Every key that was asked for, with its section; array entries count as one section.
     known: BTreeMap<String, Vec<&'static str>>,
     unknown: Vec<Unknown>,
-    /// Limits that were left to the node, each as `section.key=value`.
+    /// The automatic limits, each as `section.key=value`.
     left: Vec<String>,
-    /// Values that are hardly meant as they are written.
+    /// Warnings about values that are probably unintended.
     warnings: Vec<String>,
 }
 
@@ -35,12 +35,12 @@ impl Reader {
         Self { root, known: BTreeMap::new(), unknown: Vec::new(), left: Vec::new(), warnings: Vec::new() }
     }
 
-    /// What was found to be hardly meant.
+    /// Takes the warnings collected so far.
     pub(super) fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
 
-    /// These keys outside all sections.
+    /// Takes these top-level keys as a section.
     pub(super) fn root(&mut self, keys: &[&'static str]) -> Section {
         let table = keys.iter().filter_map(|key| self.root.remove_entry(*key)).collect();
         Section::new("", String::new(), table, Origin::Default)
@@ -68,20 +68,20 @@ impl Reader {
         split(name, node).map(Some)
     }
 
-    /// A section that stands in no source.
+    /// An empty placeholder for a section that no source has.
     pub(super) fn stand_in(&self, name: &'static str, path: String) -> Section {
         Section { present: false, ..Section::new(name, path, Table::new(), Origin::Default) }
     }
 
-    /// Limits that were left to the node, for people.
+    /// The automatic limits, formatted for display.
     pub(super) fn left_to_node(&self) -> &[String] {
         &self.left
     }
 
-    /// Takes note of what a section was asked for and of what is left in it.
+    /// Records a section's requested keys as known and its leftover keys as unknown.
     pub(super) fn close(&mut self, mut section: Section) {
         self.warnings.append(&mut section.warnings);
-        // What a listener leaves open is as for all listeners.
+        // A listener's unset limits are the node-wide ones, so they are not listed again.
         if section.path == section.name {
             self.left.append(&mut section.left);
         }
@@ -97,10 +97,10 @@ impl Reader {
         }
     }
 
-    /// Every key that was asked for, as `section.key`.
+    /// Returns every known key, as `section.key`.
     ///
     /// # Errors
-    /// The first key that nobody asked for, by its line.
+    /// The first unknown key, in line order.
     pub(super) fn finish(mut self) -> Result<Vec<String>, ConfigError> {
         for (key, node) in std::mem::take(&mut self.root) {
             let (section, path) = (String::new(), String::new());
@@ -121,7 +121,7 @@ impl Reader {
         Ok(known.flat_map(|(section, keys)| keys.iter().map(move |key| join(section, key))).collect())
     }
 
-    /// A name like it in the same section; else the same name in another section.
+    /// Suggests a similar name in the same section, or else the same name in another section.
     fn nearest(&self, unknown: &Unknown) -> Option<String> {
         let mut candidates: Vec<&str> = self.known.get(&unknown.section)?.clone();
         let inner = |name| str::strip_prefix(name, &unknown.section)?.strip_prefix('.');
@@ -184,7 +184,7 @@ fn join(section: &str, key: &str) -> String {
     if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") }
 }
 
-/// One section, as far as it has not been asked for.
+/// The part of one section that has not been consumed yet.
 pub(super) struct Section {
     name: &'static str,
     path: String,
@@ -211,17 +211,17 @@ impl Section {
         }
     }
 
-    /// Whether there are keys that nobody has asked for.
+    /// Whether any unconsumed keys remain.
     pub(super) fn has_rest(&self) -> bool {
         !self.table.is_empty()
     }
 
-    /// Whether the section stands anywhere, be it empty.
+    /// Whether any source has the section, even if empty.
     pub(super) fn is_present(&self) -> bool {
         self.present
     }
 
-    /// Takes a key: its value and place, or `None` when it is not set.
+    /// Takes a key's value and source location; `None` if it is not set.
     pub(super) fn take<T: 'static>(
         &mut self,
         key: &'static str,
@@ -249,7 +249,7 @@ impl Section {
         }
     }
 
-    /// Takes a key into a setting that has its default already; says where the setting came from.
+    /// Overwrites `setting` if the key is set. Returns the setting's source location.
     pub(super) fn fill<T: 'static>(
         &mut self,
         key: &'static str,
@@ -265,7 +265,7 @@ impl Section {
         }
     }
 
-    /// The same for a number of things that may be left to the node, by `"auto"` or by saying nothing.
+    /// Like `fill`, for a count that the node chooses if it is unset or `"auto"`.
     pub(super) fn fill_count(
         &mut self,
         key: &'static str,
@@ -276,7 +276,7 @@ impl Section {
         self.fill_or_leave(key, count, usize::to_string, setting)
     }
 
-    /// The same for a number of bytes.
+    /// Like `fill_count`, for a size in bytes.
     pub(super) fn fill_size(
         &mut self,
         key: &'static str,
@@ -300,8 +300,8 @@ impl Section {
         Ok(())
     }
 
-    /// `[name.inner]`, or `None` when it is not there or empty. What is asked of it counts as asked of the section
-    /// `inner` outside, which knows the same keys.
+    /// Takes `[name.inner]`; `None` if it is absent or empty. Its keys are registered under the top-level
+    /// section `inner`, which has the same keys.
     pub(super) fn inner(&mut self, inner: &'static str) -> Result<Option<Section>, ConfigError> {
         let Some(Placed { value: table, place }) = self.take(inner, table)? else {
             return Ok(None);
@@ -309,7 +309,7 @@ impl Section {
         Ok((!table.is_empty()).then(|| Section::new(inner, place.key, table, place.origin)))
     }
 
-    /// Every `[[name.inner]]`, or `None` when there is none; `name` is the whole, with that of this section.
+    /// Takes every `[[name.inner]]`; `None` if there is none. The argument `name` is the full dotted name.
     pub(super) fn sections(
         &mut self,
         inner: &str,
@@ -318,12 +318,12 @@ impl Section {
         self.table.remove(inner).map(|node| split(name, node)).transpose()
     }
 
-    /// Notes what is hardly meant as it is written.
+    /// Adds a warning about a value that is probably unintended.
     pub(super) fn warn(&mut self, place: &Place, problem: &str) {
         self.warnings.push(place.error(problem).to_string());
     }
 
-    /// Where a key would stand that is not set: at its section.
+    /// The location to report for an unset key: that of its section.
     pub(super) fn place(&self, key: &str) -> Place {
         Place { key: join(&self.path, key), origin: self.origin.clone() }
     }
@@ -334,7 +334,7 @@ impl Section {
     }
 }
 
-/// A value and its place, for checks that look at more than one key.
+/// A value and its source location, for checks that involve several keys.
 #[derive(Clone, Debug)]
 pub(super) struct Placed<T> {
     pub(super) value: T,

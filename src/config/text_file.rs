@@ -1,4 +1,4 @@
-//! Files that people name in the configuration: read whole, within a bound of bytes, and without waiting for ever.
+//! Reads files named in the configuration, with a size limit and a timeout.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-/// A secret is a short text: whatever is larger is the wrong file.
+/// Size limit of a secret's file; anything larger is the wrong file.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
-/// How long a pipe may take. Somebody who writes to it does so at once.
+/// Timeout for reading a pipe, whose writer is expected to write at once.
 const PIPE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Reads a text of at most `bytes_max`; from a pipe, too.
@@ -18,10 +18,10 @@ pub(super) fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
     String::from_utf8(bytes).map_err(not_text)
 }
 
-/// The text of a file as editors save it: with a mark in front or without, in UTF-8 or in the UTF-16 of Windows.
+/// Decodes UTF-8, with or without a byte order mark, or UTF-16 with one.
 ///
 /// # Errors
-/// The first line with bytes that are neither, unless they are in a comment.
+/// The number of the first line with invalid bytes outside a comment.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, usize> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
@@ -34,14 +34,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, usize> {
     }
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     if let Ok(text) = std::str::from_utf8(bytes) {
-        // Editors of long ago ended lines so.
+        // Classic Mac OS editors end lines with a bare CR.
         let has_old_ends = text.contains('\r') && !text.contains('\n');
         return Ok(if has_old_ends { text.replace('\r', "\n") } else { text.to_owned() });
     }
     let mut text = String::with_capacity(bytes.len());
     for (n, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
         let good = std::str::from_utf8(line).map_or_else(|error| error.valid_up_to(), str::len);
-        // Comments in the writing of an older system say nothing to us.
+        // Tolerate legacy encodings inside comments.
         let before = &line[..good];
         let in_comment = before.iter().position(|byte| *byte == b'#').is_some_and(|at| {
             before[..at].iter().filter(|byte| matches!(byte, b'"' | b'\'')).count().is_multiple_of(2)
@@ -59,11 +59,11 @@ pub(super) fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     if !is_pipe(path)? {
         return read_whole(path, bytes_max);
     }
-    // Opening a pipe waits until somebody else has opened it, and nothing can interrupt that.
+    // Opening a pipe blocks until it has a writer and cannot be interrupted, so use a thread.
     let (sender, text) = sync_channel(1);
     let own: PathBuf = path.to_owned();
     std::thread::Builder::new().name("pipe".to_owned()).spawn(move || {
-        // Nobody listens when the time is up.
+        // After a timeout the receiver is gone.
         _ = sender.send(read_whole(&own, bytes_max));
     })?;
     text.recv_timeout(PIPE_PATIENCE).unwrap_or_else(|_| {
@@ -97,7 +97,8 @@ fn is_pipe(path: &Path) -> io::Result<bool> {
 
 /// Reads a secret: a short text that nobody but its owner may write.
 pub(super) fn read_secret(file: &Path) -> Result<String, String> {
-    // Somebody may have written the secret where its file is to be named.
+    // The user may have entered the secret itself instead of a file name, so show only values that look like
+    // paths.
     let is_path = file.components().nth(1).is_some() || file.extension().is_some();
     let name = if is_path { file.display().to_string() } else { "the file of that name".to_owned() };
     let unreadable = |error: io::Error| format!("cannot read {name}: {error}");
@@ -136,7 +137,7 @@ pub(super) fn mode_for_others_to_write(metadata: &fs::Metadata) -> Option<u32> {
     (metadata.is_file() && mode & 0o022 != 0).then_some(mode)
 }
 
-/// Access lists are the administrator's where there are no such permissions.
+/// Without Unix permissions, access control lists are the administrator's responsibility.
 #[cfg(not(unix))]
 pub(super) fn mode_for_others_to_write(_: &fs::Metadata) -> Option<u32> {
     None
@@ -147,7 +148,7 @@ mod tests {
     use super::decode;
 
     #[test]
-    fn a_file_is_read_as_editors_save_it() {
+    fn config_file_accepts_common_encodings_and_line_endings() {
         let text = "[log]\r\nlevel = \"info\" # für die Küche\r\n";
         let wide = |unit: fn(u16) -> [u8; 2], mark: u16| -> Vec<u8> {
             std::iter::once(mark).chain(text.encode_utf16()).flat_map(unit).collect()

@@ -12,24 +12,24 @@ use super::hints::hint;
 /// Keys in their sorted order.
 pub(super) type Table = BTreeMap<String, Node>;
 
-/// A value and its place.
+/// A value and its source location.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) value: Value,
     pub(super) origin: Origin,
 }
 
-/// A value, before anyone has asked what it should be.
+/// A raw value, before conversion to its key's type.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
-    /// From the environment or a flag: its kind is whatever the key wants.
+    /// Untyped text from the environment or a flag, parsed as the key requires.
     Text(String),
     String(String),
     Integer(i64),
     Boolean(bool),
     Array(Vec<Node>),
     Table(Table),
-    /// A kind that no key takes: its name.
+    /// A TOML type that no key accepts, with its name.
     Other(&'static str),
 }
 
@@ -52,7 +52,7 @@ pub(super) fn parse_file(path: &str, text: &str) -> Result<Table, ConfigError> {
     let places = Places::new(path, text);
     let document = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
-        // The parser may notice it at the end of the line, or at the beginning of the next one.
+        // The parser may report the error at the end of the line or at the start of the next.
         let own = text.get(..at).map_or("", |before| before.trim_end_matches(['\n', '\r']));
         let start = own.rfind('\n').map_or(0, |at| at + 1);
         let line = text.get(start..).and_then(|rest| rest.lines().next()).unwrap_or_default();
@@ -131,7 +131,7 @@ impl<'a> Places<'a> {
         Origin::File { path: Arc::clone(&self.path), line: Some(self.line_index(at) + 1) }
     }
 
-    /// The key that a line with a syntax error is about, as far as its left side shows it; else nothing.
+    /// The key on a line with a syntax error, if it is recognizable; otherwise empty.
     fn key_at(&self, at: usize) -> String {
         let index = self.line_index(at);
         let mut lines = self.text.lines().take(index + 1).collect::<Vec<_>>().into_iter().rev();
@@ -157,7 +157,7 @@ impl<'a> Places<'a> {
     }
 }
 
-/// Lays one value over the tree: `path` are the segments of its key, numbers count into arrays.
+/// Overlays one value on the tree. `path` holds the key's segments; numeric ones index arrays.
 pub(super) fn overlay(
     root: &mut Table,
     path: &[String],

@@ -1,4 +1,4 @@
-//! Every key that the configuration sets, with its value and its place: for people who look at it, and to find changes.
+//! Every configured key with its value and source location, for display and for detecting changes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use super::error::Origin;
 use super::tree::{Node, Table, Value};
 
-/// Keys whose values nobody is shown.
+/// Keys whose values are never displayed.
 const SECRETS: &[&str] = &["cluster.secret"];
 const HIDDEN: &str = "(not shown)";
 
@@ -20,7 +20,7 @@ struct Set {
     origin: Origin,
 }
 
-/// Two are equal when their values are, wherever they stand.
+/// Equality compares values and ignores their origin.
 impl PartialEq for Set {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
@@ -36,14 +36,14 @@ impl Values {
         Self(values)
     }
 
-    /// Keys that say something else than then, or that one of both does not have.
+    /// Keys that were changed, added or removed since `before`.
     #[must_use]
     pub fn changed_since(&self, before: &Self) -> Vec<String> {
         let all: std::collections::BTreeSet<&String> = self.0.keys().chain(before.0.keys()).collect();
         all.into_iter().filter(|key| self.0.get(*key) != before.0.get(*key)).cloned().collect()
     }
 
-    /// Has these keys say what `other` says.
+    /// Copies these keys from `other`, removing those that it lacks.
     pub fn take(&mut self, other: &Self, keys: &[String]) {
         for key in keys {
             match other.0.get(key) {
@@ -53,7 +53,7 @@ impl Values {
         }
     }
 
-    /// Each key, its value as TOML has it, and its place.
+    /// Each key, its value in TOML syntax, and its source location.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, String)> {
         self.0.iter().map(|(key, Set { text, origin })| {
             let text = if SECRETS.contains(&key.as_str()) { HIDDEN } else { text.as_str() };
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_has_its_value_and_its_place() {
+    fn every_key_has_its_value_and_source_location() {
         let text = "data_dir = \"/d\"\n[cluster]\nsecret = \"hush\"\nnode_address = [\"a:1\", \"b:1\"]\n\
                     [[listener]]\nbind = \"[::]:1883\"\n[[listener]]\nmax_connections = 5\n";
         let values = values(text);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_changed_is_found_by_its_key() {
+    fn changed_config_keys_are_detected() {
         let (old, new) = (
             values("data_dir = \"a\"\n[auth]\nno_match = \"deny\"\n"),
             values("\n[auth]\nno_match = \"allow\"\n"),

@@ -1,4 +1,4 @@
-//! The routes and what they answer.
+//! The HTTP router, and the handlers for health, metrics and cluster status.
 
 use axum::Json;
 use axum::Router;
@@ -14,9 +14,9 @@ use super::settings::BODY_BYTES_MAX;
 use super::{State, bans, beliefs, changes, clients, ledger, listings, publish, questions, retained, routes};
 use crate::cluster::{NodeStatus, Status};
 
-/// The older form, for whoever does not know the newer one.
+/// The Prometheus text format, for scrapers that do not accept OpenMetrics.
 const PLAIN_METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// What prometheus-client writes.
+/// The OpenMetrics format that prometheus-client writes.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 pub(super) fn router(state: State) -> Router {
@@ -63,7 +63,7 @@ async fn ready(Shared(state): Shared<State>) -> Response {
     let obstacles = state.readiness.obstacles();
     let ready = obstacles.is_empty();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    // What is wrong with the flock is told and keeps nobody away: both sides of a partition serve.
+    // Cluster problems are reported but do not affect readiness: both sides of a partition keep serving.
     let flock = state.cluster.as_ref().map(|cluster| cluster.admin().status());
     let body = json!({
         "ready": ready,
@@ -106,7 +106,7 @@ async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
     Json(state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status()))
 }
 
-/// A node without a cluster is its own flock: nothing can be behind.
+/// The status of a standalone node: a cluster of one, always converged.
 fn alone(state: &State) -> Status {
     let identity = &state.identity;
     let node = NodeStatus {

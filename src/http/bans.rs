@@ -1,4 +1,5 @@
-//! `/api/v1/bans`: who may not connect. Every node of a flock has the same bans, so the asked one answers for all.
+//! `/api/v1/bans`: lists, adds and lifts bans. Bans are replicated to every node, so one node answers for the
+//! cluster.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the node holds of each owner's routes, for `flockmq cluster verify`.
+//! This node's view of each owner's routes, for `flockmq cluster verify`.
 
 use axum::Json;
 use axum::extract::{Path, Query, State as Shared};

@@ -1,4 +1,4 @@
-//! The requests that change something: who may make them, and what becomes of them.
+//! Mutating requests: their authorization and their handlers.
 
 use std::fmt;
 use std::future::Future;
@@ -21,16 +21,16 @@ use super::token::Token;
 use crate::broker::DrainOrder;
 use crate::cluster::{Cluster, ForgetError, Identity, JoinError};
 
-/// Whether requests may change something, and what asks the node to stop.
+/// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// `http.allow_changes`, or what follows from `http.bind`.
     pub allowed: bool,
-    /// With this one they may in any case.
+    /// The bearer token that allows changes regardless of `allowed`.
     pub token: Option<Token>,
     /// Cancelled when the node is to leave.
     pub leave: CancellationToken,
-    /// Given when the node is to be drained first.
+    /// Triggered when the node is to be drained before it leaves.
     pub drain: Arc<DrainOrder>,
     /// Reads the configuration again; `None` where there is none to read.
     pub reload: Option<Arc<dyn Reload>>,
@@ -38,11 +38,11 @@ pub struct Changes {
 
 /// Reads the node's configuration again while it runs.
 pub trait Reload: fmt::Debug + Send + Sync + 'static {
-    /// Puts in force what can be. The error says what is wrong; nothing has changed then.
+    /// Applies all reloadable settings. On error, returns the problem and changes nothing.
     fn reload(&self) -> Pin<Box<dyn Future<Output = Result<Reloaded, String>> + Send>>;
 }
 
-/// What has become of a configuration that was read again.
+/// The outcome of a configuration reload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Reloaded {
     /// Users in the password file; `None` without one.
@@ -64,7 +64,7 @@ impl Refusal {
         Self(status, error.into())
     }
 
-    /// The request makes no sense.
+    /// A 400 Bad Request.
     pub(super) fn wrong(error: impl std::fmt::Display) -> Self {
         Self(StatusCode::BAD_REQUEST, error.to_string())
     }
@@ -78,8 +78,8 @@ impl IntoResponse for Refusal {
 
 pub(super) type Body<T> = Result<Json<T>, JsonRejection>;
 
-/// Refuses what is not allowed. A form on a web page sends neither JSON nor DELETE, and whatever a script on a page
-/// sends has an origin.
+/// Refuses a mutating request unless changes are allowed. Also prevents CSRF: an HTML form can send neither
+/// JSON nor DELETE, and a script's requests carry an `Origin` header.
 pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
     if !state.changes.allowed {
         let error = "changes over HTTP are not allowed here: http.allow_changes is false, the default unless http.bind \
@@ -92,7 +92,7 @@ pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The same for a request whose body says what to change.
+/// Like `allow`, and extracts the request's JSON body.
 pub(super) fn permit<T: DeserializeOwned>(
     state: &State,
     headers: &HeaderMap,
@@ -231,7 +231,7 @@ pub(super) async fn drained(Shared(state): Shared<State>) -> Response {
     answer
 }
 
-/// `drain` is null before the node has begun.
+/// The drain progress; `drain` is null until draining has begun.
 fn progress(state: &State) -> Value {
     let Identity { id, name, incarnation } = &state.identity;
     json!({ "id": id, "name": name, "incarnation": incarnation, "drain": state.changes.drain.report() })

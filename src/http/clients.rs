@@ -70,7 +70,7 @@ pub(super) async fn kick(
     Ok(found.answer(&state, "kicked", &format!("client {id:?}")))
 }
 
-/// When the client was turned away last by this node.
+/// The client's latest incident on this node, such as a refusal.
 fn trouble(state: &State, id: &str) -> Option<Value> {
     let Trouble { kind, reason, detail, user, address, at } = state.metrics.incidents.last_of(id)?;
     let seconds_ago = at.map_or(0, |at| clock::now().saturating_duration_since(at).as_secs());

@@ -61,17 +61,17 @@ pub(super) async fn accept(listener: TcpListener, answers: Answers, tasks: Tasks
     }
 }
 
-/// A connection and its place. It may lose that while nothing is asked on it, or while an answer is not read.
+/// A connection's slot. The connection may be evicted while it is idle or is not reading its response.
 struct Presence {
     place: Mutex<Place<CancellationToken>>,
     source: IpAddr,
-    /// Cancelled when the place has gone to somebody else.
+    /// Cancelled when the connection is evicted.
     end: CancellationToken,
 }
 
 impl Presence {
     fn on_asked(&self) {
-        // Without its place it is about to end.
+        // This fails only for an evicted connection, which is about to close.
         _ = self.place.lock().wait();
     }
 
@@ -80,11 +80,11 @@ impl Presence {
     }
 }
 
-/// What is answered, and to whom.
+/// The routers, and the checks that decide which one serves a request.
 #[derive(Clone)]
 pub(super) struct Answers {
     router: TowerToHyperService<Router>,
-    /// For those with the token.
+    /// The router for requests with the correct token.
     trusted: TowerToHyperService<Router>,
     token: Option<Token>,
     host_names: Arc<HostNames>,
@@ -98,7 +98,7 @@ impl Answers {
 }
 
 async fn converse(stream: TcpStream, answers: Answers, tasks: Tasks, presence: Presence) {
-    // Without it answers are only slower.
+    // If this fails, responses are only slower.
     let _ = stream.set_nodelay(true);
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -119,7 +119,7 @@ async fn converse(stream: TcpStream, answers: Answers, tasks: Tasks, presence: P
         () = tasks.stopping().cancelled() => {}
     }
     connection.as_mut().graceful_shutdown();
-    // Whatever is not read by then is given up.
+    // A response still unread at the timeout is abandoned.
     let _ = tokio::time::timeout(GOODBYE_TIME_MAX, connection).await;
 }
 

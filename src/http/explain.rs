@@ -13,7 +13,8 @@ use crate::broker::{Explanation, Question, QuestionError};
 use crate::cluster::NodeId;
 use crate::net::clock;
 
-/// Parameters of the query. `forwarded` is set by whoever asks on after a first node: the message comes from a peer.
+/// The query parameters. A caller that follows a message to a second node sets `forwarded`, meaning that the
+/// message comes from a peer.
 const PARAMETERS: &[&str] = &["topic", "client", "publisher", "qos", "forwarded"];
 
 /// The node that answers, and its answer.
@@ -21,13 +22,13 @@ const PARAMETERS: &[&str] = &["topic", "client", "publisher", "qos", "forwarded"
 struct Answer {
     id: NodeId,
     name: String,
-    /// Whether the others have had this node forgotten, so that no other node gets anything from it.
+    /// Whether the cluster has forgotten this node, so that no peer receives its messages.
     forgotten: bool,
     #[serde(flatten)]
     explanation: Explanation,
 }
 
-/// Why a question is refused; the text is shown to whoever asks.
+/// The reason a query is rejected; the text is returned to the caller.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error(transparent)]
@@ -43,7 +44,7 @@ pub(super) async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQu
         Ok(question) => question,
         Err(refusal) => return refuse(StatusCode::BAD_REQUEST, &refusal.to_string()),
     };
-    // Nobody closes it, and without a turn the question would be answered all the same.
+    // The semaphore is never closed, and the query would work without a permit anyway.
     let _turn = state.questions.acquire().await;
     let explanation = state.broker.admin().explainer.explain(clock::now(), &question);
     let (id, name) = (state.identity.id, state.identity.name.clone());

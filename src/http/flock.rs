@@ -1,7 +1,8 @@
-//! What one node asks of the others before it answers for all of them.
+//! Fans a request out to the peers, so that one node can answer for the cluster.
 //!
-//! Each peer is asked for itself only, by its id, so nobody asks on and nobody answers in another's place. Whoever does
-//! not answer is named with the reason: an answer for all has no silent gap.
+//! Each peer is addressed by its id and answers only for itself, so requests are never relayed or answered by
+//! the wrong node. Every peer that fails to answer is listed with the reason, so a response has no silent
+//! gaps.
 
 use std::future::{Future, poll_fn};
 use std::net::{IpAddr, SocketAddr};
@@ -21,43 +22,43 @@ use super::query::Query;
 use crate::cluster::{Cluster, NodeId, NodeStatus, RemoteQuery};
 use crate::net::ask::{Answer, AskError, Method, ask};
 
-/// Parameters that say who is asked.
+/// Query parameters that select the nodes to ask.
 pub(super) const SCOPE: &str = "scope";
 pub(super) const NODE: &str = "node";
-/// In the answer of a node that knows what is meant and does not have it.
+/// Response field set by a node that understands the request but has no such object.
 const UNKNOWN: &str = "unknown";
-/// In the answer about a client: when it was turned away last, at each node.
+/// Response field with a client's latest incident on each node.
 const TROUBLES: &str = "troubles";
-/// How long a peer may take. Less than whoever asks this node waits.
+/// Timeout for a peer's answer; shorter than the timeout of this node's caller.
 const PEER_TIME_MAX: Duration = Duration::from_secs(3);
-/// Far above a page with the longest names, escaped.
+/// Size limit of a peer's answer; far above a page with the longest names, escaped.
 pub(super) const PEER_ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// Who is to answer.
+/// The nodes that a request is addressed to.
 pub(super) struct Audience {
     /// Whether this node is among them.
     pub(super) is_here: bool,
     /// Whether this is a question to the flock, not to this one node.
     pub(super) is_flock: bool,
     peers: Vec<NodeStatus>,
-    /// Who asks them.
+    /// The state of this node, which sends the queries.
     state: State,
-    /// Those that are not even asked.
+    /// Nodes known to be unreachable, which are not asked.
     absent: Vec<Unreachable>,
 }
 
-/// A node of which nothing is known, and why.
+/// A node that gave no answer, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Unreachable {
     id: NodeId,
     name: String,
     reason: String,
-    /// Whether all its retained messages are known here, too, where every node keeps all of them.
+    /// Whether this node has all of that node's retained messages, when they are fully replicated.
     #[serde(skip)]
     pub(super) is_mirrored: bool,
 }
 
-/// What a peer answered.
+/// A peer's answer.
 pub(super) struct Reply {
     pub(super) id: NodeId,
     pub(super) name: String,
@@ -70,7 +71,8 @@ impl Audience {
         Self { is_here, is_flock, peers: Vec::new(), state: state.clone(), absent: Vec::new() }
     }
 
-    /// `scope=node` is this node; else everybody, or with `node` whoever has that id, short id or name.
+    /// Selects this node for `scope=node`. Otherwise selects all nodes, or those whose id, short id or name
+    /// equals `node`.
     pub(super) fn of(state: &State, query: &Query) -> Result<Self, Refusal> {
         let own = &state.identity;
         let wanted = query.get(NODE);
@@ -93,7 +95,7 @@ impl Audience {
         let mut has_left = false;
         for node in asked {
             match node.state {
-                // It has said goodbye to all its clients: there is nothing to know of it.
+                // A node that left has disconnected all its clients, so it has nothing to report.
                 "left" => has_left = true,
                 "down" => audience.absent.push(Unreachable::new(&node, node.state)),
                 _ if node.http.is_empty() && !can_ask(state, node.id) => {
@@ -113,7 +115,7 @@ impl Audience {
         Ok(audience)
     }
 
-    /// Asks every peer at once for itself. `path` may have a query.
+    /// Queries all peers concurrently, each for its own data. `path` may include a query string.
     pub(super) async fn ask(&self, method: &Method, path: &str) -> (Vec<Reply>, Vec<Unreachable>) {
         let separator = if path.contains('?') { '&' } else { '?' };
         let questions = self.peers.iter().map(|peer| {
@@ -135,10 +137,10 @@ impl Audience {
     }
 }
 
-/// What all have together of something that most of them do not have.
+/// The combined result of looking up an object that few nodes have.
 pub(super) struct Found {
     rows: Vec<Value>,
-    /// When clients of that name were turned away last, where anybody knows.
+    /// The client's latest incident on each node that has one.
     pub(super) troubles: Vec<Value>,
     unreachable: Vec<Unreachable>,
 }
@@ -153,7 +155,8 @@ impl Audience {
             troubles.extend(reply.value[TROUBLES].as_array().into_iter().flatten().cloned());
             match (reply.status, reply.value[name].as_array()) {
                 (status, Some(found)) if status.is_success() => rows.extend(found.iter().cloned()),
-                // It has none. Without the word it is too old to know the question.
+                // The peer has no such object. A 404 without this field is from a version that lacks the
+                // endpoint.
                 (StatusCode::NOT_FOUND, _) if reply.value[UNKNOWN] == true => {}
                 _ => unreachable.push(Unreachable::refused(&reply)),
             }
@@ -163,7 +166,7 @@ impl Audience {
 }
 
 impl Found {
-    /// The rows, or that there is no such `thing`, as far as is known.
+    /// Responds with the rows, or with an error if no reachable node has the `thing`.
     pub(super) fn answer(self, state: &State, name: &str, thing: &str) -> Response {
         let Self { rows, troubles, unreachable } = self;
         if !rows.is_empty() {
@@ -193,19 +196,19 @@ impl Found {
 
 impl Unreachable {
     fn new(node: &NodeStatus, reason: &str) -> Self {
-        // What a node that is down had and did not tell anybody is lost, not hidden.
+        // Unreplicated messages of a node that is down count as lost, not as a gap in the listing.
         let is_mirrored = node.state == "down" || node.retained_agrees == Some(true);
         Self { id: node.id, name: node.name.clone(), reason: reason.to_owned(), is_mirrored }
     }
 
-    /// A reply that says only why there is no answer.
+    /// Converts a peer's error reply.
     pub(super) fn refused(reply: &Reply) -> Self {
         let reason = reply.value["error"].as_str().map_or_else(|| reply.status.to_string(), str::to_owned);
         Self { id: reply.id, name: reply.name.clone(), reason, is_mirrored: false }
     }
 }
 
-/// Whether this is how people name the node: its id, its short id or its name.
+/// Whether `text` is the node's id, short id or name.
 fn names(text: &str, id: NodeId, name: &str) -> bool {
     text == name || text == id.to_string() || text == id.short()
 }
@@ -214,7 +217,7 @@ fn can_ask(state: &State, peer: NodeId) -> bool {
     state.cluster.as_ref().is_some_and(|cluster| cluster.queries().can_ask(peer))
 }
 
-/// What a peer answers, or why it does not. It is asked over its link, and at its HTTP address where that cannot be.
+/// Queries one peer over its link or, if that is impossible, at its HTTP address.
 pub(super) async fn ask_one(
     state: &State,
     peer: &NodeStatus,
@@ -267,7 +270,7 @@ async fn ask_over_http(
     Ok((status, value.map_err(|_| why(peer, "does not answer like a node"))?))
 }
 
-/// What went wrong, with the cause that explains most of it.
+/// Describes a failure, adding the most common cause where it applies.
 fn why(peer: &NodeStatus, what: &str) -> String {
     let http = &peer.http;
     let loopback = |text: &str| text.parse::<SocketAddr>().is_ok_and(|address| is_loopback(address.ip()));
@@ -283,7 +286,7 @@ fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// Waits for all of them, each making progress meanwhile.
+/// Awaits all futures concurrently.
 async fn all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     enum Slot<F: Future> {
         Waits(Pin<Box<F>>),
@@ -347,7 +350,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_are_waited_for_at_once() {
+    async fn all_awaits_futures_concurrently() {
         let begun = crate::net::clock::now();
         let pause = |ms: u64| async move {
             tokio::time::sleep(Duration::from_millis(ms)).await;

@@ -1,14 +1,14 @@
-//! The names by which this node may be asked.
+//! Validates the `Host` header, against DNS rebinding.
 //!
-//! A web page can let its own name lead to an address that only the person before the browser reaches, and the browser then lets the
-//! page read what is answered there (DNS rebinding). But it says the name in `Host`.
+//! A web page can point its own name at an address that only the browser's user can reach, and then read the
+//! responses. The browser still sends the page's name in `Host`.
 
 use std::net::IpAddr;
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, header};
 
-/// What may stand in `Host` beside addresses and names without a dot.
+/// Names allowed in `Host`, besides IP addresses and names without a dot.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostNames(Vec<String>);
 
@@ -17,7 +17,7 @@ impl HostNames {
         Self(names.iter().map(|name| plain(name)).collect())
     }
 
-    /// Whether a request may be answered. Without the header no browser has sent it.
+    /// Checks a request's `Host`. A request without the header passes, since browsers always send it.
     ///
     /// # Errors
     /// The name that is not one of this node's.
@@ -35,12 +35,12 @@ impl HostNames {
     }
 }
 
-/// Whether it is a name of somebody's own network, such as `localhost` or that of a container: pages of others have a dot in theirs.
+/// Whether this is a local name, such as `localhost` or a container's. Names of public sites contain a dot.
 fn is_local(host: &str) -> bool {
     !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
 }
 
-/// Names are the same with capitals and with the dot of the root.
+/// Normalizes a name to lower case without a trailing dot.
 fn plain(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_answers_to_addresses_and_its_own_names() {
+    fn host_header_must_be_an_address_or_a_known_name() {
         let names = HostNames::new(&["Flock.example.org".to_owned(), "node1".to_owned()]);
         let check = |host: &str| {
             let headers = [(header::HOST, host.parse().unwrap())].into_iter().collect();

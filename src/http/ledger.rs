@@ -1,4 +1,5 @@
-//! `GET /api/v1/ledger`: where every message copy of this node is, and where the others went.
+//! `GET /api/v1/ledger`: accounts for every message copy on this node, whether held, delivered, moved or
+//! dropped.
 
 use axum::Json;
 use axum::extract::State as Shared;

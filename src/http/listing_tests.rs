@@ -1,4 +1,4 @@
-//! Listings and the changes beside them, at a node that stands alone; `tests/flock/listings.rs` has the flock.
+//! Tests of listings and related changes on a standalone node; `tests/flock/listings.rs` covers clusters.
 
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ async fn an_empty_node_has_empty_lists() {
 }
 
 #[tokio::test]
-async fn a_list_that_makes_no_sense_is_refused_with_the_reason() {
+async fn invalid_listing_query_is_refused_with_the_reason() {
     let server = Fixture::start(None).await;
     let check = async |path: &str, status: u16, words: &str| {
         let (found, answer) = server.get_json(&format!("/api/v1/{path}")).await;
@@ -61,7 +61,7 @@ async fn a_list_that_makes_no_sense_is_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn what_is_published_over_http_is_retained_listed_and_removed() {
+async fn http_publish_is_retained_listed_and_removed() {
     let server = Fixture::start(None).await;
     let (status, answer) =
         publish(&server, json!({ "topic": "a/1", "payload": "hé", "retain": true, "qos": 1 })).await;
@@ -89,7 +89,7 @@ async fn what_is_published_over_http_is_retained_listed_and_removed() {
 }
 
 #[tokio::test]
-async fn a_message_that_makes_no_sense_is_refused() {
+async fn invalid_http_publish_is_refused() {
     let server = Fixture::start(None).await;
     let check = async |body: Value, status: u16, words: &str| {
         let (found, answer) = publish(&server, body.clone()).await;
@@ -113,7 +113,7 @@ async fn a_message_that_makes_no_sense_is_refused() {
 }
 
 #[tokio::test]
-async fn only_who_may_sees_payloads_or_changes_anything() {
+async fn payloads_and_changes_require_allow_changes() {
     let server = Fixture::start_with(None, false).await;
     let refused = async |method: &str, path: &str, body: Value| {
         let (status, answer) = send(&server, method, path, &body).await;

@@ -1,4 +1,4 @@
-//! `GET /api/v1/clients`, `sessions`, `subscriptions` and `retained`: what the nodes of the flock have, in one list.
+//! `GET /api/v1/clients`, `sessions`, `subscriptions` and `retained`: listings merged from all nodes.
 
 use std::sync::Arc;
 
@@ -23,9 +23,9 @@ use crate::net::clock;
 
 /// Rows of a page unless the query says otherwise.
 const LIMIT_DEFAULT: usize = 100;
-/// Bytes of each payload that can be asked for.
+/// Most bytes of each payload that a query may request.
 const PAYLOAD_BYTES_MAX: usize = 64 << 10;
-/// Between the parts of a key, as in the broker's.
+/// Separator between the parts of a key; the same as in the broker's keys.
 const BETWEEN: char = '\0';
 
 /// One kind of list.
@@ -37,7 +37,7 @@ enum Kind {
     Retained,
 }
 
-/// What a node is to look for.
+/// The query that each node runs.
 enum Wanted {
     Sessions(SessionQuery),
     Subscriptions(SubscriptionQuery),
@@ -77,7 +77,7 @@ pub(super) async fn retained(
 }
 
 impl Kind {
-    /// In the path and in the answer.
+    /// The name used in the path and in the response.
     fn name(self) -> &'static str {
         match self {
             Self::Clients => "clients",
@@ -129,7 +129,7 @@ impl Kind {
         })
     }
 
-    /// By which rows are in order; as the broker's keys.
+    /// A row's sort key, which matches the broker's.
     fn key(self, row: &Value) -> String {
         let text = |name: &str| row[name].as_str().unwrap_or_default();
         match self {
@@ -141,7 +141,7 @@ impl Kind {
 }
 
 impl Wanted {
-    /// Whether it shows what only subscribers get to see.
+    /// Whether the listing includes payloads, which normally only subscribers see.
     fn has_payloads(&self) -> bool {
         matches!(self, Self::Retained(RetainedQuery { payload_bytes_max: Some(_), .. }))
     }
@@ -218,7 +218,7 @@ async fn list(
     let (mut rows, next) = merge(parts, |row| kind.key(row), limit);
     if kind == Kind::Retained && audience.is_flock {
         rows = one_for_all(rows);
-        // Every node keeps all of them but those that it makes itself, under `$`.
+        // Every node has all retained messages, except those that each node generates under `$`.
         let is_own = query.get("filter").is_some_and(|filter| filter.starts_with('$'));
         if query.get(NODE).is_none() && !is_own && state.broker.admin().retained.mirrors_retained() {
             unreachable.retain(|it| !it.is_mirrored);
@@ -242,7 +242,8 @@ fn peer_part(kind: Kind, reply: &Reply) -> Option<Part> {
     Some(Part { rows, next: reply.value["next"].as_str().map(str::to_owned) })
 }
 
-/// Rows in the order of their topics; the nodes that have the same message for a topic share one row.
+/// Merges the rows of nodes that have the same retained message for a topic. The rows must be sorted by
+/// topic.
 fn one_for_all(rows: Vec<Value>) -> Vec<Value> {
     let mut kept: Vec<Value> = Vec::new();
     for mut row in rows {

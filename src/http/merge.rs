@@ -1,20 +1,20 @@
-//! Pages of several nodes made into one.
+//! Merges the pages of several nodes into one.
 
 use serde_json::Value;
 
-/// What one node has.
+/// One node's page.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
-    /// In the order of their keys.
+    /// The rows, in key order.
     pub(super) rows: Vec<Value>,
-    /// The key up to which these are all; `None` when there are no more.
+    /// The key up to which the rows are complete; `None` if there are no more.
     pub(super) next: Option<String>,
 }
 
-/// The rows of all in the order of their keys, and what the next page begins after.
+/// Returns the merged rows in key order, and the cursor for the next page.
 ///
-/// Where one part ends before another, what lies behind that end waits for the next page. Rows of one key stay
-/// together, so that none is lost between two pages: a page may have as many rows more as there are nodes.
+/// Rows beyond the end of the part that ends first are left for the next page. Rows with the same key stay
+/// together so that none is lost between pages; a page may thus exceed `limit` by the number of nodes.
 pub(super) fn merge(
     parts: Vec<Part>,
     key: impl Fn(&Value) -> String,
@@ -72,7 +72,7 @@ mod tests {
     }
 
     proptest! {
-        /// However the nodes cut their pages, all rows come once and in order.
+        /// For any page sizes on the nodes, every row appears once and in order.
         #[test]
         fn no_row_is_lost_or_repeated_between_pages(
             nodes in prop::collection::vec(prop::collection::btree_set(0_u8..40, 0..20), 1..4),

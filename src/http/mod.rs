@@ -1,6 +1,5 @@
-//! The node's HTTP server: health, metrics, what the node knows of its cluster and of a message's way, listings of
-//! clients, sessions, subscriptions and retained messages of the whole flock, and the few requests that change
-//! something there.
+//! The node's HTTP server: health, metrics, cluster status, delivery explanations, cluster-wide listings of
+//! clients, sessions, subscriptions and retained messages, and a few administrative changes.
 
 mod answer;
 mod bans;
@@ -46,14 +45,14 @@ use readers::Readers;
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {bind}: {error}")]
 pub struct BindError {
-    /// The address of the configuration.
+    /// The configured address.
     pub bind: SocketAddr,
-    /// What the system said.
+    /// The operating system's error.
     #[source]
     pub error: io::Error,
 }
 
-/// What the answers are made of.
+/// State shared by all handlers.
 #[derive(Clone)]
 pub struct State {
     identity: Identity,
@@ -62,14 +61,14 @@ pub struct State {
     metrics: Arc<Metrics>,
     readiness: Arc<dyn Readiness>,
     changes: Changes,
-    /// Questions that are answered at once: each may take some milliseconds, for which others wait for the thread.
+    /// Limits concurrent explain queries, each of which may block a runtime thread for milliseconds.
     questions: Arc<Semaphore>,
     readers: Readers,
 }
 
 impl State {
-    /// `cluster` is `None` for a node that stands alone; such a node is ready while it can write to its
-    /// data directory, if it has one; a member of a cluster once it is in step with its live peers as well.
+    /// Creates the state; `cluster` is `None` for a standalone node. A node is ready while its data
+    /// directory, if any, is writable. A cluster member must also be in sync with its live peers.
     #[must_use]
     pub fn new(
         identity: Identity,
@@ -104,13 +103,13 @@ impl State {
         }
     }
 
-    /// The same, and requests may change something if these say so; without it none may.
+    /// Sets the permissions for mutating requests, which are otherwise all refused.
     #[must_use]
     pub fn with_changes(self, changes: Changes) -> Self {
         Self { changes, ..self }
     }
 
-    /// The same with another judgement of whether the node is ready.
+    /// Replaces the readiness check.
     #[must_use]
     pub fn with_readiness(self, readiness: Arc<dyn Readiness>) -> Self {
         Self { readiness, ..self }
@@ -119,7 +118,7 @@ impl State {
 
 /// Whether the node can take clients.
 pub trait Readiness: Send + Sync + 'static {
-    /// What keeps it from being ready, each a short sentence; empty when it is ready.
+    /// The reasons the node is not ready, each a short sentence; empty when it is ready.
     fn obstacles(&self) -> Vec<String>;
 }
 
@@ -160,7 +159,7 @@ impl Server {
             cluster.queries().set_handler(Arc::new(Desk::new(&state, tasks.clone())));
         }
         let token = state.changes.token.clone();
-        // Whoever has the token may change something wherever the node listens.
+        // The token allows changes regardless of the bind address.
         let trusted = State { changes: Changes { allowed: true, ..state.changes.clone() }, ..state.clone() };
         let answers =
             connection::Answers::new(self.host_names, answer::router(state), answer::router(trusted), token);

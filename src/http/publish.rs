@@ -1,4 +1,4 @@
-//! `POST /api/v1/publish`: a message without a client.
+//! `POST /api/v1/publish`: publishes a message without an MQTT client.
 
 use axum::Json;
 use axum::extract::State as Shared;
@@ -15,7 +15,7 @@ use super::changes::{Body, Refusal, permit};
 use crate::broker::{Announcement, Properties, PublishDurability, Refused, Safety};
 use crate::net::clock;
 
-/// What is published.
+/// The request body.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Message {
@@ -32,7 +32,7 @@ pub(super) struct Message {
     properties: Given,
 }
 
-/// The MQTT 5 properties, by the names that `flockmq sub --json` gives them.
+/// The MQTT 5 properties, named as in `flockmq sub --json`, except for `payload_format`.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Given {
@@ -83,7 +83,7 @@ pub(super) async fn publish(
     Ok(Json(answer).into_response())
 }
 
-/// As a client waits for its PUBACK.
+/// Waits for the same durability as a client's PUBACK.
 async fn until_safe(durability: &PublishDurability) -> Result<(), Refusal> {
     loop {
         match durability.safety() {
@@ -97,7 +97,7 @@ async fn until_safe(durability: &PublishDurability) -> Result<(), Refusal> {
             Safety::Waiting => {}
         }
         let (tell, told) = oneshot::channel();
-        // Whoever asked may have gone.
+        // The HTTP client may have disconnected.
         durability.on_news(Box::new(move || _ = tell.send(())));
         if told.await.is_err() {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the node stops"));
@@ -125,7 +125,7 @@ fn announcement(message: Message) -> Result<Announcement, Refusal> {
     announcement.map_err(Refusal::wrong)
 }
 
-/// What is given as text or in base64.
+/// Decodes a field that is given either as text or in Base64.
 fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, Refusal> {
     match (text, base64) {
         (Some(_), Some(_)) => {

@@ -1,4 +1,4 @@
-//! The part of a URL behind `?`, read strictly: what cannot be read as it was meant is an error, not another text.
+//! Strict parsing of query strings: malformed input is an error and is never decoded lossily.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ pub(super) enum QueryError {
     /// `%` is not followed by two hexadecimal digits.
     #[error("a % in a query is followed by two hexadecimal digits; % itself is written %25")]
     Percent,
-    /// What the percent signs stand for is no text.
+    /// The decoded bytes are not UTF-8.
     #[error("the value of {0} is not UTF-8")]
     Utf8(String),
-    /// Nobody asks for it.
+    /// The parameter is unknown.
     #[error("there is no parameter {0:?}; there are: {1}")]
     Unknown(String, String),
-    /// Which one counts?
+    /// The parameter is repeated.
     #[error("{0} is given twice")]
     Twice(String),
-    /// It has to be there.
+    /// A required parameter is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
 }
@@ -29,7 +29,8 @@ pub(super) enum QueryError {
 pub(super) struct Query(BTreeMap<String, String>);
 
 impl Query {
-    /// Only parameters of these names are taken. A `+` is a plus sign, since that is a wildcard: a space is `%20`.
+    /// Parses a query, accepting only these parameter names. `+` stays a plus sign because it is an MQTT
+    /// wildcard; a space is `%20`.
     pub(super) fn parse(query: &str, names: &[&str]) -> Result<Self, QueryError> {
         let mut values = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -50,7 +51,7 @@ impl Query {
         self.0.get(name).map(String::as_str)
     }
 
-    /// The same parameters as text, but for these.
+    /// Encodes the query again, omitting these parameters.
     pub(super) fn without(&self, names: &[&str]) -> String {
         let kept = self.0.iter().filter(|(name, _)| !names.contains(&name.as_str()));
         let pairs: Vec<String> =
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_what_was_meant() {
+    fn query_values_are_percent_decoded() {
         check("", Ok(None));
         check("topic=a/b", Ok(Some("a/b")));
         check("client=c&topic=a%2Fb%20c%25", Ok(Some("a/b c%")));
@@ -98,12 +99,12 @@ mod tests {
         check("topic", Ok(Some("")));
         check("&&topic=x&", Ok(Some("x")));
         check("topic=a%00b", Ok(Some("a\0b")));
-        // A wildcard, and no space.
+        // `+` is a wildcard, not a space.
         check("topic=a/+/b", Ok(Some("a/+/b")));
     }
 
     #[test]
-    fn what_is_passed_on_is_the_same() {
+    fn query_round_trips_through_encoding() {
         let query = Query::parse("topic=a%2Fb%00%20c%25+&client=%C3%A9", &["topic", "client"]).unwrap();
         let text = query.without(&[]);
         assert_eq!(Query::parse(&text, &["topic", "client"]).unwrap().0, query.0, "{text}");
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn malformed_query_is_refused() {
         for query in ["topic=%", "topic=a%2", "topic=%zz", "topic=%+1", "%=1"] {
             check(query, Err(QueryError::Percent));
         }

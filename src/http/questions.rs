@@ -1,5 +1,5 @@
-//! Questions between nodes: those of peers are answered as those over HTTP, and who asks this node hears what another
-//! one answers, wherever the HTTP interface of that one can be reached from.
+//! Remote queries between nodes. Serves peers' queries through the HTTP router, and proxies requests to other
+//! nodes whose HTTP interface the caller may be unable to reach.
 
 use std::sync::Arc;
 
@@ -20,12 +20,13 @@ use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
 use crate::cluster::{Answer, QueryHandler, RemoteQuery};
 use crate::tasks::Tasks;
 
-/// Another node's answers are below this, by its id.
+/// Path prefix of requests proxied to another node, followed by its id.
 pub(super) const PREFIX: &str = "/api/v1/at/";
 
-/// Answers the questions of peers.
+/// Handles remote queries from peers.
 pub(super) struct Desk {
-    /// For those who may change something at the node that they ask. What this node allows counts as well.
+    /// The router for callers that may make changes on the node they contacted. This node's own permissions
+    /// also apply.
     answers: Router,
     answers_to_others: Router,
     free: Arc<Semaphore>,
@@ -34,7 +35,8 @@ pub(super) struct Desk {
 
 impl Desk {
     pub(super) fn new(state: &State, tasks: Tasks) -> Self {
-        // A peer that asks for a change has looked at who wants it: at its own address, or at the token.
+        // A peer that requests a change has already authorized the caller, by its own bind address or by the
+        // token.
         let allowed = state.changes.allowed || state.changes.token.is_some();
         let own = State { changes: Changes { allowed, ..state.changes.clone() }, ..state.clone() };
         let others = State { changes: Changes { allowed: false, ..state.changes.clone() }, ..state.clone() };
@@ -81,7 +83,7 @@ fn refusal(status: StatusCode, error: &str) -> Answer {
     Answer { status: status.as_u16(), body }
 }
 
-/// `GET /api/v1/at/{node}/…`: what the node of that id answers to `GET /api/v1/…`.
+/// `GET /api/v1/at/{node}/…`: proxies `GET /api/v1/…` to the node with that id.
 pub(super) async fn elsewhere(
     Shared(mut state): Shared<State>,
     headers: HeaderMap,
@@ -93,7 +95,7 @@ pub(super) async fn elsewhere(
     let Some((node, path)) = asked.and_then(|asked| asked.split_once('/')) else {
         return Err(Refusal::wrong("the id of a node and a path are missing"));
     };
-    // A node asks those that it knows, and nobody asks on.
+    // Proxy one hop only.
     if format!("/api/v1/{path}").starts_with(PREFIX) {
         return Err(Refusal::wrong("a node is asked by one other, not by way of several"));
     }

@@ -1,4 +1,4 @@
-//! Reading through all clients of a node, beside the threads that serve them.
+//! Runs listing scans off the threads that serve clients.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use super::changes::Refusal;
 use crate::tasks::Tasks;
 
-/// Pages that are read at once; others wait for their turn as long as their answer may take.
+/// Most pages read concurrently; other requests wait, up to their response timeout.
 const READERS_MAX: usize = 2;
 
 /// The threads that read pages of listings.

@@ -1,4 +1,4 @@
-//! `DELETE /api/v1/retained`: what is retained for a topic is removed, at every node.
+//! `DELETE /api/v1/retained`: removes a topic's retained message on every node.
 
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::HeaderMap;

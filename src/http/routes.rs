@@ -1,7 +1,7 @@
-//! `GET /api/v1/cluster/routes`: the route table, which may be larger than all else that a node answers.
+//! `GET /api/v1/cluster/routes`: the route table, potentially the largest response of a node.
 //!
-//! Without parameters it is written while it is read, so that a reader that does not read costs one piece of it. `limit` and
-//! `after` ask for a page.
+//! Without parameters the table is streamed, so a stalled reader holds only one chunk in memory. `limit` and
+//! `after` request a page.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ use super::listings::page;
 use super::query::Query;
 use crate::cluster::{Cluster, RouteCursor};
 
-/// Bytes of a frame, but for the last one. A piece of the table may have more.
+/// Smallest size of a body frame, except the last. A chunk of the table may be larger.
 const FRAME_BYTES_MIN: usize = 64 << 10;
 
 pub(super) async fn routes(
@@ -44,7 +44,7 @@ pub(super) async fn routes(
             table.read_on();
         }
         let json = [(header::CONTENT_TYPE, "application/json")];
-        // Of a small one the length is known.
+        // A small table is sent with a known length.
         let body = if table.is_over { table.text.into() } else { Body::new(table) };
         return Ok((json, body).into_response());
     }
@@ -76,7 +76,7 @@ impl Table {
         for route in routes {
             self.text.extend_from_slice(if self.has_rows { b"," } else { br#"{"routes":["# });
             self.has_rows = true;
-            // Texts and flags always have a form in JSON.
+            // Serializing strings and booleans cannot fail.
             self.text.extend(serde_json::to_vec(&route).unwrap_or_default());
         }
     }

@@ -1,28 +1,28 @@
-//! Where the HTTP server listens, and its limits.
+//! Settings and limits of the HTTP server.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::token::Token;
 
-/// Where the HTTP server listens.
+/// Settings of the HTTP server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Its address; port 0 takes a free one.
     pub bind: SocketAddr,
-    /// Whether requests may change something; `None` leaves it to the address: on loopback they may.
+    /// Whether mutating requests are allowed; `None` allows them only if `bind` is loopback.
     pub allow_changes: Option<bool>,
-    /// With this one they may in any case.
+    /// The bearer token that allows changes regardless of `allow_changes`.
     pub token: Option<Token>,
-    /// Names by which it may be asked, beside addresses and names without a dot.
+    /// Names allowed in `Host`, besides IP addresses and names without a dot.
     pub host_names: Vec<String>,
 }
 
 impl Settings {
-    /// Has requests with this token change something.
+    /// Sets the bearer token that allows changes.
     ///
     /// # Errors
-    /// It is none that can be trusted.
+    /// The token is too short or has invalid characters.
     pub fn set_token(&mut self, text: &str) -> Result<(), String> {
         self.token = Some(Token::new(text)?);
         Ok(())
@@ -46,7 +46,8 @@ impl Default for Settings {
     }
 }
 
-/// Connections at the same time; more are closed at once. Probes, a scraper or two and people need a handful.
+/// Most concurrent connections. At the limit a new one evicts an idle one, or is closed if there is none.
+/// Probes, scrapers and operators need only a handful.
 pub(super) const CONNECTIONS_MAX: usize = 256;
 /// Bytes of a request's first line and headers.
 pub(super) const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -54,17 +55,17 @@ pub(super) const HEADER_BYTES_MAX: usize = 16 << 10;
 pub(super) const HEADERS_MAX: usize = 64;
 /// Bytes of a request's body.
 pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
-/// How long a request's headers may take to come, counted from the end of the request before.
+/// Timeout for a request's headers, counted from the end of the previous request.
 pub(super) const HEADER_TIME_MAX: Duration = Duration::from_secs(15);
-/// Questions of peers that are answered at the same time; others are refused.
+/// Most concurrent queries from peers; further ones are refused.
 pub(super) const PEER_QUESTIONS_MAX: usize = 64;
-/// Questions about a message's way that are answered at the same time; others wait for their turn.
+/// Most concurrent explain queries; further ones wait.
 pub(super) const QUESTIONS_MAX: usize = 1;
-/// How long an answer may take to be made.
+/// Timeout for producing a response.
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a connection is kept for further requests.
+/// Longest lifetime of a keep-alive connection.
 pub(super) const CONNECTION_TIME_MAX: Duration = Duration::from_secs(120);
-/// How long an answer under way may take to be read once its connection is to end.
+/// Time allowed for a response in progress to be read once its connection is closing.
 pub(super) const GOODBYE_TIME_MAX: Duration = Duration::from_secs(10);
 
 const _: () = assert!(HEADER_TIME_MAX.as_secs() < CONNECTION_TIME_MAX.as_secs());

@@ -141,7 +141,7 @@ async fn a_node_alone_is_its_own_converged_cluster() {
 }
 
 #[tokio::test]
-async fn a_member_of_a_cluster_answers_with_what_its_cluster_says() {
+async fn cluster_member_reports_its_cluster_status() {
     let settings = crate::cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
     let tasks = Tasks::new();
     let cluster = Cluster::bind(settings, identity(), tasks.clone(), Arc::default()).await.unwrap();
@@ -167,7 +167,7 @@ async fn post(server: &Fixture, path: &str, headers: &str, body: &str) -> (u16, 
 const JSON: &str = "Content-Type: application/json\r\n";
 
 #[tokio::test]
-async fn only_who_may_changes_something() {
+async fn cluster_changes_require_permission() {
     let settings = crate::cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
     let tasks = Tasks::new();
     let cluster = Cluster::bind(settings, identity(), tasks.clone(), Arc::default()).await.unwrap();
@@ -195,7 +195,7 @@ async fn only_who_may_changes_something() {
 }
 
 #[test]
-fn changes_are_allowed_on_loopback_or_when_it_is_said() {
+fn allow_changes_defaults_to_true_only_on_loopback() {
     let check = |bind: &str, allow_changes, expected| {
         let settings = Settings { bind: bind.parse().unwrap(), allow_changes, ..Settings::default() };
         assert_eq!(settings.changes_allowed(), expected, "{settings:?}");
@@ -209,7 +209,7 @@ fn changes_are_allowed_on_loopback_or_when_it_is_said() {
 }
 
 #[tokio::test]
-async fn beliefs_name_the_routes_of_each_owner() {
+async fn route_views_list_the_routes_of_each_owner() {
     let settings = crate::cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
     let tasks = Tasks::new();
     let cluster = Cluster::bind(settings, identity(), tasks.clone(), Arc::default()).await.unwrap();
@@ -230,7 +230,7 @@ async fn beliefs_name_the_routes_of_each_owner() {
 }
 
 #[tokio::test]
-async fn a_question_about_a_topic_is_answered() {
+async fn explain_answers_for_a_topic() {
     let server = Fixture::start(None).await;
     let (status, answer) =
         server.get_json("/api/v1/explain?topic=h%C3%B6he/%25%201&client=c%2F1&qos=2").await;
@@ -240,14 +240,14 @@ async fn a_question_about_a_topic_is_answered() {
     let client = json!({ "id": "c/1", "session": null, "notes": [] });
     assert_eq!((&answer["qos"], &answer["client"]), (&json!(2), &client));
     assert_eq!((&answer["copies"], &answer["nodes"]), (&json!([]), &json!([])));
-    // The longest that a request line has room for.
+    // About the longest topic that fits in a request line.
     let long = "x".repeat(15_000);
     let (status, answer) = server.get_json(&format!("/api/v1/explain?topic={long}")).await;
     assert_eq!((status, answer["topic"].as_str().unwrap().len()), (200, 15_000));
 }
 
 #[tokio::test]
-async fn a_question_that_makes_no_sense_is_refused_with_the_reason() {
+async fn invalid_explain_query_is_refused_with_the_reason() {
     let server = Fixture::start(None).await;
     let check = async |query: &str, expected: &str| {
         let (status, answer) = server.get_json(&format!("/api/v1/explain{query}")).await;
@@ -275,7 +275,7 @@ async fn a_question_that_makes_no_sense_is_refused_with_the_reason() {
 
 /// A topic of 65,535 bytes exists, but no request line has room for it.
 #[tokio::test]
-async fn a_topic_that_no_request_has_room_for_is_refused_before_it_is_read() {
+async fn explain_topic_beyond_the_header_limit_is_refused() {
     let server = Fixture::start(None).await;
     for (letter, count) in [("x", 65_535), ("x", 17_000), ("%2F", 65_535)] {
         let path = format!("/api/v1/explain?topic={}", letter.repeat(count));
@@ -291,7 +291,7 @@ async fn a_topic_that_no_request_has_room_for_is_refused_before_it_is_read() {
 }
 
 #[tokio::test]
-async fn what_does_not_exist_is_said_in_json() {
+async fn unknown_path_or_method_gets_a_json_error() {
     let server = Fixture::start(None).await;
     assert_eq!(
         server.get_json("/api/v2/x?y").await,
@@ -324,7 +324,7 @@ async fn connections_beyond_the_limit_are_closed_and_free_places_are_used_again(
     let mut held = Vec::new();
     for _ in 0..settings::CONNECTIONS_MAX {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        // One answer, so that the place is taken for certain.
+        // Wait for one response, to be sure that the slot is taken.
         stream.write_all(b"GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
         assert_ne!(stream.read(&mut [0; 1_024]).await.unwrap(), 0);
         held.push(stream);
@@ -393,9 +393,9 @@ async fn a_node_is_ready_when_its_cluster_is() {
     tasks.stop();
 }
 
-/// A question can be much work, so many at once would keep the node's threads from its clients.
+/// An explain query can be expensive, so many at once would starve the node's clients.
 #[tokio::test]
-async fn questions_are_answered_one_after_the_other() {
+async fn explain_queries_run_one_at_a_time() {
     let server = Fixture::start(None).await;
     let others_turn = server.questions.acquire().await.unwrap();
     let mut question = std::pin::pin!(server.get_json("/api/v1/explain?topic=a"));
@@ -413,9 +413,9 @@ async fn questions_are_answered_one_after_the_other() {
     assert_eq!(question.await.0, 200);
 }
 
-/// A page that has its own name lead here could read everything with the browser of somebody who can.
+/// With DNS rebinding, a web page could read everything through an operator's browser.
 #[tokio::test]
-async fn only_names_of_the_node_are_answered() {
+async fn unknown_host_header_is_refused_against_dns_rebinding() {
     let server = Fixture::start(None).await;
     let check = async |host: &str, expected: u16| {
         let request = format!("GET /api/v1/retained HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
@@ -430,7 +430,7 @@ async fn only_names_of_the_node_are_answered() {
 }
 
 #[tokio::test]
-async fn silent_connections_keep_nobody_out() {
+async fn idle_connections_are_evicted_for_new_ones() {
     let server = Fixture::start(None).await;
     let mut silent = Vec::new();
     for _ in 0..settings::CONNECTIONS_MAX {

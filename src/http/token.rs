@@ -1,4 +1,4 @@
-//! The token with which an operator may change something from wherever they are.
+//! The bearer token that lets an operator make changes remotely.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,10 +7,11 @@ use arc_swap::ArcSwap;
 use axum::http::{HeaderMap, header};
 use subtle::ConstantTimeEq as _;
 
-/// A shorter one could be guessed.
+/// Shortest token in bytes; a shorter one could be guessed.
 const BYTES_MIN: usize = 16;
 
-/// The content of `http.token_file`. Never shown. Copies of it change together.
+/// The content of `http.token_file`. Never displayed. Clones share the value, so a renewal reaches all of
+/// them.
 #[derive(Clone)]
 pub struct Token(Arc<ArcSwap<String>>);
 
@@ -28,10 +29,10 @@ impl fmt::Debug for Token {
     }
 }
 
-/// The proof that a request brings.
+/// The result of checking a request's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
-    /// None, or nobody asks for one.
+    /// The request has no token, or none is configured.
     None,
     /// The right token.
     Proven,
@@ -56,13 +57,13 @@ impl Token {
         Ok(Self(Arc::new(ArcSwap::from_pointee(text.to_owned()))))
     }
 
-    /// As it is sent.
+    /// The token in plain text, for sending.
     #[must_use]
     pub fn expose(&self) -> String {
         self.0.load().as_str().to_owned()
     }
 
-    /// From now on this one is what the other one is.
+    /// Replaces the value with that of `other`.
     pub fn renew(&self, other: &Self) {
         self.0.store(other.0.load_full());
     }
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_whole_token_counts() {
+    fn bearer_token_must_match_exactly() {
         let token = Token::new("0123456789abcdef\n").unwrap();
         let check = |value: Option<&str>, expected| {
             let mut headers = HeaderMap::new();

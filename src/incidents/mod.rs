@@ -1,7 +1,8 @@
-//! Troubles of single clients: refused, cut off, in each other's way, or without room for their messages. Each is a line in the log,
-//! up to a number a minute for each reason and then as a sum. The last one of a client is remembered for those who ask.
+//! Incidents of individual clients: refusals, forced disconnects, Client Identifier collisions and dropped
+//! messages. Each is logged, up to a per-minute limit for each reason, beyond which only a total is logged.
+//! Each client's latest incident is kept for queries.
 //!
-//! Time passes by [`Incidents::on_tick`] only.
+//! Time advances only through [`Incidents::on_tick`].
 
 mod remedies;
 
@@ -16,21 +17,21 @@ use tracing::info;
 
 pub use remedies::remedy;
 
-/// Lines of one kind and reason in a [`PERIOD`]. The others are only counted.
+/// Most log lines per kind and reason in a [`PERIOD`]. Further incidents are only counted.
 const LINES_MAX: u32 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
-/// Clients whose last trouble is remembered, and what their names and reasons may take.
+/// Most clients whose latest incident is kept, and the memory limit for those records.
 const REMEMBERED_MAX: usize = 10_000;
 const REMEMBERED_BYTES_MAX: usize = 4 << 20;
-/// Clients whose dropped messages are told one by one.
+/// Most clients whose dropped messages are logged individually.
 const DROPPING_MAX: usize = 1_000;
-/// So many times in a [`PERIOD`] a connection is taken over before two devices are thought to have one name.
+/// Number of takeovers in a [`PERIOD`] that suggests two devices share a Client Identifier.
 const TAKEOVERS_MAX: u32 = 3;
 
-/// A client as far as it is known.
+/// The known identity of a client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Who<'a> {
-    /// The Client Identifier; empty when the client has not said one.
+    /// The Client Identifier; empty if the client has not sent one.
     pub client: &'a str,
     /// The User Name.
     pub user: Option<&'a str>,
@@ -38,27 +39,27 @@ pub struct Who<'a> {
     pub address: Option<SocketAddr>,
 }
 
-/// The way in which a client was turned away.
+/// The kind of an incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A connection was refused.
     Refused,
     /// A connection was closed by this node.
     CutOff,
-    /// A message that it published was refused; the client goes on.
+    /// A publish was refused; the client stays connected.
     MessageRefused,
-    /// A subscription was refused; the client goes on.
+    /// A subscription was refused; the client stays connected.
     SubscriptionRefused,
-    /// A message was retained on which other clients may fail.
+    /// A message was retained under a topic that may break other clients.
     OddTopic,
-    /// A message was published that is larger than many clients take.
+    /// A published message is larger than many clients accept.
     LargeMessage,
-    /// Others connect under its name again and again.
+    /// Connections with the same Client Identifier keep taking over from each other.
     SharedName,
 }
 
 impl Kind {
-    /// For people.
+    /// A short human-readable name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -72,7 +73,7 @@ impl Kind {
         }
     }
 
-    /// As the head of a line.
+    /// The message of the log line.
     fn headline(self) -> &'static str {
         match self {
             Self::Refused => "client refused",
@@ -87,18 +88,19 @@ impl Kind {
         }
     }
 
-    /// Whether it may happen thousands of times a second to one client, so that only those that are told count.
+    /// Whether one client can cause this thousands of times a second, in which case only logged incidents are
+    /// remembered.
     fn is_frequent(self) -> bool {
         !matches!(self, Self::Refused | Self::CutOff)
     }
 }
 
-/// The last time that a client was turned away.
+/// A client's latest incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// How.
+    /// The kind of incident.
     pub kind: Kind,
-    /// Why, in a word.
+    /// A short name for the reason.
     pub reason: &'static str,
     /// Further details; may be empty.
     pub detail: String,
@@ -106,15 +108,15 @@ pub struct Trouble {
     pub user: Option<String>,
     /// Its address then.
     pub address: Option<SocketAddr>,
-    /// When, within the pause of two ticks; `None` before the first.
+    /// The time of the preceding tick; `None` before the first tick.
     pub at: Option<Instant>,
 }
 
-/// All that this node knows of them.
+/// The node's record of client incidents.
 #[derive(Debug, Default)]
 pub struct Incidents {
     state: Mutex<State>,
-    /// Whether every connect and disconnect is told.
+    /// Whether every connect and disconnect is logged.
     tells_connections: AtomicBool,
 }
 
@@ -122,17 +124,17 @@ pub struct Incidents {
 struct State {
     now: Option<Instant>,
     period_began: Option<Instant>,
-    /// How many there were in this period.
+    /// Incident counts in the current period.
     counts: BTreeMap<(Kind, &'static str), u32>,
     last: BTreeMap<String, (u64, Trouble)>,
     /// The names in `last` by the numbers of their entries, oldest first.
     by_age: BTreeMap<u64, String>,
     next_number: u64,
     last_bytes: usize,
-    /// How often each name has been taken over in this period.
+    /// Takeovers per Client Identifier in the current period.
     takeovers: BTreeMap<String, u32>,
     dropping: BTreeMap<(String, &'static str), Dropping>,
-    /// Messages of clients for whom there was no place in `dropping`.
+    /// Dropped messages of clients that did not fit in `dropping`.
     dropped_by_others: u64,
 }
 
@@ -143,18 +145,18 @@ struct Dropping {
 }
 
 impl Incidents {
-    /// From now on every connect and disconnect is told, or not.
+    /// Enables or disables logging of every connect and disconnect.
     pub fn tell_connections(&self, is_told: bool) {
         self.tells_connections.store(is_told, Ordering::Relaxed);
     }
 
-    /// Whether they are.
+    /// Whether every connect and disconnect is logged.
     #[must_use]
     pub fn tells_connections(&self) -> bool {
         self.tells_connections.load(Ordering::Relaxed)
     }
 
-    /// A client was turned away for this reason, of which `detail` says more.
+    /// Records an incident and logs it, subject to the rate limit.
     pub fn tell(&self, kind: Kind, who: Who<'_>, reason: &'static str, detail: &dyn fmt::Display) {
         let mut state = self.state.lock();
         let count = state.counts.entry((kind, reason)).or_default();
@@ -177,7 +179,7 @@ impl Incidents {
         info!(client, user, address, reason, detail, remedy, "{}", kind.headline());
     }
 
-    /// A client's connection was taken over by another one of the same name.
+    /// Records that a connection was taken over by another with the same Client Identifier.
     pub fn on_takeover(&self, client: &str, from: Option<SocketAddr>, to: Option<SocketAddr>) {
         let count = {
             let mut state = self.state.lock();
@@ -199,13 +201,14 @@ impl Incidents {
         }
     }
 
-    /// Messages for a client were dropped.
+    /// Records that messages for a client were dropped.
     pub fn on_dropped(&self, client: &str, reason: &'static str, messages: u64) {
         if messages == 0 {
             return;
         }
         let mut state = self.state.lock();
-        // No tree is searched by parts of a key that it owns, and few clients have trouble at the same time.
+        // A map with an owned tuple key cannot be searched with borrowed parts. The allocation is acceptable,
+        // since few clients drop messages at once.
         let key = (client.to_owned(), reason);
         if DROPPING_MAX <= state.dropping.len() && !state.dropping.contains_key(&key) {
             state.dropped_by_others += messages;
@@ -214,13 +217,13 @@ impl Incidents {
         state.dropping.entry(key).or_default().messages += messages;
     }
 
-    /// The last trouble of this client.
+    /// This client's latest incident.
     #[must_use]
     pub fn last_of(&self, client: &str) -> Option<Trouble> {
         self.state.lock().last.get(client).map(|(_, trouble)| trouble.clone())
     }
 
-    /// Tells what has been counted, when it is time for that.
+    /// Advances the time and logs the totals that are due.
     pub fn on_tick(&self, now: Instant) {
         let (mut dropped, mut sums, mut others) = (Vec::new(), Vec::new(), 0);
         {
@@ -261,7 +264,7 @@ impl Incidents {
 
 impl State {
     fn remember(&mut self, kind: Kind, who: Who<'_>, reason: &'static str, detail: &str) {
-        // People who gave the device a user name and nothing else look for that.
+        // Without a Client Identifier, operators will search by the User Name.
         let name = if who.client.is_empty() { who.user.unwrap_or_default() } else { who.client };
         if name.is_empty() || REMEMBERED_BYTES_MAX / 16 < name.len() {
             return;
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_trouble_of_a_client_is_remembered_for_so_many() {
+    fn latest_incident_is_kept_for_a_bounded_number_of_clients() {
         let incidents = Incidents::default();
         incidents.tell(Kind::Refused, who("a"), "Banned", &"");
         incidents.tell(Kind::CutOff, who("a"), "PacketTooLarge", &"5 MiB");
@@ -340,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minute_has_an_end() {
+    fn incident_counters_reset_after_each_period() {
         let (incidents, start) = (Incidents::default(), crate::net::clock::now());
         incidents.on_tick(start);
         for _ in 0..20 {

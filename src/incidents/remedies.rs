@@ -1,6 +1,7 @@
 //! A remedy for each reason for which clients are turned away or lose messages.
 
-/// A sentence for whoever runs the node, by the reason's word in metrics and logs; empty where the reason says it all.
+/// Advice for the operator, looked up by the reason's name in metrics and logs; empty if the reason explains
+/// itself.
 #[must_use]
 pub fn remedy(reason: &str) -> &'static str {
     match reason {
@@ -36,7 +37,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "MalformedPacket" | "ProtocolError" => {
             "the client's software breaks the rules of MQTT: look for a newer version"
         }
-        // Before there is an answer.
+        // Reasons for refusing a connection or message that are not MQTT reason codes.
         "anonymous" => "add a user by `flockmq passwd`, or set auth.allow_anonymous = true",
         "enhanced_authentication" => {
             "check the name and the password of the SCRAM login; if they are right, the Will is not allowed or the client identifier is another user's"

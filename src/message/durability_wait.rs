@@ -1,25 +1,27 @@
-//! What an acknowledgement to a publisher may have to wait for, beside this node's own disk: that others keep their copies.
+//! The wait for copies on peers to become durable, which can delay a publisher's acknowledgement in addition
+//! to the local disk.
 
 use std::fmt;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-/// Where copies are to be kept, each under a number. What is kept there is kept in the order of the numbers.
+/// A destination in which numbered copies become durable, in order.
 pub trait Keep: Send + Sync {
-    /// Whether the copy of this number is safe by now, or is not needed any more.
+    /// Whether the copy with this number is durable or no longer needed.
     fn has_kept(&self, number: u64) -> bool;
 
-    /// Calls once that is so; at once if it is. It may be called with a client locked, and must not wait.
+    /// Runs `call` once the copy is durable or no longer needed, immediately if it already is. May be called
+    /// with a client locked, and must not block.
     fn on_kept(&self, number: u64, call: Box<dyn FnOnce() + Send>);
 }
 
-/// The copies of one message that have to be safe before it is acknowledged.
+/// The copies of one message that must be durable before it is acknowledged.
 #[derive(Clone, Default)]
 pub struct DurabilityWait(SmallVec<[(Arc<dyn Keep>, u64); 1]>);
 
 impl DurabilityWait {
-    /// One copy more.
+    /// Adds a copy.
     pub fn add(&mut self, keeper: Arc<dyn Keep>, number: u64) {
         self.0.push((keeper, number));
     }
@@ -42,13 +44,13 @@ impl DurabilityWait {
         self.0.is_empty()
     }
 
-    /// Whether all copies are safe.
+    /// Whether all copies are durable.
     #[must_use]
     pub fn is_kept(&self) -> bool {
         self.0.iter().all(|(keeper, number)| keeper.has_kept(*number))
     }
 
-    /// Calls when another one of the copies is safe: then ask again. At once when all are.
+    /// Runs `call` when the next copy becomes durable, or immediately if all are. Check again afterwards.
     pub fn on_news(&self, call: Box<dyn FnOnce() + Send>) {
         match self.0.iter().find(|(keeper, number)| !keeper.has_kept(*number)) {
             Some((keeper, number)) => keeper.on_kept(*number, call),
@@ -80,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_message_leaves_nothing_out_that_is_not_kept_yet() {
+    fn extending_a_durability_wait_keeps_its_pending_copies() {
         let keepers = [1, 2].map(|_| Arc::new(Kept(AtomicU64::new(0))));
         let of = |at: usize, number| {
             let mut durability_wait = DurabilityWait::default();

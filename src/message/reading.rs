@@ -1,4 +1,4 @@
-//! Messages that are read from a disk for somebody who takes them one after the other.
+//! Read-ahead of on-disk messages for a sequential consumer.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -6,13 +6,13 @@ use std::sync::{Arc, OnceLock};
 use super::{Message, Outline, StoredMessage};
 use crate::topic::TopicName;
 
-/// A message that is wanted: its topic, and the outline that this had.
+/// A message to read: its topic and outline.
 pub type Wanted = (TopicName, Arc<Outline>);
 
-/// Bytes that are read at once, but for a single larger message.
+/// Maximum bytes per read; only a single larger message may exceed it.
 const AHEAD_BYTES: usize = 1 << 20;
 
-/// The next of these messages that are on the disk, as many as are read at once.
+/// Selects the next batch of on-disk messages to read.
 #[must_use]
 pub fn next_wanted<'a>(messages: impl Iterator<Item = (&'a TopicName, &'a StoredMessage)>) -> Vec<Wanted> {
     let (mut wanted, mut bytes) = (Vec::new(), 0);
@@ -27,38 +27,38 @@ pub fn next_wanted<'a>(messages: impl Iterator<Item = (&'a TopicName, &'a Stored
     wanted
 }
 
-/// A question to the disk, and its answer when that is there.
+/// A disk read and, once complete, its result.
 pub struct Reading {
     wanted: Vec<Wanted>,
     answer: OnceLock<Answer>,
 }
 
 struct Answer {
-    /// One for each that was wanted; `None` for one that the disk does not give back.
+    /// One entry per requested message; `None` if it could not be read.
     messages: Vec<Option<Arc<Message>>>,
     /// Dropped with the messages.
     _room: Box<dyn Send + Sync>,
 }
 
 impl Reading {
-    /// A question that was not answered yet.
+    /// Creates a pending read.
     #[must_use]
     pub fn new(wanted: Vec<Wanted>) -> Arc<Self> {
         Arc::new(Self { wanted, answer: OnceLock::new() })
     }
 
-    /// What is asked for.
+    /// Returns the requested messages.
     #[must_use]
     pub fn wanted(&self) -> &[Wanted] {
         &self.wanted
     }
 
-    /// Answers it, once. `room` is dropped when nobody has the answer any longer.
+    /// Completes the read; only the first call counts. `room` is dropped with the result.
     pub fn settle(&self, messages: Vec<Option<Arc<Message>>>, room: Box<dyn Send + Sync>) {
         _ = self.answer.set(Answer { messages, _room: room });
     }
 
-    /// Whether the answer is there.
+    /// Whether the read has completed.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.answer.get().is_some()
@@ -78,40 +78,40 @@ impl fmt::Debug for Reading {
     }
 }
 
-/// A message, as far as it was read.
+/// The state of one message's read.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// It is here.
+    /// The message has been read.
     Here(Arc<Message>),
-    /// It is being read.
+    /// The read is in progress.
     Awaited,
-    /// The disk does not give it back.
+    /// The message could not be read.
     Lost,
 }
 
-/// What was read for somebody, as long as it is of use.
+/// A consumer's current batch of messages read ahead.
 #[derive(Debug, Default)]
 pub struct ReadAhead(Option<Arc<Reading>>);
 
 impl ReadAhead {
-    /// The message with this outline. If it was not read and is not being read, `ask` has that done, with those that are needed
-    /// next.
+    /// Returns the message with this outline. If it is not in the current batch, `ask` starts a read of it
+    /// and the following messages.
     pub fn get(&mut self, outline: &Outline, ask: impl FnOnce() -> Arc<Reading>) -> Body {
         if let Some(body) = self.0.as_ref().and_then(|reading| reading.find(outline)) {
             return body;
         }
-        // What was read before is let go first: there may be no room for more beside it.
+        // Release the previous batch first: the memory budget may not fit both.
         self.0 = None;
         self.0.insert(ask()).find(outline).unwrap_or(Body::Lost)
     }
 
-    /// Whether an answer is missing.
+    /// Whether a read is in progress.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.0.as_ref().is_some_and(|reading| !reading.is_settled())
     }
 
-    /// Nothing is taken for a while: lets go of what was read.
+    /// Releases the batch while the consumer pauses.
     pub fn clear(&mut self) {
         self.0 = None;
     }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_ahead_is_taken_without_another_question() {
+    fn read_ahead_serves_a_batch_without_another_disk_read() {
         let messages = ["a", "b", "c"].map(message);
         let outlines = [1, 2, 3].map(|serial| Arc::new(Outline::of(&messages[0].publication(), serial)));
         let wanted = |at: usize| (messages[at].topic().clone(), Arc::clone(&outlines[at]));

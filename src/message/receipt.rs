@@ -1,5 +1,5 @@
-//! The wish to be told when a copy needs no more care: handed along with it, and never forgotten, since dropping it is
-//! what tells.
+//! Delivery receipts. A receipt travels with a copy and reports the outcome when it is dropped, so the report
+//! cannot be forgotten.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,22 +7,23 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::Room;
 
-/// What became of a copy.
+/// The outcome of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliveryOutcome {
-    /// Whoever took it has seen to it: acknowledged, kept for a client that is away, or dropped and counted.
+    /// The copy was acknowledged, queued for an offline client, or dropped and counted.
     Done,
-    /// Nobody took it. The best place that there was.
+    /// No member took the copy. Holds the best room that was available.
     Refused(Room),
 }
 
-/// Who wants to know.
+/// The receiver of delivery outcomes.
 pub trait Settle: Send + Sync {
-    /// The copy of this number is settled. Called once for each, perhaps with a client locked: it must not wait.
+    /// Reports the outcome of the copy with this number. Called once per copy, possibly with a client locked,
+    /// so it must not block.
     fn settle(&self, number: u64, settled: DeliveryOutcome);
 }
 
-/// Whoever holds it, holds a copy that somebody else still cares for. The last one to drop it tells.
+/// Accompanies a copy that its sender still keeps. Dropping the last reference reports the outcome.
 pub struct Receipt {
     to: Arc<dyn Settle>,
     number: u64,
@@ -33,13 +34,13 @@ pub struct Receipt {
 const DONE: u8 = u8::MAX;
 
 impl Receipt {
-    /// For the copy of this number.
+    /// Creates the receipt for the copy with this number.
     #[must_use]
     pub fn new(to: Arc<dyn Settle>, number: u64) -> Arc<Self> {
         Arc::new(Self { to, number, refused: AtomicU8::new(DONE) })
     }
 
-    /// Nobody takes the copy, for which there was no better place than this.
+    /// Marks the copy as rejected; `best` is the best room that was available.
     pub fn refuse(&self, best: Room) {
         self.refused.store(best as u8, Ordering::Relaxed);
     }
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_one_to_let_go_tells_once() {
+    fn receipt_reports_once_when_the_last_reference_is_dropped() {
         let sum = Arc::new(Sum::default());
         let receipt = Receipt::new(Arc::clone(&sum) as Arc<dyn Settle>, 7);
         let other = Arc::clone(&receipt);

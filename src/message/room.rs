@@ -1,16 +1,16 @@
-//! Where a message for one client, or for one of many, would go.
+//! The capacity of a client, or of a group's members, for one more message.
 
-/// Where one more message would go, from the worst to the best.
+/// A client's capacity for one more message, ordered from worst to best.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Room {
-    /// Nowhere: it would be dropped.
+    /// The message would be dropped.
     #[default]
     Full = 0,
-    /// Into the queue of a client that is away.
+    /// The message would be queued for an offline client.
     Away = 1,
-    /// Behind others: the client is connected, but at its Receive Maximum or slow to read.
+    /// The message would be queued: the client is connected, but at its Receive Maximum or slow to read.
     Queue = 2,
-    /// To the client at once.
+    /// The message would be sent at once.
     Now = 3,
 }
 

@@ -1,27 +1,27 @@
-//! A message that somebody keeps: in memory, or on the disk with what has to be known of it until it is read.
+//! A stored message: in memory, or on disk with only its metadata in memory.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::{Expired, Message, Publication, Qos, remaining};
 
-/// A message stays in memory while so many of its size would fit into what is left: small ones stay until memory is nearly
-/// full, large ones go first.
+/// A message stays in memory if the free budget is at least this many times its size. Large messages
+/// therefore go to disk first, and small ones only when memory is nearly full.
 const SIZES_LEFT_MIN: usize = 64;
 
 /// A message and where its bytes are.
 #[derive(Clone, Debug)]
 pub enum StoredMessage {
-    /// All of it is here.
+    /// The whole message is in memory.
     InMemory(Arc<Message>),
-    /// It has to be read.
+    /// The message must be read from disk.
     OnDisk(Arc<Outline>),
 }
 
-/// What is known of a message that has to be read.
+/// The in-memory metadata of a message on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outline {
-    /// Tells the message from others that had its place before or have it later.
+    /// Distinguishes the message from earlier and later ones on the same topic.
     pub serial: u64,
     /// The QoS of the publisher.
     pub qos: Qos,
@@ -132,7 +132,7 @@ impl StoredMessage {
     }
 }
 
-/// Whether a message of so many bytes stays in memory, of which `bytes_max` are for all and `taken` are taken.
+/// Whether a message of `bytes` stays in memory when `taken` of the budget `bytes_max` is in use.
 #[must_use]
 pub fn stays_in_memory(bytes: usize, taken: usize, bytes_max: usize) -> bool {
     bytes.saturating_mul(SIZES_LEFT_MIN) <= bytes_max.saturating_sub(taken)

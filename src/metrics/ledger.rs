@@ -1,8 +1,8 @@
-//! The ledger: each copy of a message is counted as it comes to a place at this node, and once more as it leaves, by the one
-//! way that it takes. What is there has to be the difference, at any moment.
+//! The ledger: each message copy is counted when it enters a place on this node, and again when it leaves by
+//! exactly one way. The number of copies held must always equal the difference.
 //!
-//! Whoever keeps copies has an [`Account`] beside them, under the same lock. So the ledger is exact without anybody having to
-//! wait, and what does not balance is seen with the event that is to blame.
+//! Every holder of copies keeps an [`Account`] under the same lock as the copies. The ledger is thus exact
+//! without further locking, and an imbalance shows at the event that caused it.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ use prometheus_client::registry::Registry;
 
 use super::Metrics;
 
-/// Where copies are.
+/// A place that holds message copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The queues of clients, and what they have not acknowledged.
+    /// Clients' queued and in-flight messages.
     Sessions,
-    /// Messages that wait for their time.
+    /// Delayed messages.
     Delayed,
     /// On the way to a peer, until it has acknowledged them.
     Links,
-    /// What a peer has to keep for persistent sessions, until it does.
+    /// Messages spooled for a peer's persistent sessions, until the peer has stored them.
     Spools,
-    /// Messages of shared subscriptions that a peer has for one of its members, until it has seen to them.
+    /// Shared subscription deliveries dispatched to a peer, until it reports their outcome.
     Orders,
 }
 
-/// How a copy comes to a place.
+/// The way a copy enters a place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
     /// A message was published, at whatever node.
@@ -42,18 +42,18 @@ pub enum Arrival {
     Recovered,
 }
 
-/// How a copy leaves a place.
+/// The way a copy leaves a place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// It has got where it was to go: acknowledged, or at QoS 0 handed to the connection.
+    /// Delivered: acknowledged or, at QoS 0, handed to the connection.
     Delivered,
     /// Dropped, and counted with its reason.
     Dropped,
     /// To another node: with its session, or because this one is drained.
     Moved,
-    /// Somebody else is chosen for it.
+    /// Redispatched to another receiver.
     Returned,
-    /// Another copy of the same message is there.
+    /// Discarded as a duplicate.
     Doubled,
 }
 
@@ -72,7 +72,7 @@ const DEPARTURES: [(Departure, &str); 5] = [
     (Departure::Doubled, "doubled"),
 ];
 
-/// A place with its name and the ways that there are to it and from it.
+/// A place, its name, and its possible ways in and out.
 type Description = (Place, &'static str, &'static [Arrival], &'static [Departure]);
 
 const PLACES: [Description; 5] = {
@@ -117,18 +117,18 @@ struct Page {
     difference: Gauge,
 }
 
-/// One place, as people read it.
+/// The report for one place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageReport {
     /// Its name.
     pub place: &'static str,
-    /// Copies that came, by way.
+    /// Copies that entered, by way.
     pub came: Vec<(&'static str, u64)>,
     /// Copies that left, by way.
     pub left: Vec<(&'static str, u64)>,
-    /// Copies that are there.
+    /// Copies currently held.
     pub held: i64,
-    /// Copies that are missing, or too many, by the accounts of all who keep any.
+    /// Missing or surplus copies, summed over all accounts.
     pub difference: i64,
 }
 
@@ -144,7 +144,7 @@ impl Ledger {
             let gauge =
                 |family: &Family<PlaceLabel, Gauge>| family.get_or_create(&PlaceLabel { place }).clone();
             Page {
-                // There is nothing to show of a way that no copy takes.
+                // Ways that do not apply to this place are not exported.
                 came: ARRIVALS.map(|(way, name)| match arrivals.contains(&way) {
                     true => counter(&came, name),
                     false => Counter::default(),
@@ -168,13 +168,13 @@ impl Ledger {
         Self { pages }
     }
 
-    /// Copies for which there is no account, over all places. 0 when the ledger balances.
+    /// Copies unaccounted for, over all places; 0 when the ledger balances.
     #[must_use]
     pub fn difference(&self) -> i64 {
         self.pages.iter().map(|page| page.difference.get()).sum()
     }
 
-    /// All places. Numbers are read one after the other, while copies come and go; each `difference` is exact.
+    /// Reports all places. The counters are not read atomically, but each `difference` is exact.
     #[must_use]
     pub fn report(&self) -> Vec<PageReport> {
         let pages = PLACES.iter().zip(&self.pages);
@@ -193,31 +193,33 @@ impl Ledger {
     }
 }
 
-/// The copies that somebody keeps, such as one session. To be changed under the lock that guards them.
+/// The account of one holder of copies, such as a session. Must be updated under the lock that guards the
+/// copies.
 #[derive(Debug)]
 pub struct Account {
     metrics: Arc<Metrics>,
     place: Place,
-    /// What came, without what left.
+    /// Arrivals minus departures.
     due: i64,
-    /// What was there when it was looked at last. There are many accounts, and none has four billion copies.
+    /// Copies held at the last settlement. `u32` saves memory across many accounts, and none has four billion
+    /// copies.
     held: u32,
 }
 
 impl Account {
-    /// An empty one.
+    /// Creates an empty account.
     #[must_use]
     pub fn new(metrics: &Arc<Metrics>, place: Place) -> Self {
         Self { metrics: Arc::clone(metrics), place, due: 0, held: 0 }
     }
 
-    /// The node's numbers.
+    /// The node's metrics.
     #[must_use]
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }
 
-    /// So many copies came.
+    /// Records arriving copies.
     pub fn add(&mut self, way: Arrival, copies: usize) {
         if 0 < copies {
             self.due += copies as i64;
@@ -225,7 +227,7 @@ impl Account {
         }
     }
 
-    /// So many copies left.
+    /// Records departing copies.
     pub fn remove(&mut self, way: Departure, copies: usize) {
         if 0 < copies {
             self.due -= copies as i64;
@@ -233,7 +235,8 @@ impl Account {
         }
     }
 
-    /// Compares the account with the copies that are there now. To be called before the lock is let go.
+    /// Compares the account with the number of copies actually held. Must be called before the lock is
+    /// released.
     pub fn settle(&mut self, held: usize) {
         let held = u32::try_from(held).unwrap_or(u32::MAX);
         if held != self.held {
@@ -242,7 +245,7 @@ impl Account {
         }
         let held = i64::from(held);
         if held != self.due {
-            // Each is told once, so that what is wrong here now does not hide what goes wrong later.
+            // Count each discrepancy once, so that it does not mask later ones.
             self.page().difference.inc_by((held - self.due).abs());
             self.due = held;
         }
@@ -254,7 +257,7 @@ impl Account {
 }
 
 impl Drop for Account {
-    /// What is still there vanishes.
+    /// Counts any copies still held as missing.
     fn drop(&mut self) {
         self.settle(0);
     }
@@ -265,14 +268,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_stands_at_its_own_place_in_its_table() {
+    fn ledger_tables_are_indexed_by_discriminant() {
         assert!(PLACES.iter().enumerate().all(|(at, (place, ..))| *place as usize == at));
         assert!(ARRIVALS.iter().enumerate().all(|(at, (way, _))| *way as usize == at));
         assert!(DEPARTURES.iter().enumerate().all(|(at, (way, _))| *way as usize == at));
     }
 
     #[test]
-    fn a_copy_that_vanishes_or_is_too_many_is_told_once() {
+    fn ledger_counts_a_missing_or_surplus_copy_once() {
         let metrics = Arc::new(Metrics::new());
         let check = |held, difference| {
             let page = &metrics.ledger.report()[0];

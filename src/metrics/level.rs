@@ -1,56 +1,56 @@
-//! A gauge with a limit, for what all clients have together.
+//! A gauge with a limit, for node-wide totals.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use prometheus_client::metrics::gauge::Gauge;
 
-/// How much there is, and how much there may be.
+/// A current amount and its limit.
 #[derive(Debug, Default)]
 pub struct Level {
     gauge: Gauge,
     max: OnceLock<i64>,
-    /// The last answer of [`fullness`]. It changes seldom, so those who ask for each message find it in their cache.
+    /// The last result of [`fullness`]. Rarely written, so per-message readers find it in their CPU cache.
     fullness: AtomicU8,
 }
 
-/// How near the limit is.
+/// The closeness of a level to its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fullness {
-    /// Below three quarters of it.
+    /// Below three quarters of the limit.
     Low,
-    /// Above that.
+    /// At least three quarters of the limit.
     High,
-    /// There is as much as there may be.
+    /// At or above the limit.
     Full,
 }
 
 impl Level {
-    /// Sets the limit, once. Without one there is room for everything.
+    /// Sets the limit, once. Without one the level is unlimited.
     pub fn set_max(&self, max: usize) {
-        // These are the numbers of one node, which has one limit.
+        // A node has one limit, so later calls are ignored.
         _ = self.max.set(i64::try_from(max).unwrap_or(i64::MAX));
         self.add(0);
     }
 
-    /// Adds to what there is, or takes away.
+    /// Adds a positive or negative amount.
     pub fn add(&self, change: i64) {
         let there = self.gauge.inc_by(change).saturating_add(change);
         let Some(max) = self.max.get() else { return };
-        // Two that add at the same time may leave the other's answer: they are as near to each other as these two changes.
+        // Concurrent updates may leave a stale result, which is off by no more than those changes.
         let fullness = fullness(there, *max) as u8;
         if self.fullness.load(Ordering::Relaxed) != fullness {
             self.fullness.store(fullness, Ordering::Relaxed);
         }
     }
 
-    /// How much there is.
+    /// The current amount.
     #[must_use]
     pub fn get(&self) -> i64 {
         self.gauge.get()
     }
 
-    /// How near the limit is.
+    /// The closeness to the limit.
     #[must_use]
     pub fn fullness(&self) -> Fullness {
         match self.fullness.load(Ordering::Relaxed) {
@@ -60,7 +60,7 @@ impl Level {
         }
     }
 
-    /// For the registry.
+    /// The underlying gauge, for registration.
     pub(super) fn gauge(&self) -> Gauge {
         self.gauge.clone()
     }

@@ -1,4 +1,4 @@
-//! One HTTP request to a node, for its peers and for commands. How long to wait is the caller's to bound.
+//! A single HTTP request to a node, used by peers and by the CLI. The caller applies the timeout.
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
@@ -8,25 +8,25 @@ use hyper_util::rt::TokioIo;
 
 use super::{TcpStream, names};
 
-/// What a node answered.
+/// A node's response.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// Success or not.
+    /// The HTTP status.
     pub status: StatusCode,
-    /// The JSON, mostly.
+    /// The body, usually JSON.
     pub body: Bytes,
 }
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
-    /// Nobody takes connections there.
+    /// The connection could not be established.
     #[error("{0}")]
     Connect(std::io::Error),
-    /// Whoever is there does not speak HTTP.
+    /// The server does not speak HTTP.
     #[error("{0}")]
     Talk(hyper::Error),
-    /// The address or the path cannot be asked.
+    /// The address or path is invalid.
     #[error("{0}")]
     Request(hyper::http::Error),
     /// The answer broke off, or is too large.
@@ -34,11 +34,11 @@ pub enum AskError {
     Broken(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Sends one request to `host:port` and reads the whole answer, at most `answer_bytes_max` of it. `body` is JSON; empty
-/// for none.
+/// Sends one request to `host:port` and reads the whole response, up to `answer_bytes_max`. `body` is JSON,
+/// or empty.
 ///
 /// # Errors
-/// See [`AskError`]; an answer that refuses is none.
+/// See [`AskError`]. A response with an error status is not an error here.
 pub async fn ask(
     address: &str,
     method: Method,
@@ -49,10 +49,10 @@ pub async fn ask(
     ask_with(None, address, method, path, body, answer_bytes_max).await
 }
 
-/// The same with a token that proves who asks.
+/// Like `ask`, with an optional bearer token.
 ///
 /// # Errors
-/// The same.
+/// As for `ask`.
 pub async fn ask_with(
     token: Option<&str>,
     address: &str,
@@ -89,7 +89,7 @@ pub async fn ask_with(
     }
 }
 
-/// A value for a query: everything but letters, digits and a few harmless signs as `%XX`.
+/// Percent-encodes a query value, except for unreserved characters and `/`.
 #[must_use]
 pub fn encode(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
@@ -104,7 +104,7 @@ pub fn encode(text: &str) -> String {
     encoded
 }
 
-/// One segment of a path: the same, and no `/`.
+/// Percent-encodes a path segment, including `/`.
 #[must_use]
 pub fn encode_segment(text: &str) -> String {
     encode(text).replace('/', "%2F")
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_carries_any_text() {
+    fn reserved_characters_are_percent_encoded() {
         assert_eq!(encode("a/b-1.x_~"), "a/b-1.x_~");
         assert_eq!(encode_segment("a/b"), "a%2Fb");
         assert_eq!(encode("a b+#&=?%é\0"), "a%20b%2B%23%26%3D%3F%25%C3%A9%00");

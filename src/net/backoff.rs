@@ -1,4 +1,4 @@
-//! Growing pauses between attempts, spread out so that a crowd does not retry in step.
+//! Exponential backoff with jitter, so that many callers do not retry in lockstep.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_stay_in_bounds_and_start_over() {
+    fn backoff_grows_stays_in_bounds_and_resets() {
         let (min, max) = (Duration::from_millis(50), Duration::from_secs(5));
         let mut backoff = Backoff::new(min, max, 7);
         for n in 1..20u32 {

@@ -13,10 +13,10 @@ pub fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// Both clocks at one moment, the wall clock as [`unix_ms`] has it.
+/// Reads both clocks at nearly the same instant; the wall clock as in [`unix_ms`].
 #[must_use]
 pub fn both() -> (Instant, u64) {
-    /// Between two looks this thread may have waited for a processor.
+    /// Largest accepted gap between the readings, since the thread may be preempted between them.
     const APART_MAX: Duration = Duration::from_millis(5);
     const LOOKS_MAX: usize = 10;
     let look = || {
@@ -34,14 +34,14 @@ pub fn both() -> (Instant, u64) {
     (now, unix_ms)
 }
 
-/// Milliseconds since 1970 on the wall clock; 0 when the clock is set before that.
+/// Wall-clock time in Unix milliseconds; 0 if the clock is set before 1970.
 ///
-/// Only incarnations, stamps and what people read may use it: it jumps.
+/// This clock can jump, so use it only for incarnations, timestamps and display.
 #[must_use]
 pub fn unix_ms() -> u64 {
     #[cfg(feature = "simulation")]
     if let Some(elapsed) = turmoil::sim_elapsed() {
-        // The same in every run.
+        // Deterministic across runs.
         return SIMULATED_START_MS + u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
     }
     #[expect(clippy::disallowed_methods, reason = "the one reader of the wall clock")]

@@ -1,16 +1,16 @@
-//! How many sockets and files this process may have open.
+//! The process's limit on open file descriptors.
 
-/// What is kept back for links to peers, files and the HTTP port.
+/// Descriptors reserved for peer links, files and the HTTP server.
 const RESERVED: usize = 512;
 
-/// Raises the limit as far as it goes, and says how many connections of clients that allows.
+/// Raises the soft limit to the hard limit, and returns the number of client connections that allows.
 #[cfg(unix)]
 #[must_use]
 pub fn for_clients() -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     let limit = getrlimit(Resource::Nofile);
-    // Not allowed: then it stays as it is.
+    // If this is not permitted, the limit stays unchanged.
     _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
     let current = getrlimit(Resource::Nofile).current;
     left_of(current.map_or(usize::MAX, |current| usize::try_from(current).unwrap_or(usize::MAX)))
@@ -23,7 +23,7 @@ pub fn for_clients() -> usize {
     usize::MAX
 }
 
-/// Of a few descriptors clients get three in four.
+/// Descriptors left for clients. Under a low limit they get three quarters.
 #[cfg(unix)]
 fn left_of(limit: usize) -> usize {
     limit - RESERVED.min(limit / 4)

@@ -7,8 +7,8 @@ pub use tokio::net::{TcpListener, TcpStream, UdpSocket};
 #[cfg(feature = "simulation")]
 pub use turmoil::net::{TcpListener, TcpStream};
 
-/// Whether an attempt to connect shows that no process listens there. A simulated network says the same of what it
-/// has lost.
+/// Whether a connect error proves that no process is listening. Never true in simulation, which reports lost
+/// packets with the same error.
 #[must_use]
 pub fn shows_nobody(error: &std::io::Error) -> bool {
     !cfg!(feature = "simulation") && error.kind() == std::io::ErrorKind::ConnectionRefused

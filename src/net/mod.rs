@@ -1,4 +1,5 @@
-//! What both clients and mesh links need of the network: sockets, clock, backoff, and questions to other nodes.
+//! Networking shared by client connections and cluster links: sockets, clock, backoff, and HTTP requests to
+//! other nodes.
 
 pub mod ask;
 pub mod backoff;
@@ -16,8 +17,8 @@ use socket2::SockRef;
 use tokio::net::TcpSocket;
 pub use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-/// Connections that the kernel keeps for a listener until they are accepted. When the clients of a dead node come all at
-/// once, those beyond it would wait a second and more for their second attempt. `net.core.somaxconn` may allow fewer.
+/// The listen backlog. When all clients of a failed node reconnect at once, any beyond it wait a second or
+/// more for a SYN retransmission. `net.core.somaxconn` may cap it.
 const BACKLOG: u32 = 4_096;
 
 /// Listens for clients.
@@ -28,13 +29,14 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     listen_in(address, false)
 }
 
-/// The same; a listener on all addresses of IPv6 leaves those of IPv4 to another one if it `is_split`.
+/// Like `listen`. With `is_split`, an IPv6 listener is IPv6-only and leaves IPv4 to another listener.
 ///
 /// # Errors
-/// The same.
+/// As for `listen`.
 pub fn listen_in(address: SocketAddr, is_split: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // A node that was restarted gets its port back at once. Elsewhere this would let two processes share a port.
+    // Lets a restarted node rebind its port at once. On non-Unix systems this would let two processes share a
+    // port.
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
     if is_split && address.is_ipv6() {

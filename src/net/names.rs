@@ -1,5 +1,5 @@
-//! Addresses of names. The system's resolver blocks its thread for as long as no name server answers, and nothing can
-//! interrupt it: so each name is looked up once at a time, on a thread for which the process does not wait when it ends.
+//! Name resolution. The system resolver blocks uninterruptibly while no name server answers, so each name has
+//! at most one lookup in flight, on a detached thread that does not delay process exit.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -13,21 +13,21 @@ use tokio::time::timeout_at;
 
 use super::clock;
 
-/// Names that are looked up at the same time. Without an answer each keeps a thread.
+/// Most concurrent lookups. Each occupies a thread until it is answered.
 const LOOKUPS_MAX: usize = 64;
 
 /// The system's resolver: hosts file, name servers.
 static SYSTEM: Lookups = Lookups::new(|address| Ok(address.to_socket_addrs()?.collect()));
 
-/// The addresses of `host:port`. Dropping the future leaves the look-up to whoever asks next.
+/// Resolves `host:port`. If the future is dropped, the lookup continues and the next caller can join it.
 ///
 /// # Errors
-/// The name has no address, or too many other names are being looked up.
+/// The name has no address, or too many other lookups are in flight.
 pub async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     finish(SYSTEM.begin(address)).await
 }
 
-/// The addresses of all of these that are known within `limit`. Each is looked up while the others are.
+/// Resolves all addresses concurrently, with `limit` as the overall timeout.
 pub async fn look_up_all(
     addresses: Vec<String>,
     limit: Duration,
@@ -45,7 +45,7 @@ pub async fn look_up_all(
 /// Connects to the first address of `host:port` that answers.
 ///
 /// # Errors
-/// The name has no address, or what the last of its addresses gave.
+/// The name has no address, or every attempt failed; returns the last error.
 pub async fn connect<T, F>(address: &str, connect: impl Fn(SocketAddr) -> F) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
@@ -68,7 +68,7 @@ async fn finish(lookup: io::Result<oneshot::Receiver<Found>>) -> io::Result<Vec<
 
 type Found = Result<Vec<SocketAddr>, (io::ErrorKind, String)>;
 
-/// Look-ups that have not ended, with those who wait for them.
+/// Lookups in flight, with their waiters.
 struct Lookups {
     running: Mutex<BTreeMap<String, Vec<oneshot::Sender<Found>>>>,
     resolve: fn(&str) -> io::Result<Vec<SocketAddr>>,
@@ -79,11 +79,11 @@ impl Lookups {
         Self { running: Mutex::new(BTreeMap::new()), resolve }
     }
 
-    /// Waits with those who asked for this name already, or starts the look-up.
+    /// Joins the lookup in flight for this name, or starts one.
     fn begin(&'static self, address: &str) -> io::Result<oneshot::Receiver<Found>> {
         let (waiter, found) = oneshot::channel();
         if let Ok(address) = address.parse() {
-            // The receiver is here.
+            // Cannot fail: the receiver is still in scope.
             let _ = waiter.send(Ok(vec![address]));
             return Ok(found);
         }
@@ -105,7 +105,7 @@ impl Lookups {
     fn run(&self, address: &str) {
         let found = (self.resolve)(address).map_err(|error| (error.kind(), error.to_string()));
         for waiter in self.running.lock().remove(address).unwrap_or_default() {
-            // Whoever has given up does not need it.
+            // The waiter may have given up.
             let _ = waiter.send(found.clone());
         }
     }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_number_needs_no_look_up() {
+    async fn ip_address_needs_no_dns_lookup() {
         static NAMES: Lookups = Lookups::new(|_| Err(io::ErrorKind::NotFound.into()));
         assert_eq!(
             finish(NAMES.begin("[::1]:7946")).await.unwrap(),

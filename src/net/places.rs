@@ -1,10 +1,11 @@
-//! Connections that have shown nothing yet: how many there may be, and who makes room for a newcomer.
+//! Bounded slots for connections that have not yet sent a handshake or request, and the policy for evicting
+//! them.
 //!
-//! Whoever means it says something within a round trip of the network; silence costs an attacker nothing. So a newcomer that finds
-//! all places taken gets that of an older connection: of one that has been awaited for a second at least, or at once that of
-//! a source with more places than its own. Within the grace nobody else is put out, for in a rush each would put out the one before
-//! it and none would arrive. A newcomer that finds no such place is turned away. Those that wait for the node itself are never put
-//! out.
+//! A legitimate peer sends data within a round trip, whereas silence costs an attacker nothing. When all
+//! slots are taken, a new connection therefore evicts one that has been silent for at least a second or,
+//! immediately, one from a source with more slots than its own. No other connection is evicted within that
+//! grace period, because in a surge each would evict its predecessor and none would finish. If none can be
+//! evicted, the new connection is refused. Connections that are waiting for the node are never evicted.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,17 +15,17 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A connection may take so long, whoever else comes.
+/// Time before a silent connection may be evicted for its age.
 const GRACE: Duration = Duration::from_secs(1);
-/// So many of those that were awaited longest are looked at for a newcomer.
+/// Number of oldest connections considered for eviction.
 const LOOK_MAX: usize = 64;
 
-/// Addresses that one owner has: an IPv4 address, or a network of IPv6 addresses as providers give them to a customer.
+/// The addresses of one owner: an IPv4 address, or an IPv6 /64 network as providers assign to a customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source(IpAddr);
 
 impl Source {
-    /// The one to which an address belongs.
+    /// The source that an address belongs to.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {
         Self(match address.to_canonical() {
@@ -43,26 +44,26 @@ impl fmt::Display for Source {
     }
 }
 
-/// Who comes.
+/// A connection that requests a slot.
 #[derive(Clone, Copy, Debug)]
 pub struct Newcomer {
-    /// From where.
+    /// The connection's source.
     pub source: Source,
-    /// Whether it is expected from there: it may take the place of one that is not.
+    /// Whether the source is a known one, which may evict a connection from an unknown one.
     pub is_known: bool,
-    /// It may come only in the place of another one, however many there are.
+    /// Admit the connection only by evicting another, even if slots are free.
     pub must_replace: bool,
 }
 
 impl Newcomer {
-    /// Nobody in particular.
+    /// An ordinary connection from an unknown source.
     #[must_use]
     pub fn from(address: IpAddr) -> Self {
         Self { source: Source::of(address), is_known: false, must_replace: false }
     }
 }
 
-/// So many places. `T` is how a connection is reached that is put out.
+/// A fixed number of slots. `T` is the handle used to notify an evicted connection.
 #[derive(Debug)]
 pub struct Places<T> {
     max: usize,
@@ -73,11 +74,11 @@ pub struct Places<T> {
 #[derive(Debug)]
 struct Taken<T> {
     next_ticket: u64,
-    /// Those that the node waits for, in the order in which that began.
+    /// Connections that the node is waiting for, oldest first.
     awaited: BTreeMap<u64, Awaited<T>>,
-    /// How many of them each source has.
+    /// Number of such connections per source.
     by_source: BTreeMap<Source, usize>,
-    /// Those that wait for the node.
+    /// Number of connections that are waiting for the node.
     waiting: usize,
 }
 
@@ -89,7 +90,7 @@ struct Awaited<T> {
     is_known: bool,
 }
 
-/// One place; dropping it gives it back.
+/// One slot, released on drop.
 #[derive(Debug)]
 pub struct Place<T> {
     places: Arc<Places<T>>,
@@ -97,18 +98,19 @@ pub struct Place<T> {
     is_waiting: bool,
 }
 
-/// The place has gone to somebody else: close the connection.
+/// The connection was evicted and must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PutOut;
 
 impl<T> Places<T> {
-    /// `max` places, all free.
+    /// Creates `max` free slots.
     #[must_use]
     pub fn new(max: usize) -> Arc<Self> {
         Self::with_grace(max, GRACE)
     }
 
-    /// The same where a newcomer comes with all that it has to say, so that nobody else need be given time.
+    /// Like `new` but without a grace period, for protocols whose clients send their whole request on
+    /// connecting.
     #[must_use]
     pub fn without_grace(max: usize) -> Arc<Self> {
         Self::with_grace(max, Duration::ZERO)
@@ -120,7 +122,8 @@ impl<T> Places<T> {
         Arc::new(Self { max, grace, taken: Mutex::new(taken) })
     }
 
-    /// A place for a new connection, and who has to leave for it; `None` when it is to be turned away.
+    /// Takes a slot, and returns it with the connection evicted for it, if any. `None` if the new connection
+    /// must be refused.
     pub fn take(self: &Arc<Self>, now: Instant, newcomer: Newcomer, who: T) -> Option<(Place<T>, Option<T>)> {
         let Newcomer { source, is_known, must_replace } = newcomer;
         let mut taken = self.taken.lock();
@@ -157,7 +160,7 @@ impl<T> Taken<T> {
         self.by_source.get(&source).copied().unwrap_or_default()
     }
 
-    /// Of those that may be put out, one of the source with the most places leaves: the one that was awaited longest.
+    /// Evicts the oldest eligible connection of the source with the most slots.
     fn put_out_for(&mut self, now: Instant, newcomer: Newcomer, grace: Duration) -> Option<T> {
         let own = self.places_of(newcomer.source);
         let mut best: Option<(usize, u64)> = None;
@@ -176,10 +179,10 @@ impl<T> Taken<T> {
 }
 
 impl<T> Place<T> {
-    /// The connection has done its part, and waits for the node or is in. A second call changes nothing.
+    /// Marks the connection as waiting for the node or admitted, which protects it from eviction. Idempotent.
     ///
     /// # Errors
-    /// It has lost its place.
+    /// The connection has already been evicted.
     pub fn wait(&mut self) -> Result<(), PutOut> {
         if self.is_waiting {
             return Ok(());
@@ -191,7 +194,7 @@ impl<T> Place<T> {
         Ok(())
     }
 
-    /// The node has done its part, and waits again.
+    /// Marks the connection as awaited again, so it can be evicted.
     pub fn await_again(&mut self, now: Instant, newcomer: Newcomer, who: T) {
         if !self.is_waiting {
             return;
@@ -224,7 +227,7 @@ mod tests {
     const HERE: &str = "192.0.2.1";
     const ELSEWHERE: &str = "192.0.2.2";
 
-    /// Two places, and a clock that tests move.
+    /// A set of slots, and a clock that tests advance.
     struct Door {
         places: Arc<Places<&'static str>>,
         now: Instant,
@@ -256,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_gets_the_place_of_the_one_that_is_awaited_longest() {
+    fn new_connection_evicts_the_oldest_silent_one() {
         let mut door = Door::new(2);
         let first = door.enter("first", None);
         door.now += Duration::from_millis(600);
@@ -265,7 +268,7 @@ mod tests {
         door.now += Duration::from_millis(400);
         let third = door.enter("third", Some("first"));
         assert!(door.knock("fourth").is_none(), "the second has had 400 ms");
-        // Who was put out does not come in any more and gives no place back.
+        // An evicted connection is not admitted and frees no slot.
         assert_eq!(come_in(first), Err(PutOut));
         assert!(door.knock("fourth").is_none());
         assert_eq!(come_in(second), Ok(()));
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_the_node_is_not_put_out() {
+    fn connection_waiting_for_the_node_is_not_evicted() {
         let mut door = Door::new(2);
         let mut checked = door.enter("checked", None);
         assert_eq!(checked.wait(), Ok(()));
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_place_must_be_replaced_free_ones_do_not_count() {
+    fn must_replace_ignores_free_slots() {
         let mut door = Door::new(2);
         let newcomer = Newcomer { must_replace: true, ..Newcomer::from(HERE.parse().unwrap()) };
         assert!(door.places.take(door.now, newcomer, "first").is_none());
@@ -310,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_with_many_places_leaves_some_to_others() {
+    fn source_with_many_slots_is_evicted_for_other_sources() {
         let door = Door::new(4);
         let mut crowd: Vec<_> = ["a", "b", "c", "d"].map(|who| door.enter(who, None)).into();
         assert!(door.knock("e").is_none());
@@ -325,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_known_gets_the_place_of_somebody_who_is_not() {
+    fn known_source_evicts_an_unknown_one() {
         let door = Door::new(1);
         let _stranger = door.enter("stranger", None);
         let known = Newcomer { is_known: true, ..Newcomer::from(ELSEWHERE.parse().unwrap()) };

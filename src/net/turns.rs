@@ -1,8 +1,8 @@
-//! Whether the connections of a thread have something to do at the same time.
+//! Estimates whether several connections on a thread are active at once.
 //!
-//! A busy thread writes for many connections at once when each lets the others have their turn first. A thread that has
-//! only one to serve would pay for that with a further look for events, and by waking a second thread, which then looks after
-//! the network in its place.
+//! On a busy thread, writes for many connections are batched if each connection yields before flushing. With
+//! only one active connection, yielding would cost an extra poll for events and wake a second thread to take
+//! over polling the network.
 
 use std::cell::Cell;
 
@@ -10,24 +10,24 @@ thread_local! {
     static TURNS: Cell<Turns> = const { Cell::new(Turns { this_time: 0, last_time: 0 }) };
 }
 
-/// Turns between two sleeps of the thread.
+/// Counts connection turns between two parks of the thread.
 #[derive(Clone, Copy)]
 struct Turns {
     this_time: u32,
-    /// When there were any.
+    /// The count in the last interval that had any turns.
     last_time: u32,
 }
 
-/// Begins a connection's turn. True when it is not the only one before the thread sleeps, as far as that can be told:
-/// there was one already, or there were several the last time.
+/// Begins a connection's turn. Returns true if other connections are probably active: one has already had a
+/// turn since the thread last parked, or several did in the previous interval.
 pub fn begin() -> bool {
     let Turns { this_time, last_time } = TURNS.get();
     TURNS.set(Turns { this_time: this_time.saturating_add(1), last_time });
     this_time > 0 || last_time > 1
 }
 
-/// The thread has nothing to do and goes to sleep. In a runtime that does not call this, all turns but the first
-/// of each thread count as shared.
+/// Must be called when the thread parks. In a runtime that never calls it, every turn but a thread's first
+/// counts as shared.
 pub fn on_sleep() {
     let Turns { this_time, last_time } = TURNS.get();
     TURNS.set(Turns { this_time: 0, last_time: if this_time == 0 { last_time } else { this_time } });

@@ -1,4 +1,4 @@
-//! Whether a node would start with a configuration here: what only the machine can say of its paths and addresses.
+//! Checks a configuration's paths and addresses against this machine.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -7,10 +7,11 @@ use std::path::Path;
 use super::authenticator;
 use crate::config::{Config, ConfigError};
 
-/// Looks at everything that a start would open, and leaves nothing behind. Returns what may be otherwise when the node starts.
+/// Checks everything that startup would open, without side effects. Returns notes on conditions that may have
+/// changed by the time the node starts.
 ///
 /// # Errors
-/// The first thing that would keep it from starting, with its key and place.
+/// The first problem that would prevent startup, with its key and source location.
 pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     let users = authenticator(config)?.users();
     if let Some(path) = &config.data_dir {
@@ -25,7 +26,7 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     for (key, bind) in binds {
         match TcpListener::bind(bind) {
             Ok(_) => {}
-            // Most likely by the node whose file this is.
+            // Most likely in use by the node that this file configures.
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 notes.push(format!("{key}: {bind} is in use at this moment"));
             }

@@ -1,4 +1,4 @@
-//! Reading the configuration again while the node runs: what can change at once does, all of it or nothing.
+//! Reloads the configuration of a running node. Reloadable settings are applied all together or not at all.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,12 +14,12 @@ use crate::http::{Reload, Reloaded, Token};
 use crate::net::clock;
 use crate::tasks::Tasks;
 
-/// Reads the configuration anew from where the node has it.
+/// Reads the configuration again from its original sources.
 pub type Source = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
 
-/// Keys that begin so are in force at once. The others are read at the next start.
+/// Prefix of the keys that take effect on reload. Others need a restart.
 const AT_ONCE: &str = "auth.";
-/// Clients that are looked at before others have their turn.
+/// Number of clients rechecked before yielding.
 const CLIENTS_AT_ONCE: usize = 200;
 
 /// Reads the configuration of a running node again when somebody asks for it.
@@ -29,7 +29,7 @@ pub struct Reloader {
     broker: Arc<Broker>,
     tasks: Tasks,
     in_force: Arc<Mutex<Values>>,
-    /// Of requests that may change something.
+    /// The bearer token for mutating HTTP requests.
     token: Option<Token>,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -51,10 +51,10 @@ impl Reloader {
         Self { source, broker, tasks, in_force: Arc::new(Mutex::new(in_force)), token, turn: Arc::default() }
     }
 
-    /// Puts users and rules in force as they are written now, and says which other changes wait for a restart.
+    /// Applies the current users and rules, and reports which other changes need a restart.
     ///
     /// # Errors
-    /// The first thing that is wrong with the configuration or the password file. Nothing has changed then.
+    /// The first problem in the configuration or the password file. Nothing is changed then.
     pub async fn reload(&self) -> Result<Reloaded, String> {
         let _turn = self.turn.lock().await;
         let source = Arc::clone(&self.source);

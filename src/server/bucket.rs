@@ -1,15 +1,15 @@
-//! A token bucket: how much may pass, when there is a most per second. Sans-io: time is an argument.
+//! A token bucket for per-second rate limits. Sans-io: time is an argument.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 const NANOS: u128 = 1_000_000_000;
 
-/// Fills at a rate up to one second's worth, which is what may pass at once after a pause. Within any time `t`
-/// no more than rate × t + rate passes.
+/// Refills at a fixed rate, up to a burst of one second's worth. Any interval `t` admits at most rate × t +
+/// rate tokens.
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
-    /// Tokens per second, and the most that there can be.
+    /// Tokens per second; also the bucket's capacity.
     rate: NonZeroU64,
     /// Tokens at the time `at`, in billionths.
     level: u128,
@@ -17,7 +17,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// A full one.
+    /// Creates a full bucket.
     pub(super) fn new(now: Instant, rate: NonZeroU64) -> Self {
         Self { rate, level: u128::from(rate.get()) * NANOS, at: now }
     }
@@ -40,13 +40,13 @@ impl Bucket {
         is_enough
     }
 
-    /// How long after `now` there is this part of a second's worth, at least one token.
+    /// Time from `now` until 1/`parts` of a second's worth of tokens, and at least one, is available.
     pub(super) fn pause_for_a_part(&mut self, now: Instant, parts: u64) -> Duration {
         self.pause(now, (self.rate.get() / parts).max(1))
     }
 
-    /// How long after `now` there are so many tokens, if none are taken meanwhile; no more than the bucket holds
-    /// are waited for, so at most a second.
+    /// Time from `now` until `tokens` are available, if none are taken meanwhile. The request is capped at
+    /// the capacity, so the result is at most a second.
     fn pause(&mut self, now: Instant, tokens: u64) -> Duration {
         let wanted = u128::from(tokens.min(self.rate.get())) * NANOS;
         self.available(now);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn it_begins_full_and_fills_at_its_rate() {
+    fn token_bucket_starts_full_and_refills_at_its_rate() {
         let start = clock::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut bucket = bucket(start, 10);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_goes_back_gives_nothing() {
+    fn clock_going_backwards_adds_no_tokens() {
         let start = clock::now();
         let later = start + Duration::from_secs(5);
         let mut bucket = bucket(later, 2);
@@ -102,8 +102,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whoever takes as much as there is, at whatever times, never gets more than the rate and one burst over
-        /// any stretch of time.
+        /// A greedy consumer never gets more than the rate plus one burst, over any interval.
         #[test]
         fn no_more_passes_than_the_rate_and_one_burst(
             rate in 1..100_000_u64,
@@ -132,7 +131,7 @@ mod tests {
 
         /// A pause is long enough, and not a nanosecond longer than it must be.
         #[test]
-        fn after_a_pause_there_is_what_was_waited_for(
+        fn pause_ends_exactly_when_the_tokens_are_available(
             rate in 1..1_000_000_u64,
             gone in 0..1_000_000_u64,
             wanted in 1..2_000_000_u64,

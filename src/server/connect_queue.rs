@@ -1,6 +1,6 @@
-//! CONNECTs with the same Client Identifier that wait at the same time: for a password check, for the last packets of an
-//! older connection, for a session at another node. They are served in the order in which they came, so that what the
-//! client says on one connection is published before what it says on the next.
+//! Orders CONNECTs with the same Client Identifier that are waiting at the same time: for a password check,
+//! for the last packets of an older connection, or for a session on another node. They are served in arrival
+//! order, so that a client's messages on one connection are published before those on its next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use tokio::sync::oneshot;
 
 use crate::session::ClientId;
 
-/// The connections of all clients that wait.
+/// The waiting connections of all clients.
 #[derive(Default)]
 pub(super) struct ConnectQueue(Mutex<Places>);
 
 #[derive(Default)]
 struct Places {
     next_number: u64,
-    /// The first place of each client has nobody to wake.
+    /// Wake-up senders by client and arrival number; `None` for the head of each client's queue.
     taken: BTreeMap<(ClientId, u64), Option<oneshot::Sender<()>>>,
 }
 
@@ -31,12 +31,12 @@ pub(super) struct Place {
 }
 
 impl ConnectQueue {
-    /// Whether connections of this client wait.
+    /// Whether any connection of this client is waiting.
     pub(super) fn has(&self, client: &ClientId) -> bool {
         self.0.lock().first(client).is_some()
     }
 
-    /// Takes the last place.
+    /// Joins the end of the client's queue.
     pub(super) fn join(self: &Arc<Self>, client: &ClientId) -> Place {
         let mut places = self.0.lock();
         let number = places.next_number;
@@ -58,7 +58,8 @@ impl Places {
 }
 
 impl Place {
-    /// The wait for those before this one. `None` when this was the first place, and from the second call on.
+    /// Takes the receiver that resolves when all earlier connections have left the queue. `None` if this one
+    /// joined at the head, and on every later call.
     pub(super) fn take_turn(&mut self) -> Option<oneshot::Receiver<()>> {
         self.turn.take()
     }
@@ -68,7 +69,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         let mut places = self.queue.0.lock();
         places.taken.remove(&(self.client.clone(), self.number));
-        // Dropping the sender wakes the one who waits, also a second time.
+        // Dropping the sender wakes the new head of the queue. Repeating this is harmless.
         let _: Option<oneshot::Sender<()>> = places.first(&self.client).and_then(Option::take);
     }
 }
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_of_a_client_go_on_in_their_order() {
+    fn connects_of_one_client_proceed_in_arrival_order() {
         let client = |name| ClientId::parse(name, 10).unwrap();
         let queue = Arc::new(ConnectQueue::default());
         assert!(!queue.has(&client("b")));
@@ -95,7 +96,7 @@ mod tests {
             let turns = turns.iter_mut().flatten();
             turns.map(|turn| turn.try_recv() != Err(TryRecvError::Empty)).collect()
         };
-        // Whoever gives up in the middle lets nobody pass those before it.
+        // A connection that leaves the middle of the queue does not let later ones overtake the head.
         drop(places.remove(1));
         assert_eq!(may_go_on(), [true, false, false], "the first is the one that has gone");
         drop(places.remove(0));

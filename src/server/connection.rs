@@ -14,49 +14,49 @@ use crate::broker::{Arrival, Duty, Wire};
 use crate::metrics::Metrics;
 use crate::session::Contents;
 
-/// A socket with what others need to reach its owner.
+/// A socket, with the state that other tasks need to signal its owning task.
 pub(super) struct Connection {
     socket: Box<dyn Socket>,
-    /// Given back when the connection is closed.
+    /// Slots in the listener's and the node's connection limits, released on drop.
     _places: [Place; 2],
     metrics: Arc<Metrics>,
     owner: AtomicWaker,
     woken: AtomicBool,
-    /// When the client was last heard, in milliseconds of the server's clock.
+    /// Time of the client's last activity, in milliseconds of the server's clock.
     heard_ms: AtomicU64,
-    /// How long it may be silent, in milliseconds; 0 for ever.
+    /// Idle timeout in milliseconds; 0 disables it.
     silence_max_ms: AtomicU32,
-    /// Nothing is read of the client, so it is not silent.
+    /// Reading is paused, so the client does not count as idle.
     unread: AtomicBool,
-    /// It was silent for too long, or the server stops.
+    /// The idle timeout has expired, or the server is stopping.
     overdue: AtomicBool,
-    /// It lost its place among the handshakes.
+    /// The connection was evicted from its handshake slot.
     put_out: AtomicBool,
-    /// Set when the client is in.
+    /// Set when the client is admitted.
     arrival: OnceLock<Arrival>,
 }
 
-/// What the owner of a connection wakes up for.
+/// The event that woke the connection's task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
-    /// Bytes, or the end, are to be read.
+    /// The socket has bytes or an EOF to read.
     Readable,
     /// The socket has room.
     Writable,
-    /// Somebody asks the owner to look.
+    /// Another task asked this one to check its state.
     Woken,
-    /// Nothing of all that, and the owner has something to go on with.
+    /// No event is ready, and the task has pending work.
     Idle,
 }
 
-/// What the owner of a connection waits for beside a wake-up.
+/// The events that a connection's task waits for, besides a wake-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wants {
     /// Something to read.
     pub(super) bytes: bool,
     /// Room in the socket.
     pub(super) room: bool,
-    /// To go on if there is nothing else.
+    /// Return at once if no event is ready, because the task has pending work.
     pub(super) turn: bool,
 }
 
@@ -97,7 +97,7 @@ impl Connection {
         }
     }
 
-    /// Waits for the next input that is wanted; a wake-up always is.
+    /// Waits for the next wanted input. A wake-up is always reported.
     pub(super) fn next(&self, wants: Wants) -> impl Future<Output = Input> {
         poll_fn(move |context| {
             self.owner.register(context.waker());
@@ -115,7 +115,7 @@ impl Connection {
         })
     }
 
-    /// Waits until time is up; neither reads nor looks at anything else.
+    /// Waits for the connection's timeout, ignoring all other events.
     pub(super) async fn overdue(&self) {
         self.until(Self::is_overdue).await;
     }
@@ -133,17 +133,17 @@ impl Connection {
         .await;
     }
 
-    /// Waits until the peer has closed or the connection is broken, whatever is still to be read.
+    /// Waits until the peer has closed or the connection is broken, even if unread bytes remain.
     pub(super) async fn hung_up(&self) {
         self.socket.hung_up().await;
     }
 
-    /// Looks at what the client has said and was not read, and returns how many bytes these are.
+    /// Peeks at unread bytes and returns how many were copied.
     pub(super) fn look_at_bytes(&self, into: &mut [u8]) -> usize {
         self.socket.look_at_bytes(into)
     }
 
-    /// Whether the client has said something that was not read.
+    /// Whether the socket has unread bytes.
     pub(super) fn has_bytes(&self) -> bool {
         self.socket.has_bytes()
     }
@@ -155,50 +155,50 @@ impl Connection {
         Ok(read)
     }
 
-    /// The same, whether or not the runtime has heard of the bytes.
+    /// Reads without waiting, even if the runtime has not yet seen the socket become readable.
     pub(super) fn read_arrived(&self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.socket.read_arrived(into)?;
         self.metrics.bytes_received.inc_by(read as u64);
         Ok(read)
     }
 
-    /// The client was heard.
+    /// Records client activity, which restarts the idle timeout.
     pub(super) fn on_heard(&self, now_ms: u64) {
         self.heard_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// Says whether nothing is read of the client from now on. True when that is so or was: then the client counts as heard.
+    /// Sets whether reading is paused. Returns true if it is or was paused; the client then counts as active.
     pub(super) fn set_unread(&self, is_unread: bool) -> bool {
         self.unread.swap(is_unread, Ordering::Relaxed) || is_unread
     }
 
-    /// Whether nothing is read of the client, which may have sent anything.
+    /// Whether reading is paused, in which case the client's activity is unknown.
     pub(super) fn is_unread(&self) -> bool {
         self.unread.load(Ordering::Relaxed)
     }
 
-    /// From now on the client may be silent for so long; 0 is for ever.
+    /// Sets the idle timeout; 0 disables it.
     pub(super) fn set_silence_max(&self, milliseconds: u32) {
         self.silence_max_ms.store(milliseconds, Ordering::Relaxed);
     }
 
-    /// How long the client may be silent; 0 for ever.
+    /// The idle timeout; 0 if disabled.
     pub(super) fn silence_max_ms(&self) -> u32 {
         self.silence_max_ms.load(Ordering::Relaxed)
     }
 
-    /// When the present silence becomes longer than `silence_max_ms`.
+    /// The time at which the current idle period reaches `silence_max_ms`.
     pub(super) fn overdue_at_ms(&self, silence_max_ms: u32) -> u64 {
         self.heard_ms.load(Ordering::Relaxed) + u64::from(silence_max_ms)
     }
 
-    /// Tells the owner that time is up.
+    /// Signals the timeout to the owning task.
     pub(super) fn set_overdue(&self) {
         self.overdue.store(true, Ordering::Release);
         self.wake();
     }
 
-    /// The client was heard after all: true, and time is not up any more.
+    /// Clears the timeout and returns true if the client has been active after all.
     pub(super) fn forgive(&self, now_ms: u64) -> bool {
         let is_heard = now_ms < self.overdue_at_ms(self.silence_max_ms());
         if is_heard {
@@ -211,7 +211,7 @@ impl Connection {
         self.overdue.load(Ordering::Acquire)
     }
 
-    /// Tells the owner that somebody else has got its place among the handshakes.
+    /// Signals to the owning task that a newer connection has taken its handshake slot.
     pub(super) fn put_out(&self) {
         self.put_out.store(true, Ordering::Release);
         self.wake();
@@ -221,17 +221,17 @@ impl Connection {
         self.put_out.load(Ordering::Acquire)
     }
 
-    /// The client is in, and came like this. Only the first word counts.
+    /// Records how the admitted client connected. Only the first call has an effect.
     pub(super) fn set_arrival(&self, arrival: Arrival) {
         _ = self.arrival.set(arrival);
     }
 
-    /// The client says nothing when it is well, so the system is to find out whether it is still there.
+    /// Enables TCP keepalive, to detect the loss of a client that has no MQTT Keep Alive.
     pub(super) fn probe(&self) {
         self.socket.keep_alive();
     }
 
-    /// Ends the sending direction, so that the peer reads what was written and then the end.
+    /// Shuts down the write side, so that the peer reads all written bytes and then EOF.
     pub(super) fn finish(&self) {
         self.socket.finish();
     }

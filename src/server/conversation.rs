@@ -1,4 +1,5 @@
-//! What is said on one connection: frames out of the byte stream, the CONNECT first, then packets to the broker.
+//! Drives one connection: splits the byte stream into frames, handles the CONNECT, then passes packets to the
+//! broker.
 
 mod admitted;
 mod last_packets;
@@ -31,13 +32,13 @@ use crate::session::{Negotiated, Settings};
 const SCRATCH_BYTES: usize = 64 << 10;
 /// Reads of one connection before others get their turn.
 const READS_MAX: usize = 8;
-/// The largest first packet: nobody is known yet, so nobody gets more.
+/// Size limit for packets from a client that is not yet admitted.
 const CONNECT_BYTES_MAX: u32 = 64 << 10;
-/// How long a client may take to make room for what is said to it last, then again to read it; and how much it may
-/// still send.
+/// Limits on closing: the time allowed for writing the final packets and again for the client to read them,
+/// and the bytes the client may still send.
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES_MAX: usize = 1 << 20;
-/// How long a client waits at most to hear that the node is busy.
+/// Longest delay before a client is told that the node is busy.
 const TURNED_AWAY_MAX: Duration = Duration::from_secs(2);
 
 thread_local! {
@@ -47,16 +48,16 @@ thread_local! {
 /// Why a conversation is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// The peer closed or the network failed, or nothing is to be said.
+    /// The peer closed, the network failed, or the node has nothing to send before closing.
     Network,
-    /// This node closes, having said why where it could.
+    /// This node closes the connection, after sending the reason where possible.
     Ours,
-    /// The client has said DISCONNECT, and this node closes.
+    /// The client sent DISCONNECT, and this node closes the connection.
     Goodbye,
 }
 
 impl End {
-    /// For people.
+    /// The name used in logs.
     fn name(self) -> &'static str {
         match self {
             Self::Network => "connection_lost",
@@ -66,49 +67,50 @@ impl End {
     }
 }
 
-/// How far a connection has come.
+/// The state of a connection.
 pub(super) enum Stage {
-    /// The balancer's word is awaited, who the client is.
+    /// Waiting for the load balancer's PROXY header, which carries the client's address.
     AwaitingProxyHeader,
-    /// The CONNECT is awaited.
+    /// Waiting for the CONNECT.
     New,
-    /// Its password is to be checked. What the client has sent behind its CONNECT waits, and nothing is read.
+    /// Waiting for the password check. Reading is paused, and packets behind the CONNECT wait.
     Checking(Box<Negotiated>, Box<PasswordCheck>),
-    /// The client is proving who it is, AUTH by AUTH [MQTT5-4.12].
+    /// Enhanced authentication is in progress, through AUTH packets [MQTT5-4.12].
     Proving(Box<Candidate>),
-    /// Earlier connections of the client go first. What it sends on this one waits, and nothing is read.
+    /// Waiting for the client's earlier connections. Reading is paused, and packets on this connection wait.
     Following(Box<Negotiated>, Box<Earlier>),
-    /// Other nodes are asked for its session. What the client sends meanwhile waits, and nothing is read.
+    /// Claiming the session from other nodes. Reading is paused, and the client's packets wait.
     Claiming(Box<Negotiated>, Box<Claim>),
-    /// It has its session.
+    /// The client is attached to its session.
     Attached(Attached),
-    /// It came when too many did, and hears so later: its version has no way to say when to come again.
+    /// The connect rate was exceeded. The refusal is delayed because the client's MQTT version cannot carry a
+    /// retry hint.
     TurnedAway(Instant),
-    /// It is refused: there will be nothing more.
+    /// The client was refused. This state is final.
     Refused,
 }
 
-/// One connection and how far it has come. Dropping it tells the broker that the connection is gone.
+/// One connection and its state. Dropping it tells the broker that the connection is gone.
 pub(super) struct Conversation {
     shared: Arc<Shared>,
     /// The limits of the listener.
     settings: Arc<Settings>,
     connection: Arc<Connection>,
-    /// What it has until the client is in.
+    /// Handshake state, dropped once the client is admitted.
     entrance: Option<Box<Entrance>>,
     stage: Stage,
     version: ProtocolVersion,
-    /// The largest packet that the client takes, once its CONNECT has said so.
+    /// The client's Maximum Packet Size, once known from its CONNECT.
     client_packet_size_max: u32,
-    /// What was read and not handled: the beginning of a packet, or packets that have to wait.
+    /// Bytes read but not yet handled: an incomplete packet, or packets that have to wait.
     tail: Vec<u8>,
-    /// Whether that has packets which wait for nothing but a turn.
+    /// Whether `tail` holds complete packets that are ready for the task's next turn.
     has_backlog: bool,
-    /// What has arrived is handled to the end, whatever has to wait for room behind this node.
+    /// Handle all received packets, ignoring backpressure.
     takes_all: bool,
     /// Whether more was read behind the packet that is being handled.
     has_more: bool,
-    /// The client's rates, when it has a session and they are limited.
+    /// The client's rate limiter, once it has a session and if rates are limited.
     throttle: Option<Box<Throttle>>,
 }
 
@@ -136,19 +138,20 @@ impl Conversation {
         }
     }
 
-    /// Talks until either side ends it.
+    /// Runs the connection until either side ends it.
     ///
-    /// An idle connection has room for all that is kept over any `await` here and below. So what few of them ever wait
-    /// for is in boxes, as is this, which would be there twice.
+    /// Even an idle connection's future reserves space for everything held across any `await` here or in a
+    /// callee. Rarely awaited futures are therefore boxed, and so is `self`, which would otherwise be stored
+    /// twice.
     pub(super) fn run(self: Box<Self>) -> impl Future<Output = ()> + Send {
-        // An `async fn` would have room for this twice.
+        // An `async fn` would store `self` twice.
         let mut this = self;
         async move {
             let end = this.talk().await;
             this.tell_end(end);
             let is_closing = end != End::Network;
             if is_closing {
-                // When the time is up the rest is not written.
+                // On timeout the remaining bytes are not written.
                 _ = Box::pin(tokio::time::timeout(LINGER, this.part())).await;
             }
             let connection = Arc::clone(&this.connection);
@@ -178,7 +181,7 @@ impl Conversation {
                 if let Err(end) = Box::pin(self.follow()).await {
                     return end;
                 }
-                // Its password may have to be checked now, or it is behind another connection.
+                // The password may need checking now, or the connection may have to wait for another one.
                 continue;
             }
             if matches!(self.stage, Stage::Claiming(..))
@@ -211,7 +214,8 @@ impl Conversation {
                     Err(end) => return end,
                 }
             }
-            // What has come already is handled before more is read, and nothing is while the client must read.
+            // Handle the backlog before reading more. Neither happens until a client with too much pending
+            // output has read it.
             let is_working = self.has_backlog && is_reading;
             let wants = if is_working { Wants { bytes: false, turn: true, ..wants } } else { wants };
             let input = self.connection.next(wants).await;
@@ -232,7 +236,7 @@ impl Conversation {
                         return end;
                     }
                 }
-                // Nothing is said to it, so there is nothing to linger for.
+                // An evicted connection gets no reply, so there is no need to linger.
                 Input::Woken if self.entrance.is_some() && self.connection.is_put_out() => {
                     return End::Network;
                 }
@@ -247,8 +251,8 @@ impl Conversation {
         }
     }
 
-    /// Waits until a client that was held back may go on, and handles what it has sent then. Meanwhile it gets what is said
-    /// to it.
+    /// Waits until a throttled client may continue, then handles its backlog. Writes to the client continue
+    /// meanwhile.
     async fn wait_held(&mut self, until: Instant, wants: Wants) -> Result<(), End> {
         let is_reading = wants.bytes;
         let input = tokio::select! {
@@ -268,7 +272,7 @@ impl Conversation {
     /// The client's socket has room.
     fn on_writable(&self, is_reading: bool) {
         if !is_reading {
-            // What it says is not read, but it takes what is said to it.
+            // Reading is paused, but the client is consuming its output, which counts as activity.
             self.connection.on_heard(self.shared.ms(clock::now()));
         }
         if let Some(it) = self.attached() {
@@ -276,7 +280,7 @@ impl Conversation {
         }
     }
 
-    /// Waits until the client's socket has taken what was said last to it.
+    /// Waits until the final packets have been written to the client's socket.
     async fn part(&mut self) {
         let Some(it) = self.attached() else { return };
         while let Duty::Part { room } = it.client.duty(it.generation) {
@@ -287,7 +291,7 @@ impl Conversation {
         }
     }
 
-    /// Whether packets wait for something that is not theirs.
+    /// Whether packet handling is suspended until a step of the handshake completes.
     fn is_waiting(&self) -> bool {
         let is_waiting = matches!(
             self.stage,
@@ -310,7 +314,7 @@ impl Conversation {
         }
     }
 
-    /// Handles packets, then flushes everybody they have touched.
+    /// Handles packets, then flushes every client and link that they touched.
     fn in_burst<T>(
         &mut self,
         act: impl FnOnce(&mut Self, Instant, &mut Burst) -> Result<T, End>,
@@ -321,7 +325,7 @@ impl Conversation {
         result
     }
 
-    /// Writes to everybody whom a burst has touched, and to the client itself.
+    /// Flushes every client and link that the burst touched, and this client.
     fn flush(&self, burst: &mut Burst) {
         self.shared.broker.flush(burst);
         if let Some(it) = self.attached() {
@@ -329,7 +333,7 @@ impl Conversation {
         }
     }
 
-    /// Waits for the outcome, at most until the time for the CONNECT is up, and goes on with what is there.
+    /// Waits for the password check, at most until the connect timeout, then handles the buffered packets.
     async fn check_password(&mut self) -> Result<(), End> {
         let Stage::Checking(negotiated, check) = std::mem::replace(&mut self.stage, Stage::Refused) else {
             return Ok(());
@@ -346,7 +350,8 @@ impl Conversation {
                 checked = &mut checking => break checked,
                 () = self.connection.overdue() => return Err(self.on_overdue()),
                 () = self.connection.hung_up(), if !has_left => {
-                    // One that has said more is heard, though it has closed its side [MQTT5-3.1.4].
+                    // Packets sent behind the CONNECT are processed even if the client has closed its side
+                    // [MQTT5-3.1.4].
                     has_left = true;
                     if !self.has_said_more() {
                         debug!(%user, "client gone before its password was checked");
@@ -367,12 +372,12 @@ impl Conversation {
         })
     }
 
-    /// Until when nothing is taken from the client, because it sends more than it may.
+    /// The end of the current pause, if the client has exceeded its rate limit.
     fn held_until(&self) -> Option<Instant> {
         self.throttle.as_ref().and_then(|throttle| throttle.held_until())
     }
 
-    /// Takes nothing more from the client until its rate allows it.
+    /// Pauses the client's input until its rate limit allows more.
     fn hold(&mut self, now: Instant, limit: Limit) {
         if let Some(throttle) = &mut self.throttle {
             throttle.hold(now, limit);
@@ -381,7 +386,7 @@ impl Conversation {
         }
     }
 
-    /// Goes on with a client that was held back.
+    /// Resumes a throttled client.
     fn release(&mut self, now: Instant, burst: &mut Burst) -> Result<(), End> {
         self.end_hold(now);
         self.on_backlog(now, burst)
@@ -391,18 +396,18 @@ impl Conversation {
         let held = self.throttle.as_mut().filter(|throttle| throttle.held_until().is_some());
         if let Some(throttle) = held {
             self.shared.metrics.throttled_seconds.inc_by(throttle.release(now).as_secs_f64());
-            // It may have sent anything meanwhile: that time was not its silence.
+            // The client was not read during the pause, so that time does not count as idle.
             self.connection.on_heard(self.shared.ms(now));
         }
     }
 
-    /// Goes on with what was read before.
+    /// Handles the bytes buffered from earlier reads.
     fn on_backlog(&mut self, now: Instant, burst: &mut Burst) -> Result<(), End> {
         let bytes = std::mem::take(&mut self.tail);
         self.on_all_bytes(now, bytes, burst)
     }
 
-    /// Whether a PUBLISH waits for room behind this node, and the client with it.
+    /// Whether backpressure holds up this PUBLISH, and the client with it.
     fn must_wait(&self, now: Instant, publish: &Publish<'_>) -> bool {
         let it = self.attached().filter(|_| !self.takes_all);
         it.is_some_and(|it| {
@@ -419,9 +424,9 @@ impl Conversation {
         may
     }
 
-    /// Reads and handles what is there. Says whether the thread's other connections have their turn before anything is written:
-    /// what all have for the same clients goes out together. When much is to be written, another thread looks after the network
-    /// meanwhile.
+    /// Reads and handles the available bytes. The returned flag says whether to yield before flushing, so
+    /// that output from the thread's other connections to the same clients is batched. Yielding before a
+    /// large flush also lets another thread poll the network.
     fn read_burst(&mut self) -> (Box<Burst>, Result<(), End>, bool) {
         let (is_shared, mut burst) = (turns::begin(), Box::<Burst>::default());
         self.set_being_read(true);
@@ -459,21 +464,22 @@ impl Conversation {
         Ok(())
     }
 
-    /// Handles what was read, behind what is left of earlier reads.
+    /// Handles newly read bytes, appended to the remainder of earlier reads.
     fn on_read(&mut self, now: Instant, read: &[u8], burst: &mut Burst) -> Result<(), End> {
         if self.tail.is_empty() {
             let used = self.on_bytes(now, read, burst)?;
             self.tail.extend_from_slice(&read[used..]);
             return self.note_unfinished();
         }
-        // Grows with what has arrived, never with what was announced.
+        // The buffer grows with the bytes received, never with an announced length.
         let mut bytes = std::mem::take(&mut self.tail);
         bytes.extend_from_slice(read);
         self.on_all_bytes(now, bytes, burst)?;
         self.note_unfinished()
     }
 
-    /// A client that is not in yet keeps what it has sent only as long as there is room for that of all.
+    /// Charges the buffered bytes of a client that is not yet admitted to the shared budget. Refuses the
+    /// client if the budget is exceeded.
     fn note_unfinished(&mut self) -> Result<(), End> {
         let Some(entrance) = &mut self.entrance else { return Ok(()) };
         entrance.unfinished.set(self.tail.len()).map_err(|TooMuch| {
@@ -492,8 +498,8 @@ impl Conversation {
         Ok(())
     }
 
-    /// Handles complete packets, up to one that has to wait or is too many for this burst, and returns how many
-    /// bytes they took.
+    /// Handles complete packets until one has to wait or the burst is spent. Returns the number of bytes
+    /// consumed.
     fn on_bytes(&mut self, now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
         let mut used = 0;
         self.has_backlog = false;
@@ -513,8 +519,8 @@ impl Conversation {
                 Ok(Some(header)) if used + header.total_len <= bytes.len() && !burst.is_spent() => header,
                 Ok(header) => {
                     self.has_backlog = header.is_some_and(|header| used + header.total_len <= bytes.len());
-                    // Whole packets count, not bytes: a client that trickles is as good as silent, and one that
-                    // has not sent its CONNECT is not heard at all.
+                    // Only complete packets count as activity: trickling bytes does not restart the timeout,
+                    // and nothing does before the client is admitted.
                     if used > 0 && self.attached().is_some() {
                         self.connection.on_heard(self.shared.ms(now));
                     }
@@ -542,7 +548,8 @@ impl Conversation {
         }
     }
 
-    /// Learns from the balancer who the client is. Returns the bytes that took; 0 while they are not all there.
+    /// Parses the PROXY header for the client's address. Returns the header's length, or 0 while it is
+    /// incomplete.
     fn on_introduction(&mut self, bytes: &[u8]) -> Result<usize, End> {
         let introduction = proxied::parse(bytes).map_err(|NoHeader| {
             self.refuse_silently("proxy_header");
@@ -585,7 +592,7 @@ impl Conversation {
             }
             // [MQTT5-3.1.2-30]
             (Stage::Proving(_), _) => Err(self.refuse_connect(ReasonCode::ProtocolError, "")),
-            // No packet is handled in these.
+            // No packet is handled in these stages.
             (
                 Stage::AwaitingProxyHeader
                 | Stage::Checking(..)
@@ -613,7 +620,7 @@ impl Conversation {
         let admission =
             self.shared.broker.gatekeeper().admit(connect, &self.settings, rand::random(), address);
         let outcome = self.on_admission(now, admission, burst);
-        // From here on others see this client by the broker, or in the queue.
+        // From here on, other connections find this client through the broker or the connect queue.
         self.entrance.as_mut().map(|entrance| entrance.newcomer.take());
         outcome
     }
@@ -622,8 +629,8 @@ impl Conversation {
         self.entrance.as_ref().and_then(|entrance| entrance.busy)
     }
 
-    /// Nothing is done for a client that comes when too many do, but to say so. Before MQTT 5 there is no way to say
-    /// when it may come again, and it would come at once: so it is not answered at once.
+    /// Refuses a client because the connect rate is exceeded. Versions before MQTT 5 have no retry hint and
+    /// the client would reconnect at once, so their refusal is delayed.
     fn on_busy(&mut self, now: Instant, away: Duration) -> Result<(), End> {
         if self.version.has_properties() {
             return Err(self.refuse_connect(ReasonCode::ServerBusy, ""));
@@ -632,7 +639,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// Answers then, or not at all when the client has gone before.
+    /// Sends the refusal at `until`, unless the client disconnects first.
     async fn turn_away(&mut self, until: Instant) -> End {
         let connection = Arc::clone(&self.connection);
         tokio::select! {
@@ -656,7 +663,8 @@ impl Conversation {
             }
             Admission::Challenged(candidate, packet) => {
                 self.stage = Stage::Proving(candidate);
-                // Nothing else was written but such packets, each answered: a few bytes fit the socket.
+                // Only challenges were written so far and each was answered, so a few bytes fit in the socket
+                // buffer.
                 self.shared.metrics.packets_sent.inc();
                 let written = self.connection.try_write(&packet);
                 if !written.is_ok_and(|written| written == packet.len()) {
@@ -686,8 +694,8 @@ impl Drop for Conversation {
     }
 }
 
-/// Reads and forgets until the peer has closed, so that its unread packets do not reset the connection before
-/// it has read ours.
+/// Reads and discards until the peer closes, so that unread input does not reset the connection before the
+/// peer has read our last packets.
 async fn linger(connection: &Connection) {
     let drained = async {
         let mut bytes = 0;
@@ -702,6 +710,6 @@ async fn linger(connection: &Connection) {
             }
         }
     };
-    // When the time is up the connection is dropped all the same.
+    // On timeout the connection is dropped anyway.
     _ = tokio::time::timeout(LINGER, drained).await;
 }

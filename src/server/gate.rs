@@ -1,52 +1,52 @@
-//! How many newcomers a listener lets in per second. Sans-io: time is an argument.
+//! Limits the rate at which a listener admits new connections. Sans-io: time is an argument.
 //!
-//! When the clients of a node that has died come all at once, letting them in at the rate at which this node can do it
-//! is faster for all of them than doing a part of each, and leaves the node time for those that it has and for its
-//! peers. So a newcomer gets a turn: at once, as long as no more than a second's worth came in the last second; later,
-//! as long as that is soon; else it is told when to come again, each at a time of its own.
+//! When all clients of a failed node reconnect at once, admitting them at a sustainable rate is faster for
+//! all of them than interleaving their handshakes, and leaves time for existing clients and peers. A
+//! connection is admitted at once within a burst of one second's worth, or delayed if its turn comes soon.
+//! Otherwise it is refused with a retry delay, which is staggered across clients.
 
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-/// The longest that anybody is told to stay away.
+/// Longest retry delay, before jitter.
 const AWAY_MAX: Duration = Duration::from_secs(30);
 
-/// What becomes of a newcomer.
+/// The decision for a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// It comes in.
+    /// Admit now.
     Now,
-    /// It comes in then, and nothing is done for it before.
+    /// Admit at this time, and do no work for the connection until then.
     At(Instant),
-    /// It is refused, and has a good chance after this time.
+    /// Refuse; a retry after this delay is likely to succeed.
     Busy(Duration),
 }
 
-/// The turns of one listener.
+/// The connect rate limiter of one listener.
 #[derive(Debug)]
 pub(super) struct Gate {
-    /// Between two newcomers.
+    /// Time between two admissions.
     interval: Duration,
-    /// How long a newcomer waits for its turn at most.
+    /// Longest delay before a connection is refused instead.
     wait_max: Duration,
-    /// When the turns that were given are used up, if they were used one by one.
+    /// The time at which all granted turns would be used up, at one per interval.
     used_until: Option<Instant>,
-    /// The same for those that were sent away, behind the others.
+    /// The corresponding time for refused clients, whose retries are scheduled after the granted turns.
     away_until: Option<Instant>,
 }
 
 impl Gate {
-    /// `rate` newcomers per second.
+    /// Admits `rate` connections per second.
     pub(super) fn new(rate: NonZeroU32, wait_max: Duration) -> Self {
         let interval = Duration::from_secs(1) / rate.get();
         Self { interval, wait_max, used_until: None, away_until: None }
     }
 
-    /// Somebody comes. `chance` is a random number; it spreads those that are sent away.
+    /// Decides on a new connection. `chance` is a random number that adds jitter to the retry delay.
     pub(super) fn arrive(&mut self, now: Instant, chance: u32) -> Turn {
         const BURST: Duration = Duration::from_secs(1);
         let used_until = self.used_until.map_or(now, |at| at.max(now)) + self.interval;
-        // After a pause a second's worth comes in at once.
+        // After an idle period, a burst of one second's worth is admitted at once.
         let wait = used_until.saturating_duration_since(now).saturating_sub(BURST);
         if wait <= self.wait_max {
             self.used_until = Some(used_until);
@@ -58,7 +58,7 @@ impl Gate {
         if away < AWAY_MAX {
             self.away_until = Some(away_until);
         }
-        // Up to half as long again: clients may have counted from the same moment.
+        // Add up to 50% jitter, since clients may have started their timers at the same moment.
         Turn::Busy(away + away.mul_f64(f64::from(chance) / f64::from(u32::MAX) / 2.0))
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_s_worth_comes_in_at_once_then_each_in_its_turn_then_nobody() {
+    fn connect_rate_admits_a_burst_then_delays_then_refuses() {
         let start = clock::now();
         let ms = Duration::from_millis;
         let mut gate = gate(10, 300);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_to_stay_away_for_ever() {
+    fn retry_delay_is_bounded() {
         let (start, mut gate) = (clock::now(), gate(1, 0));
         for _ in 0..1_000 {
             if let Turn::Busy(away) = gate.arrive(start, u32::MAX) {
@@ -104,9 +104,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whoever comes whenever: over any stretch of time no more come in than the rate and one second's worth.
+        /// For any arrival pattern and any interval, admissions do not exceed the rate plus one second's
+        /// worth.
         #[test]
-        fn no_more_come_in_than_the_rate_and_one_burst(
+        fn admissions_never_exceed_the_connect_rate_plus_one_burst(
             rate in 1..2_000_u32,
             wait_ms in 0..3_000_u64,
             pauses in prop::collection::vec(0..5_000_000_u64, 1..400),

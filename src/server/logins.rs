@@ -1,47 +1,48 @@
-//! Whose password is checked next. Sans-io.
+//! Schedules password checks. Sans-io.
 //!
-//! A check keeps a thread busy for milliseconds, so whoever sends wrong passwords could keep all others waiting. Checks are shared out by
-//! source. Who has logged in from there before goes first; who has failed waits for all others, and for those who have failed less often.
+//! A check occupies a thread for milliseconds, so a flood of wrong passwords could starve other clients.
+//! Sources are served round-robin. Users that have logged in from the same source before go first. Those with
+//! failed attempts go last, fewest failures first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::net::places::Source;
 
-/// Presenters that are remembered, of those who failed and of those who did not.
+/// Most presenters remembered, for successes and failures each.
 const KNOWN_MAX: usize = 10_000;
-/// After so many checks of those who go first there is one of the others.
+/// Consecutive priority checks after which one ordinary check runs.
 const FIRST_MAX: u32 = 4;
 
-/// Who presents a password: from where, and the hash of the name that it is for.
+/// The origin of a login attempt: its source and the hash of its user name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Presenter {
     pub(super) source: Source,
     pub(super) user: u64,
 }
 
-/// All places are taken, and nobody has more of them than this source.
+/// The queue is full, and no other source holds more of it than this one would.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Full;
 
-/// Checks that wait.
+/// The queue of pending password checks.
 #[derive(Debug)]
 pub(super) struct Logins<T> {
     places: usize,
-    /// Of presenters that have logged in before.
+    /// Checks for presenters that have logged in before.
     first: Line<T>,
     others: Line<T>,
-    /// Of those that have failed, by how often.
+    /// Checks for presenters that have failed, ordered by failure count.
     last: BTreeMap<(u32, u64), (Presenter, T)>,
     next_number: u64,
-    /// How many of those who go first were taken one after the other.
+    /// Number of consecutive priority checks.
     in_a_row: u32,
     proven: BTreeSet<Presenter>,
-    /// How often each has failed since it last did not.
+    /// Failures of each presenter since its last success.
     failures: BTreeMap<Presenter, u32>,
 }
 
-/// Waits in which each source gets its turn.
+/// A queue that serves sources round-robin.
 #[derive(Debug)]
 struct Line<T> {
     by_source: BTreeMap<Source, VecDeque<(Presenter, T)>>,
@@ -68,7 +69,7 @@ impl<T> Line<T> {
         self.take_from(source, VecDeque::pop_front)
     }
 
-    /// The newest of the source with the most of them, if these are more than `more_than`.
+    /// Removes the newest entry of the source with the most entries, if it has more than `more_than`.
     fn pop_of_heaviest(&mut self, more_than: usize) -> Option<(Presenter, T)> {
         let heaviest = self.by_source.iter().max_by_key(|(_, waiting)| waiting.len());
         let source = *heaviest.filter(|(_, waiting)| more_than < waiting.len())?.0;
@@ -95,7 +96,7 @@ impl<T> Line<T> {
 }
 
 impl<T> Logins<T> {
-    /// At most `places` wait.
+    /// Creates a queue for at most `places` checks.
     pub(super) fn new(places: usize) -> Self {
         Self {
             places,
@@ -109,7 +110,7 @@ impl<T> Logins<T> {
         }
     }
 
-    /// Somebody waits for a check from now on. Returns who has lost the place for it, if there was none.
+    /// Enqueues a check. Returns the entry evicted to make room, if the queue was full.
     pub(super) fn join(&mut self, presenter: Presenter, who: T) -> Result<Option<T>, Full> {
         let waiting = self.first.len + self.others.len + self.last.len();
         let displaced = if self.places <= waiting {
@@ -136,7 +137,7 @@ impl<T> Logins<T> {
         }
     }
 
-    /// Who is next.
+    /// Dequeues the next check to run.
     pub(super) fn next(&mut self) -> Option<(Presenter, T)> {
         loop {
             let is_turn_of_others = FIRST_MAX <= self.in_a_row;
@@ -146,7 +147,7 @@ impl<T> Logins<T> {
             else {
                 return self.last.pop_first().map(|(_, it)| it);
             };
-            // It may have failed since it came.
+            // The presenter may have failed a check since this one was enqueued.
             if !self.failures.contains_key(&presenter) {
                 return Some((presenter, who));
             }
@@ -154,7 +155,7 @@ impl<T> Logins<T> {
         }
     }
 
-    /// A check has ended.
+    /// Records the outcome of a check.
     pub(super) fn on_checked(&mut self, presenter: Presenter, is_proven: bool) {
         if is_proven {
             self.failures.remove(&presenter);
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn each_source_has_its_turn() {
+    fn password_checks_serve_sources_round_robin() {
         let mut logins = Logins::new(10);
         for (host, who) in [(1, "a"), (1, "b"), (1, "c"), (2, "x"), (3, "y")] {
             assert_eq!(logins.join(at(host, 1), who), Ok(None));
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn who_fails_goes_behind_all_who_have_failed_less_often() {
+    fn failed_logins_are_ordered_by_failure_count() {
         let mut logins = Logins::new(10);
         for who in ["first", "second"] {
             logins.join(at(1, 1), who).unwrap();
@@ -209,7 +210,7 @@ mod tests {
             logins.join(at(1, user), who).unwrap();
         }
         assert_eq!(names(&mut logins), ["never", "once", "twice"]);
-        // A success ends it.
+        // A success clears the failure count.
         logins.on_checked(at(1, 1), true);
         logins.join(at(1, 3), "once").unwrap();
         logins.join(at(1, 1), "known").unwrap();
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_here_goes_first_and_leaves_some_turns_to_others() {
+    fn known_users_have_priority_without_starving_others() {
         let mut logins = Logins::new(100);
         logins.on_checked(at(1, 1), true);
         logins.join(at(1, 2), "new").unwrap();
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_makes_room_for_others() {
+    fn full_queue_evicts_from_the_heaviest_source() {
         let mut logins = Logins::new(3);
         for who in ["a", "b", "c"] {
             logins.join(at(1, 1), who).unwrap();
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_are_remembered() {
+    fn login_history_is_bounded() {
         let mut logins = Logins::<()>::new(1);
         for user in 0..2 * KNOWN_MAX as u64 + 2 {
             logins.on_checked(at(1, user), user % 2 == 0);

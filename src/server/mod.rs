@@ -54,9 +54,9 @@ use wheel::{TICK, Wheel};
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {bind}: {error}")]
 pub struct BindError {
-    /// The address of the configuration.
+    /// The configured address.
     pub bind: SocketAddr,
-    /// What the system said.
+    /// The operating system's error.
     #[source]
     pub error: io::Error,
 }
@@ -67,25 +67,26 @@ pub struct Server {
     session: Arc<session::Settings>,
 }
 
-/// What all connections share.
+/// State shared by all connections.
 pub struct Shared {
     broker: Arc<Broker>,
     metrics: Arc<Metrics>,
     tasks: Tasks,
     password_checks: Arc<PasswordChecks>,
-    /// Bytes of CONNECTs that are not whole, or not handled.
+    /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
     connect_queue: Arc<ConnectQueue>,
     newcomers: Arc<Newcomers>,
     started: Instant,
-    /// Connections whose silence is watched.
+    /// Timer wheel for connect and Keep Alive timeouts.
     silent: Mutex<Wheel<Watch>>,
     /// Connections of all listeners, and how many the system allows.
     open: Arc<AtomicUsize>,
     open_max: usize,
 }
 
-/// A connection to look at later. It is void once another limit is in force: then another watch follows it.
+/// A scheduled timeout check. Ignored if the connection's timeout has changed since, because a newer entry
+/// then exists.
 struct Watch {
     connection: Weak<Connection>,
     silence_max_ms: u32,
@@ -101,7 +102,8 @@ impl Server {
         let mut listeners = Vec::with_capacity(settings.listeners.len());
         for listener in settings.listeners {
             let bind = listener.bind;
-            // Whoever names both has each for its own addresses.
+            // If both the IPv4 and the IPv6 wildcard are configured on a port, each serves only its own
+            // address family.
             let is_split = bind.ip().is_unspecified()
                 && binds
                     .iter()
@@ -136,7 +138,7 @@ impl Server {
 }
 
 impl Shared {
-    /// Begins to watch connections for their silence, until `tasks` are asked to stop.
+    /// Starts the task that enforces idle timeouts, which runs until `tasks` are asked to stop.
     #[must_use]
     pub fn start(broker: Arc<Broker>, metrics: Arc<Metrics>, tasks: &Tasks) -> Arc<Self> {
         let shared = Arc::new(Self {
@@ -161,7 +163,7 @@ impl Shared {
         now.saturating_duration_since(self.started).as_millis() as u64
     }
 
-    /// Looks at the connection again when its present silence would be too long.
+    /// Schedules a check for the time when the connection's idle timeout would expire.
     fn watch(&self, connection: &Arc<Connection>) {
         let silence_max_ms = connection.silence_max_ms();
         if silence_max_ms != 0 {
@@ -192,28 +194,27 @@ async fn listen(socket: TcpListener, acceptor: Acceptor, closing: CancellationTo
             Ok((stream, address)) => {
                 backoff.reset();
                 acceptor.shared.metrics.sockets.inc();
-                // Our writes are gathered already; waiting for more would only delay them. Fails when the
+                // Writes are already batched, so Nagle's algorithm would only delay them. This fails if the
                 // connection was reset before it was accepted.
                 if stream.set_nodelay(true).is_ok() {
                     acceptor.accept(Box::new(stream), address);
                 }
             }
             Err(error) => {
-                // Out of descriptors or memory: those that are connected go on, new ones wait.
+                // Out of descriptors or memory: existing connections continue, new ones wait.
                 warn!(%error, "cannot accept a connection");
                 acceptor.shared.count_refused("accept_error");
                 tokio::time::sleep(backoff.next_pause()).await;
             }
         }
     }
-    // Nobody finds the port any more, while those who came through it go on.
+    // Close the port; established connections continue.
     drop(socket);
     info!(bind = %acceptor.settings.bind, "not listening any more");
     stopping.cancelled().await;
 }
 
-/// Where the connections of one listener come in, with the listener's limits and how much of them is taken. Whatever
-/// carries their bytes comes through here.
+/// Admits the connections of one listener, on any transport, and enforces the listener's limits.
 #[derive(Clone)]
 pub struct Acceptor {
     shared: Arc<Shared>,
@@ -222,12 +223,13 @@ pub struct Acceptor {
     /// Connections that are open.
     open: Arc<AtomicUsize>,
     handshakes: Arc<Places<Weak<Connection>>>,
-    /// `None` where any number may come in.
+    /// `None` if the connect rate is unlimited.
     gate: Option<Arc<Mutex<Gate>>>,
 }
 
 impl Acceptor {
-    /// Nobody has come in yet. `session` are the limits of sessions if the listener has none of its own.
+    /// Creates an acceptor with no connections. `session` holds the session limits to use if the listener has
+    /// none of its own.
     #[must_use]
     pub fn new(shared: Arc<Shared>, mut settings: Listener, session: &Arc<session::Settings>) -> Self {
         let session = settings.session.take().map_or_else(|| Arc::clone(session), Arc::new);
@@ -237,8 +239,8 @@ impl Acceptor {
         Self { shared, settings: Arc::new(settings), session, open: Arc::default(), handshakes, gate }
     }
 
-    /// Begins the conversation with a new client, as a task, when it is its turn, or closes the connection when there
-    /// are too many or `address` is none that may connect here.
+    /// Spawns the task for a new connection as soon as the connect rate allows. Closes the connection if a
+    /// limit is reached or `address` may not connect to this listener.
     pub fn accept(&self, socket: Box<dyn Socket>, address: SocketAddr) {
         let Self { shared, settings, gate, .. } = self;
         let is_behind_proxy = !settings.proxies.is_empty();
@@ -264,13 +266,13 @@ impl Acceptor {
         }
     }
 
-    /// It is the client's turn, or it is to be told after what time it may come again.
+    /// Starts the handshake. If `busy` is set, the client will be refused with that retry delay.
     fn enter(&self, socket: Box<dyn Socket>, address: SocketAddr, came: Instant, busy: Option<Duration>) {
         let Self { shared, settings, session, open, handshakes, .. } = self;
         let is_behind_proxy = !settings.proxies.is_empty();
         let now = clock::now();
         let silence_max = u32::try_from(settings.connect_timeout.as_millis()).unwrap_or(u32::MAX);
-        // With all connections taken, too, a silent one is worth less than one that may have something to say.
+        // At the connection limit, too, a new connection may evict a silent handshake.
         let is_full = settings.connections_max <= open.load(Ordering::Relaxed)
             || shared.open_max <= shared.open.load(Ordering::Relaxed);
         let places = [open, &shared.open].map(Place::take);
@@ -284,7 +286,7 @@ impl Acceptor {
         };
         if let Some(displaced) = displaced {
             shared.count_refused("handshake_put_out");
-            // Else it is about to leave by itself.
+            // If the upgrade fails, the connection is already closing.
             if let Some(connection) = displaced.upgrade() {
                 connection.put_out();
             }
@@ -313,7 +315,7 @@ impl Acceptor {
     }
 }
 
-/// One of so many places for connections.
+/// A slot in a connection count, released on drop.
 struct Place(Arc<AtomicUsize>);
 
 impl Place {
@@ -329,7 +331,7 @@ impl Drop for Place {
     }
 }
 
-/// Closes connections that were silent for too long; when the node stops, those that have no client yet.
+/// Closes connections whose idle timeout has expired and, at shutdown, those still in the handshake.
 async fn watch_silence(shared: Arc<Shared>) {
     let stopping = shared.tasks.stopping().clone();
     loop {

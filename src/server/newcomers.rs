@@ -1,7 +1,8 @@
-//! Connections whose CONNECT has not been handled, in the order in which they came.
+//! Connections whose CONNECT has not been handled, in accept order.
 //!
-//! Whoever comes back at once may be read before its older connection is: the runtime begins with the newest. So a CONNECT waits as
-//! long as an older connection has one of the same client to be read.
+//! When a client reconnects immediately, its new connection may be read before the old one, because the
+//! runtime polls the newest task first. A CONNECT therefore waits while an older connection has an unread
+//! CONNECT from the same client.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,12 +13,12 @@ use parking_lot::Mutex;
 use super::connection::Connection;
 use crate::codec::{self, Packet, ProtocolVersion};
 
-/// So many older connections are looked at, those that came last. Each of them does the same.
+/// Number of immediately preceding connections to check. Each of them checks its own predecessors.
 const OLDER_MAX: usize = 16;
-/// Bytes of a CONNECT that are looked at before it is read. Of a longer one it is not known whose it is.
+/// Bytes to peek from an unread CONNECT. The client of a longer CONNECT stays unknown.
 const LOOK_BYTES: usize = 256;
 
-/// Those of all listeners.
+/// The new connections of all listeners.
 #[derive(Default)]
 pub(super) struct Newcomers(Mutex<Entries>);
 
@@ -33,16 +34,16 @@ struct Entry {
     known: Arc<Known>,
 }
 
-/// The part of an entry that does not need the lock of all.
+/// The part of an entry that is accessed without the table's lock.
 #[derive(Default)]
 struct Known {
-    /// The Client Identifier, since the CONNECT was read or looked at.
+    /// The Client Identifier, once the CONNECT has been read or peeked.
     client: OnceLock<Box<str>>,
-    /// Its owner reads, and has not said yet what it has read.
+    /// The owning task is reading and has not yet recorded the Client Identifier.
     is_being_read: AtomicBool,
 }
 
-/// The entry of one connection. It goes when this is dropped.
+/// A handle to one connection's entry, which is removed on drop.
 pub(super) struct Newcomer {
     newcomers: Arc<Newcomers>,
     number: u64,
@@ -50,7 +51,7 @@ pub(super) struct Newcomer {
 }
 
 impl Newcomers {
-    /// To be called for one connection after the other, as they are accepted.
+    /// Registers a connection. Must be called in accept order.
     pub(super) fn add(self: &Arc<Self>, connection: &Arc<Connection>) -> Newcomer {
         let mut entries = self.0.lock();
         let number = entries.next_number;
@@ -63,12 +64,13 @@ impl Newcomers {
 }
 
 impl Newcomer {
-    /// To be said before the CONNECT is read, and when that is not whole.
+    /// Must be set before the CONNECT is read, and cleared if the CONNECT is incomplete.
     pub(super) fn set_being_read(&self, is_being_read: bool) {
         self.known.is_being_read.store(is_being_read, Ordering::SeqCst);
     }
 
-    /// Whether an older connection has a CONNECT of this client that was not handled. This one's was read.
+    /// Whether an older connection has an unhandled CONNECT from this client. Called after this connection's
+    /// CONNECT was read.
     pub(super) fn is_behind(&self, client: &str) -> bool {
         self.known.client.get_or_init(|| client.into());
         if client.is_empty() {
@@ -101,17 +103,18 @@ impl Entry {
         let Some(connection) = self.connection.upgrade() else { return false };
         let mut bytes = [0; LOOK_BYTES];
         let arrived = connection.look_at_bytes(&mut bytes);
-        // In this order: else its owner could read it in between unnoticed.
+        // Load the flag after peeking; otherwise the owning task could consume the bytes unnoticed in
+        // between.
         let is_being_read = self.known.is_being_read.load(Ordering::SeqCst);
         let seen = client_of(&bytes[..arrived]);
-        // Others need not look again.
+        // Cache the identifier so that other connections need not peek again.
         let other =
             self.known.client.get().or_else(|| seen.map(|it| self.known.client.get_or_init(|| it.into())));
         other.map_or(is_being_read || 0 < arrived, |other| **other == *client)
     }
 }
 
-/// The client whose CONNECT this is, if it is one and whole.
+/// The Client Identifier, if the bytes begin with a complete CONNECT.
 fn client_of(bytes: &[u8]) -> Option<&str> {
     let header = codec::peek(bytes, u32::MAX).ok().flatten()?;
     let frame = bytes.get(..header.total_len)?;
@@ -127,7 +130,7 @@ mod tests {
     use crate::codec::Connect;
 
     #[test]
-    fn a_connect_says_whose_it_is_before_it_is_read() {
+    fn client_identifier_is_peeked_from_an_unread_connect() {
         for version in [ProtocolVersion::V31, ProtocolVersion::V311, ProtocolVersion::V5] {
             let mut bytes = Vec::new();
             Connect::new(version, "a").encode(version, &mut bytes).unwrap();

@@ -1,5 +1,6 @@
-//! Password checks are slow on purpose. They run beside the threads that serve clients, a few at once, and
-//! only so many wait: a flood of CONNECTs neither stops the node nor fills its memory. [`Logins`] says whose turn it is.
+//! Runs password checks, which are deliberately slow, off the threads that serve clients. Concurrency and
+//! queue length are bounded, so a flood of CONNECTs neither stalls the node nor exhausts its memory.
+//! [`Logins`] decides the order.
 
 use std::hash::BuildHasher as _;
 use std::sync::{Arc, Weak};
@@ -16,12 +17,12 @@ use crate::codec::ReasonCode;
 use crate::net::places::Source;
 use crate::tasks::Tasks;
 
-/// Clients that wait for their check; more are told that the server is busy.
+/// Most clients waiting for a check; further ones are refused with Server Busy.
 const WAITING_MAX: usize = 1_024;
 
 type Check = Box<dyn FnOnce() -> Option<UserName> + Send>;
 
-/// The node's checks.
+/// The node's pool for password checks.
 pub(super) struct PasswordChecks {
     this: Weak<Self>,
     tasks: Tasks,
@@ -32,7 +33,7 @@ pub(super) struct PasswordChecks {
 struct State {
     logins: Logins<Waiting>,
     backoff: LoginBackoff,
-    /// Threads that may be kept busy, and those that are not.
+    /// Number of idle threads available for checks.
     free: usize,
 }
 
@@ -43,22 +44,26 @@ struct Waiting {
 }
 
 impl PasswordChecks {
-    /// Half of the machine's threads check, one at least, so that the other half serves those who are in.
+    /// Uses half of the machine's threads, and at least one, leaving the rest for connected clients.
     pub(super) fn new(tasks: Tasks) -> Arc<Self> {
         let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() / 2).max(1);
         Self::with_bounds(tasks, threads, WAITING_MAX)
     }
 
     fn with_bounds(tasks: Tasks, threads: usize, places: usize) -> Arc<Self> {
-        let state = Mutex::new(State { logins: Logins::new(places), backoff: LoginBackoff::default(), free: threads });
+        let state = Mutex::new(State {
+            logins: Logins::new(places),
+            backoff: LoginBackoff::default(),
+            free: threads,
+        });
         Arc::new_cyclic(|this| Self { this: Weak::clone(this), tasks, hasher: RandomState::default(), state })
     }
 
-    /// The outcome of a check of somebody who comes from there and says to be `user`. Dropping the future gives up the place; a check
-    /// that has begun goes on to its end.
+    /// Queues a check for `user` from `source` and returns its outcome. Dropping the future cancels a queued
+    /// check; one that has started runs to completion.
     ///
     /// # Errors
-    /// Too many wait already, or the node is stopping.
+    /// The queue is full, or the node is stopping.
     pub(super) async fn run(
         &self,
         source: Source,
@@ -68,7 +73,7 @@ impl PasswordChecks {
         let presenter = Presenter { source, user: self.hasher.hash_one(user) };
         let (tell, told) = oneshot::channel();
         let waiting = Waiting { check: Box::new(check), tell };
-        // Whoever is displaced hears that when this is dropped.
+        // Dropping an evicted entry notifies its waiter.
         let displaced = self.state.lock().logins.join(presenter, waiting);
         drop(displaced.map_err(|Full| ReasonCode::ServerBusy)?);
         self.go_on();
@@ -80,7 +85,7 @@ impl PasswordChecks {
         self.state.lock().backoff.on_failure(now, source)
     }
 
-    /// Begins as many checks as there are threads.
+    /// Starts queued checks while threads are free.
     fn go_on(&self) {
         let Some(this) = self.this.upgrade() else { return };
         let mut state = self.state.lock();
@@ -121,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn threads_and_places_are_bounded_and_come_back() {
+    async fn password_check_threads_and_queue_are_bounded_and_released() {
         let checks = PasswordChecks::with_bounds(Tasks::new(), 1, 1);
         let (release, held) = sync_channel::<()>(1);
         let first = checks.run(source(1), "first", move || {
@@ -130,7 +135,7 @@ mod tests {
         });
         let second = checks.run(source(1), "second", || user("second"));
         tokio::pin!(first, second);
-        // Polled once: the first has the thread, the second waits for it, and there is no third place.
+        // After one poll the first check runs, the second is queued, and the queue has no room for a third.
         for _ in 0..2 {
             tokio::select! {
                 biased;
@@ -148,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_check_that_panics_or_is_given_up_leaves_its_place() {
+    async fn panicked_or_cancelled_password_check_frees_its_slot() {
         let checks = PasswordChecks::with_bounds(Tasks::new(), 1, 1);
         let broken = checks.run(source(1), "broken", || panic!("on purpose")).await;
         assert_eq!(broken, Err(ReasonCode::ServerUnavailable));
@@ -159,7 +164,7 @@ mod tests {
         });
         tokio::pin!(begun);
         for _ in 0..2 {
-            // Each gives up its place at once, and none of these is checked.
+            // Each of these is cancelled at once and never runs.
             let given_up = checks.run(source(1), "given up", || panic!("nobody waits for it"));
             tokio::select! {
                 biased;

@@ -1,25 +1,25 @@
-//! The PROXY protocol, versions 1 and 2: a load balancer says in front of the first packet whose connection this is.
-//! <https://www.haproxy.org/download/2.8/doc/proxy-protocol.txt>
+//! The PROXY protocol, versions 1 and 2: a load balancer sends the client's address ahead of the first
+//! packet. <https://www.haproxy.org/download/2.8/doc/proxy-protocol.txt>
 
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use proxy_header::{Error, ParseConfig, ProxyHeader};
 
-/// The longest header that is taken: addresses, and more of what a balancer may tell than any does.
+/// Longest accepted header: the addresses, plus more TLV data than any load balancer sends.
 const HEADER_BYTES_MAX: usize = 4 << 10;
-/// Of version 2, up to its length field.
+/// Length of a version 2 header up to and including its length field.
 const FIXED_BYTES: usize = 16;
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 
-/// What came is no header, or too long a one.
+/// The bytes are not a PROXY header, or the header is too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NoHeader;
 
 /// A header at the beginning of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Introduction {
-    /// The client behind the balancer; `None` when the balancer speaks for itself, as in a health check.
+    /// The client behind the load balancer; `None` for the balancer's own connections, such as health checks.
     pub(super) client: Option<SocketAddr>,
     /// Bytes of the header.
     pub(super) len: usize,
@@ -34,7 +34,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<Introduction>, NoHeader> {
             return Err(NoHeader);
         }
     }
-    // What cannot become a header any longer is refused now, not when more has come.
+    // Reject an invalid prefix now, without waiting for more bytes.
     let may_begin_with = |start: &[u8]| bytes.starts_with(start) || start.starts_with(bytes);
     if !may_begin_with(SIGNATURE) && !may_begin_with(b"PROXY ") {
         return Err(NoHeader);
@@ -48,7 +48,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<Introduction>, NoHeader> {
     }
 }
 
-/// Whether `address` is in one of the networks; an IPv4 address is one, however the system writes it.
+/// Whether `address` is in one of the networks. An IPv4-mapped IPv6 address counts as IPv4.
 pub(super) fn is_in(networks: &[IpNet], address: IpAddr) -> bool {
     let address = address.to_canonical();
     networks.iter().any(|network| network.contains(&address))
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_name_the_client() {
+    fn proxy_header_v1_and_v2_carry_the_client_address() {
         for is_second_version in [false, true] {
             for (client, node) in
                 [("203.0.113.7:51000", "10.0.0.1:1883"), ("[2001:db8::7]:51000", "[2001:db8::1]:1883")]
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_awaited_until_its_last_byte() {
+    fn partial_proxy_header_waits_for_more_bytes() {
         for is_second_version in [false, true] {
             let bytes = header_of("203.0.113.7:51000", "10.0.0.1:1883", is_second_version);
             for len in 0..bytes.len() {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_balancer_may_speak_for_itself() {
+    fn proxy_header_local_or_unknown_has_no_client_address() {
         let local = *b"\r\n\r\n\0\r\nQUIT\n\x20\x00\x00\x00";
         assert_eq!(parse(&local), Ok(Some(Introduction { client: None, len: 16 })));
         let unknown = b"PROXY UNKNOWN\r\n";
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_header_is_refused_at_once() {
+    fn invalid_proxy_header_is_refused_at_once() {
         let long = [b"PROXY TCP4 ".as_slice(), &[b'1'; 200]].concat();
         let announces_much = *b"\r\n\r\n\0\r\nQUIT\n\x21\x11\xff\xff";
         let wrong_version = *b"\r\n\r\n\0\r\nQUIT\n\x31\x11\x00\x0c";
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_in_its_network_however_it_is_written() {
+    fn network_match_accepts_ipv4_mapped_addresses() {
         let networks = ["10.0.0.0/8", "2001:db8::/32"].map(|text| text.parse().expect("a network"));
         let check = |text: &str, wanted| {
             let address = text.parse().expect("an address");
@@ -146,7 +146,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_do_harm(bytes in proptest::collection::vec(any::<u8>(), 0..300), start in 0..4_usize) {
+        fn proxy_header_parser_survives_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300), start in 0..4_usize) {
             let starts: [&[u8]; 4] = [b"", b"PROXY TCP4 ", SIGNATURE, b"\r\n\r\n\0\r\nQUIT\n\x21"];
             let bytes = [starts[start], &bytes].concat();
             if let Ok(Some(introduction)) = parse(&bytes) {

@@ -1,4 +1,4 @@
-//! Where clients may connect.
+//! Listener settings.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -20,21 +20,21 @@ pub struct Settings {
 pub struct Listener {
     /// Address and port; port 0 takes a free one.
     pub bind: SocketAddr,
-    /// Connections at the same time; more are closed at once.
+    /// Most concurrent connections. At the limit a new one evicts a silent handshake, or is closed at once.
     pub connections_max: usize,
-    /// Connections whose CONNECT is not accepted yet, at the same time; beyond it the one that has been silent for
-    /// longest goes, and without any that has been so for a second, the new one.
+    /// Most concurrent connections whose CONNECT is not yet accepted. At the limit, the one that has been
+    /// silent longest is evicted; if none has been silent for a second, the new one is refused.
     pub handshakes_max: usize,
-    /// Connections that come in per second; beyond it they wait for their turn, then they are refused. `None`: any number.
+    /// Most new connections per second; further ones are delayed, then refused. `None` means unlimited.
     pub connect_rate_max: Option<NonZeroU32>,
-    /// How long a new connection waits for its turn at most.
+    /// Longest delay that the connect rate limit imposes on a new connection.
     pub connect_wait_max: Duration,
-    /// How long a new connection may take to send its CONNECT.
+    /// Time allowed for a new connection to send its CONNECT.
     pub connect_timeout: Duration,
     /// Networks of the load balancers that connections come from, each with a header of the PROXY protocol in front;
     /// connections from elsewhere are closed. Empty: clients connect directly, and no header is expected.
     pub proxies: Vec<IpNet>,
-    /// Limits of the sessions whose clients come through it; `None` for those that all listeners share.
+    /// Session limits for this listener's clients; `None` uses the node-wide limits.
     pub session: Option<session::Settings>,
 }
 
@@ -45,8 +45,8 @@ impl Listener {
         Self {
             bind,
             connections_max: 100_000,
-            // At 35 us of a processor for a CONNECT no two cores take more in the second that each may last; silent
-            // ones are 50 MB at the most.
+            // At 35 us of CPU per CONNECT, two cores accept no more in the second that each handshake is
+            // granted. Silent handshakes use at most 50 MB.
             handshakes_max: 10_000,
             connect_rate_max: NonZeroU32::new(5_000),
             connect_wait_max: Duration::from_secs(2),

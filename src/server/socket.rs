@@ -1,5 +1,4 @@
-//! What a conversation needs of the stream under it: bytes in and out without waiting, and to be told when
-//! there are more or there is room.
+//! The transport interface of a connection: non-blocking reads and writes, and readiness notification.
 
 use std::io::{self, IoSlice, Read as _};
 use std::mem::MaybeUninit;
@@ -13,16 +12,16 @@ use tokio::io::Interest;
 
 use crate::net::TcpStream;
 
-/// The silence after which the system asks.
+/// Idle time before TCP keepalive probes start.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 
 /// One client's stream of bytes.
 pub trait Socket: Send + Sync + 'static {
-    /// Ready when bytes, the end or an error can be read.
+    /// Ready when bytes, an EOF or an error can be read.
     fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>>;
 
-    /// Waits until the peer has closed its side or the connection is broken, whatever is still to be read. Used only
-    /// while nothing is read.
+    /// Waits until the peer has closed its side or the connection is broken, even if unread bytes remain.
+    /// Used only while reading is paused.
     fn hung_up(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
     /// Ready when bytes can be written, or an error shows.
@@ -34,16 +33,16 @@ pub trait Socket: Send + Sync + 'static {
     /// `WouldBlock` when nothing has come, anything else when the connection is broken.
     fn try_read(&self, into: &mut [u8]) -> io::Result<usize>;
 
-    /// Whether there are bytes to read, also those that the runtime has not heard of yet.
+    /// Whether there are unread bytes, including any that the runtime has not yet been notified of.
     fn has_bytes(&self) -> bool;
 
-    /// Looks at such bytes, which stay there, and returns how many these are. 0 where that cannot be done.
+    /// Peeks at unread bytes and returns how many were copied; 0 if peeking is unsupported.
     fn look_at_bytes(&self, into: &mut [u8]) -> usize;
 
-    /// The same, and finds what the runtime has not heard of yet.
+    /// Like `try_read`, but also reads bytes that the runtime has not yet been notified of.
     ///
     /// # Errors
-    /// The same.
+    /// As for `try_read`.
     fn read_arrived(&self, into: &mut [u8]) -> io::Result<usize> {
         self.try_read(into)
     }
@@ -54,25 +53,26 @@ pub trait Socket: Send + Sync + 'static {
     /// `WouldBlock` when there is no room, anything else when the connection is broken.
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize>;
 
-    /// The same for bytes that lie in several pieces.
+    /// Vectored form of `try_write`.
     ///
     /// # Errors
-    /// The same.
+    /// As for `try_write`.
     fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         pieces.first().map_or(Ok(0), |first| self.try_write(first))
     }
 
-    /// Has the system ask from time to time whether the other side is still there.
+    /// Enables TCP keepalive probes.
     fn keep_alive(&self) {}
 
-    /// Ends the sending direction, so that the peer reads what was written and then the end.
+    /// Shuts down the write side, so that the peer reads all written bytes and then EOF.
     fn finish(&self);
 }
 
-/// The end of the stream but not its bytes: urgent bytes, which nobody has asked the system for, stand for it.
+/// An interest that fires on EOF but not on data. Priority readiness serves for this, since urgent data is
+/// never requested.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const END: Interest = Interest::PRIORITY.add(Interest::ERROR);
-/// Elsewhere only errors can be told from bytes.
+/// On other systems only errors can be distinguished from data.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const END: Interest = Interest::ERROR;
 
@@ -92,8 +92,8 @@ impl Socket for TcpStream {
         Self::poll_write_ready(self, context)
     }
 
-    /// A read that leaves room has emptied the socket. The runtime is told so, and the next read costs no call of the
-    /// system to find nothing.
+    /// A short read has drained the socket. Clearing the runtime's readiness then saves a system call that
+    /// would find nothing.
     #[cfg(any(target_os = "linux", target_os = "android"))]
     fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         let mut read = 0;
@@ -123,7 +123,7 @@ impl Socket for TcpStream {
         0
     }
 
-    /// Between the arrival of bytes and the runtime's next look for events `try_read` finds nothing.
+    /// Bypasses the runtime, whose `try_read` misses bytes that arrived since it last polled for events.
     fn read_arrived(&self, into: &mut [u8]) -> io::Result<usize> {
         (&*SockRef::from(self)).read(into)
     }
@@ -138,12 +138,12 @@ impl Socket for TcpStream {
 
     fn keep_alive(&self) {
         let probes = TcpKeepalive::new().with_time(PROBE_AFTER);
-        // Without it a client that has gone without a word stays for ever, as it has asked for.
+        // If this fails, a vanished client stays connected indefinitely, as its Keep Alive of 0 allows.
         _ = SockRef::from(self).set_tcp_keepalive(&probes);
     }
 
     fn finish(&self) {
-        // Fails only when the connection is broken, which is as good.
+        // Fails only if the connection is already broken, which has the same effect.
         _ = SockRef::from(self).shutdown(Shutdown::Write);
     }
 }

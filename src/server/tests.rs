@@ -1,4 +1,4 @@
-//! Conversations over streams in memory, on one thread: what one client sends, and what others get meanwhile.
+//! Single-threaded connection tests over in-memory streams: the effect of one client's input on the others.
 
 mod takeover;
 
@@ -17,7 +17,7 @@ use crate::metrics::Metrics;
 use crate::session::Settings;
 use crate::tasks::Tasks;
 
-/// Where all clients are.
+/// The address of every test client.
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 50_000);
 const PINGREQ: [u8; 2] = [0xC0, 0];
 const PINGRESP: [u8; 2] = [0xD0, 0];
@@ -31,11 +31,11 @@ struct Ends {
     to_node: Vec<u8>,
     from_node: Vec<u8>,
     is_closed: bool,
-    /// The bytes and the end have arrived, and the runtime has not heard of them.
+    /// Bytes or an EOF have arrived, but the runtime has not been notified.
     is_unheard: bool,
-    /// What the client sends again and again.
+    /// Bytes that the client sends repeatedly.
     endless: Vec<u8>,
-    /// The client takes nothing any more.
+    /// Writes to the client fail.
     is_reset: bool,
     reader: Option<Waker>,
 }
@@ -115,7 +115,7 @@ impl Ends {
 }
 
 impl Stream {
-    /// Sends and closes, and the runtime does not hear of it before somebody looks.
+    /// Sends and optionally closes, without notifying the runtime until the socket is read directly.
     fn send_unheard(&self, bytes: &[u8], closes: bool) {
         let mut ends = self.0.lock();
         ends.to_node.extend_from_slice(bytes);
@@ -171,7 +171,7 @@ impl Node {
         stream
     }
 
-    /// A new connection on which these bytes come.
+    /// Opens a connection and sends these bytes on it.
     fn arrive(&self, bytes: &[u8]) -> Stream {
         let stream = Stream::default();
         self.acceptor.accept(Box::new(stream.clone()), ADDRESS);
@@ -184,7 +184,7 @@ impl Node {
     }
 }
 
-/// Lets the others work until it is so.
+/// Yields to other tasks until the condition holds.
 async fn until(is_so: impl Fn() -> bool) {
     let turns = async {
         while !is_so() {
@@ -194,7 +194,7 @@ async fn until(is_so: impl Fn() -> bool) {
     tokio::time::timeout(Duration::from_secs(60), turns).await.expect("it becomes so");
 }
 
-/// A SUBSCRIBE for all filters of so many levels `a` or `+`.
+/// A SUBSCRIBE for every filter of `levels` levels, each `a` or `+`.
 fn subscribe_overlapping(levels: u32) -> Vec<u8> {
     let mut body = vec![0, 1];
     for number in 0..1_u32 << levels {
@@ -219,7 +219,7 @@ fn push_text(out: &mut Vec<u8>, text: &str) {
 
 fn packet(first: u8, body: &[u8]) -> Vec<u8> {
     let len = u32::try_from(body.len()).unwrap();
-    // A length in three bytes, whatever it is.
+    // The Remaining Length, padded to three bytes.
     let digits = [len & 0x7F | 0x80, len >> 7 & 0x7F | 0x80, len >> 14].map(|it| it as u8);
     let digits: &[u8] = match len {
         0..=0x7F => &[len as u8],
@@ -229,30 +229,30 @@ fn packet(first: u8, body: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn packets_that_are_much_work_do_not_keep_others_waiting() {
+async fn expensive_publishes_do_not_starve_other_clients() {
     const MESSAGES: u64 = 200;
     let node = Node::new(Settings::default());
     let reader = node.client(b'r').await;
     reader.send(&subscribe_overlapping(12));
     until(|| reader.0.lock().from_node.len() > 4_096).await;
     let (publisher, other) = (node.client(b'p').await, node.client(b'o').await);
-    // All of it comes with one read.
+    // All packets arrive in one read.
     publisher.send(&publish("a/a/a/a/a/a/a/a/a/a/a/a").repeat(MESSAGES as usize));
     other.send(&PINGREQ);
     until(|| other.has_got(&PINGRESP)).await;
     assert!((1..MESSAGES / 2).contains(&node.received()), "{} messages before", node.received());
-    // Nothing more needs to come for the rest to go on.
+    // The backlog is handled without further input.
     until(|| node.received() == MESSAGES).await;
     publisher.send(&PINGREQ);
     until(|| publisher.has_got(&PINGRESP)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_closes_while_it_is_held_back_is_gone_at_once() {
+async fn rate_limited_client_that_closes_is_removed_at_once() {
     let node = Node::new(Settings { message_rate_max: 1, ..Settings::default() });
     let client = node.client(b'c').await;
     let packet = publish("t");
-    // More than is read of it in the end.
+    // More than the node reads after the close.
     let sent = packet.len() * 20_000;
     let began = crate::net::clock::now();
     client.send(&packet.repeat(sent / packet.len()));
@@ -270,7 +270,7 @@ async fn a_client_that_closes_while_it_is_held_back_is_gone_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_held_client_says_before_it_closes_counts() {
+async fn rate_limited_publishes_are_delivered_when_the_client_closes() {
     let node = Node::new(Settings { message_rate_max: 1, ..Settings::default() });
     let (reader, client) = (node.client(b'r').await, node.client(b'c').await);
     let mut subscribe = vec![0, 1];
@@ -284,16 +284,16 @@ async fn what_a_held_client_says_before_it_closes_counts() {
     assert!(reader.has_got(&publish("t").repeat(400)));
 }
 
-/// The answers to what it said before do not reach it any more, and end nothing.
+/// Failed writes of acknowledgements do not stop the handling of packets already sent.
 #[tokio::test(start_paused = true)]
-async fn what_a_client_says_counts_although_it_hears_no_answers() {
+async fn publishes_are_handled_after_a_connection_reset() {
     for (message_rate_max, messages) in [(1, 2_000), (0, 100_000)] {
         let node = Node::new(Settings { message_rate_max, ..Settings::default() });
         let (reader, client) = (node.client(b'r').await, node.client(b'c').await);
         let mut body = Vec::new();
         push_text(&mut body, "t");
         body.extend([0, 1]);
-        // More than is read before.
+        // More than the node reads before the reset.
         client.send(&packet(0x32, &body).repeat(messages));
         until(|| node.received() > 0).await;
         client.reset();
@@ -303,9 +303,9 @@ async fn what_a_client_says_counts_although_it_hears_no_answers() {
     }
 }
 
-/// What has arrived by then counts, whenever it is read [MQTT5-3.1.2-22].
+/// A packet that arrived before the Keep Alive deadline counts, even if it is read later [MQTT5-3.1.2-22].
 #[tokio::test(start_paused = true)]
-async fn a_client_is_not_silent_while_this_node_does_not_listen() {
+async fn keep_alive_counts_packets_that_the_node_reads_late() {
     const KEEP_ALIVE: u8 = 10;
     let node = Node::new(Settings::default());
     let client = node.arrive(&[0x10, 13, 0, 4, b'M', b'Q', b'T', b'T', 4, 2, 0, KEEP_ALIVE, 0, 1, b'c']);

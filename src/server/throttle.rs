@@ -1,8 +1,8 @@
-//! The most that one client may send per second, and how long it is held back when it sends more.
+//! Per-client rate limits, and the pause imposed on a client that exceeds them.
 //!
-//! Nothing is refused and nothing is lost: what is over the rate stays in the socket, and the client's TCP stops
-//! it. Time that this node holds a client back is not the client's silence. Only a client that closes while it is
-//! held back is not waited for: see `Conversation::on_hung_up`.
+//! Nothing is refused or lost: excess input stays in the socket, and TCP flow control stops the client. A
+//! pause does not count towards the client's Keep Alive timeout. The pause is cut short only if the client
+//! closes during it: see `Conversation::on_hung_up`.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use super::bucket::Bucket;
 use crate::session::Settings;
 
-/// A client that is held back goes on with this part of a second's worth, rather than with one packet or byte at
-/// a time.
+/// A throttled client resumes with 1/`PORTIONS` of a second's worth of tokens, rather than one packet or byte
+/// at a time.
 const PORTIONS: u64 = 10;
-/// Bytes read at once of a client whose messages are limited: what is read and has to wait takes this node's memory
-/// instead of the client's.
+/// Read size for a client with a message rate limit. Small, because packets that are read and must wait
+/// occupy this node's memory instead of the client's.
 const READ_BYTES_MAX: usize = 4 << 10;
 
-/// Which rate a client has reached.
+/// The rate limit that a client has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {
     /// PUBLISH packets.
@@ -26,7 +26,7 @@ pub(super) enum Limit {
     Bytes,
 }
 
-/// The buckets of one connection, and since when it is held back.
+/// The token buckets of one connection, and its current pause.
 #[derive(Debug)]
 pub(super) struct Throttle {
     messages: Option<Bucket>,
@@ -41,7 +41,7 @@ struct Held {
 }
 
 impl Limit {
-    /// Its word in metrics.
+    /// The label value in metrics.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Messages => "messages",
@@ -51,7 +51,7 @@ impl Limit {
 }
 
 impl Throttle {
-    /// `None` for a client without limits, which is all that it costs then.
+    /// Returns `None` for a client without limits, which then has no overhead.
     pub(super) fn new(now: Instant, settings: &Settings) -> Option<Self> {
         let bucket = |rate| NonZeroU64::new(rate).map(|rate| Bucket::new(now, rate));
         let messages = bucket(u64::from(settings.message_rate_max));
@@ -60,14 +60,14 @@ impl Throttle {
         is_limited.then_some(Self { messages, bytes, held: None })
     }
 
-    /// How many bytes may be read now.
+    /// Number of bytes that may be read now.
     pub(super) fn readable(&mut self, now: Instant) -> usize {
         let tokens = self.bytes.as_mut().map_or(u64::MAX, |bucket| bucket.available(now));
         let at_once = if self.messages.is_some() { READ_BYTES_MAX } else { usize::MAX };
         usize::try_from(tokens).unwrap_or(usize::MAX).min(at_once)
     }
 
-    /// So many bytes were read, no more than could be.
+    /// Charges for bytes read, which must not exceed `readable`.
     pub(super) fn on_read(&mut self, now: Instant, bytes: usize) {
         if let Some(bucket) = &mut self.bytes {
             let was_readable = bucket.take(now, bytes as u64);
@@ -80,7 +80,7 @@ impl Throttle {
         self.messages.as_mut().is_none_or(|bucket| bucket.take(now, 1))
     }
 
-    /// Holds the client back because of `limit`.
+    /// Pauses the client because it reached `limit`.
     pub(super) fn hold(&mut self, now: Instant, limit: Limit) {
         let bucket = match limit {
             Limit::Messages => &mut self.messages,
@@ -90,12 +90,12 @@ impl Throttle {
         self.held = Some(Held { since: now, until: now + pause });
     }
 
-    /// Until when the client is held back; `None` when it is not.
+    /// The end of the current pause, if any.
     pub(super) fn held_until(&self) -> Option<Instant> {
         self.held.map(|held| held.until)
     }
 
-    /// The pause is over: how long it was.
+    /// Ends the pause and returns its duration.
     pub(super) fn release(&mut self, now: Instant) -> Duration {
         self.held.take().map_or(Duration::ZERO, |held| now.saturating_duration_since(held.since))
     }
@@ -112,12 +112,12 @@ mod tests {
     }
 
     #[test]
-    fn without_limits_there_is_nothing_to_keep() {
+    fn no_throttle_without_rate_limits() {
         assert!(Throttle::new(clock::now(), &Settings::default()).is_none());
     }
 
     #[test]
-    fn one_limit_leaves_the_other_open() {
+    fn message_and_byte_rate_limits_are_independent() {
         let now = clock::now();
         let mut messages = throttle(now, 2, 0);
         assert_eq!(messages.readable(now), READ_BYTES_MAX);

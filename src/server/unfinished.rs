@@ -1,22 +1,22 @@
-//! What all connections together have sent of CONNECTs that are not whole, or not handled. Each may have a long one; all of them at once
-//! would take the memory of those who are in.
+//! A shared memory budget for incomplete or unhandled CONNECTs. Any connection may send a large one, but many
+//! at once would take memory from connected clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Bytes of all of them.
+/// The budget for all connections together.
 const BYTES_MAX: usize = 16 << 20;
-/// So many each may have in any case: most have no more.
+/// Bytes that each connection may always buffer; most CONNECTs are smaller.
 const BYTES_FREE: usize = 1 << 10;
 
-/// The part of one connection. Dropping it gives its bytes back.
+/// One connection's share of the budget, released on drop.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     all: Arc<AtomicUsize>,
     own: usize,
 }
 
-/// There is no room for more.
+/// The budget is exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TooMuch;
 
@@ -25,7 +25,7 @@ impl Unfinished {
         Self { all: Arc::clone(all), own: 0 }
     }
 
-    /// The connection has so many bytes now.
+    /// Sets the number of bytes that the connection has buffered.
     pub(super) fn set(&mut self, bytes: usize) -> Result<(), TooMuch> {
         let before = std::mem::replace(&mut self.own, bytes);
         if bytes <= before {
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_have_room_together_and_give_it_back() {
+    fn connect_buffer_budget_is_shared_and_released() {
         let all = Arc::default();
         let mut many: Vec<Unfinished> = (0..16).map(|_| Unfinished::of(&all)).collect();
         assert!(many.iter_mut().all(|it| it.set(BYTES_MAX / 16).is_ok()));

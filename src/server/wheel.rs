@@ -1,23 +1,23 @@
-//! A coarse timing wheel: things to look at again after some time, without a timer for each.
+//! A coarse timing wheel: many deadlines without a timer for each.
 
 use std::time::Duration;
 
-/// The wheel's resolution: nothing comes up early, and at most this much late.
+/// The wheel's resolution: entries never fire early, and at most this much late.
 pub(super) const TICK: Duration = Duration::from_millis(500);
 
-/// Slots of the wheel; what lies further ahead comes up after a whole turn and is put back by its owner.
+/// Number of slots. An entry further ahead fires after one revolution, and its owner reschedules it.
 const SLOTS: usize = 128;
 
-/// Fewer things than this are not searched for useless ones.
+/// Smallest number of entries at which stale ones are swept.
 const SWEEP_MIN: usize = 4_096;
 
-/// Things by the tick at which they come up. Time is in milliseconds of the caller's clock.
+/// Entries by the tick at which they fire. Time is in milliseconds of the caller's clock.
 pub(super) struct Wheel<T> {
     slots: Vec<Vec<T>>,
     len: usize,
-    /// With so many things the useless ones are removed.
+    /// Number of entries that triggers the next sweep.
     sweep_at: usize,
-    /// The next tick that has not come up.
+    /// The next tick to fire.
     next_tick: u64,
 }
 
@@ -26,8 +26,8 @@ impl<T> Wheel<T> {
         Self { slots: (0..SLOTS).map(|_| Vec::new()).collect(), len: 0, sweep_at: SWEEP_MIN, next_tick: 0 }
     }
 
-    /// Removes useless things once the wheel has twice as many as it had of use the last time; otherwise a storm
-    /// of short connections would stay here for a whole turn.
+    /// Removes stale entries once the wheel has doubled since the last sweep; otherwise a storm of short
+    /// connections would occupy it for a whole revolution.
     pub(super) fn sweep(&mut self, is_of_use: impl Fn(&T) -> bool) {
         if self.len < self.sweep_at {
             return;
@@ -40,7 +40,7 @@ impl<T> Wheel<T> {
         self.sweep_at = SWEEP_MIN.max(2 * self.len);
     }
 
-    /// Lets `thing` come up at `at_ms`, or earlier when that is more than one turn ahead.
+    /// Schedules `thing` for `at_ms`, or earlier if that is more than one revolution ahead.
     pub(super) fn add(&mut self, at_ms: u64, thing: T) {
         let tick = at_ms.div_ceil(TICK.as_millis() as u64);
         let last = self.next_tick + SLOTS as u64 - 1;
@@ -49,7 +49,7 @@ impl<T> Wheel<T> {
         self.len += 1;
     }
 
-    /// Everything that has come up by `now_ms`.
+    /// Removes and returns the entries due by `now_ms`.
     pub(super) fn advance(&mut self, now_ms: u64) -> Vec<T> {
         let now = now_ms / TICK.as_millis() as u64;
         let mut up = Vec::new();
@@ -61,7 +61,7 @@ impl<T> Wheel<T> {
         up
     }
 
-    /// Everything there is.
+    /// Removes and returns all entries.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = T> {
         self.len = 0;
         self.slots.iter_mut().flat_map(std::mem::take)
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_comes_up_early_and_all_comes_up() {
+    fn every_timer_fires_and_none_fires_early() {
         let tick = TICK.as_millis() as u64;
         let mut wheel = Wheel::new();
         let times = [1, tick, tick + 1, 5 * tick, 100 * tick];
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_further_ahead_than_a_turn_comes_up_after_one() {
+    fn distant_timer_fires_after_one_revolution() {
         let tick = TICK.as_millis() as u64;
         let mut wheel = Wheel::new();
         wheel.add(10_000 * tick, "late");
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn useless_things_do_not_pile_up_and_the_others_stay() {
+    fn sweep_removes_stale_timers_and_keeps_live_ones() {
         let mut wheel = Wheel::new();
         for n in 0..100_000 {
             wheel.sweep(|thing| *thing % 100 == 0);

@@ -6,14 +6,14 @@ use std::num::NonZeroU16;
 /// A shorter Topic Name than this is hardly longer than the alias that would stand for it.
 const TOPIC_BYTES_MIN: usize = 8;
 
-/// The aliases of one connection: the first topics have them until it ends [MQTT5-3.3.2-7]. `None` when the client takes
-/// none [MQTT5-3.1.2-27], as most do.
+/// The outgoing Topic Aliases of one connection, assigned to the first topics until it ends [MQTT5-3.3.2-7].
+/// `None` if the client accepts none [MQTT5-3.1.2-27], which is the usual case.
 #[derive(Debug, Default)]
 pub(super) struct Aliases(Option<Box<Made>>);
 
 #[derive(Debug)]
 struct Made {
-    /// How many the client takes [MQTT5-3.1.2-26].
+    /// The client's Topic Alias Maximum [MQTT5-3.1.2-26].
     max: u16,
     numbers: BTreeMap<Box<str>, NonZeroU16>,
 }
@@ -32,7 +32,7 @@ impl Aliases {
         Self((0 < max).then(|| Box::new(Made { max, numbers: BTreeMap::new() })))
     }
 
-    /// The alias to send a message with, if there is one or one is left. A new one counts once it was sent.
+    /// Returns the topic's alias, or a free one if any is left. A new alias is recorded only once it is sent.
     pub(super) fn get(&self, topic: &str) -> Option<Alias> {
         let made = self.0.as_ref().filter(|_| TOPIC_BYTES_MIN <= topic.len())?;
         if let Some(&number) = made.numbers.get(topic) {
@@ -42,7 +42,7 @@ impl Aliases {
         NonZeroU16::new(next).map(|number| Alias { number, is_known: false })
     }
 
-    /// The message was sent with it.
+    /// Records that a message was sent with this alias.
     pub(super) fn on_sent(&mut self, topic: &str, alias: Option<Alias>) {
         if let Some((made, Alias { number, is_known: false })) = self.0.as_mut().zip(alias) {
             made.numbers.insert(topic.into(), number);
@@ -56,7 +56,7 @@ mod tests {
 
     /// [MQTT5-3.1.2-26] [MQTT5-3.1.2-27] [MQTT5-3.3.2-8] [MQTT5-3.3.2-11]
     #[test]
-    fn the_first_topics_have_the_aliases_that_there_are() {
+    fn topic_aliases_go_to_the_first_topics_up_to_the_maximum() {
         let mut aliases = Aliases::new(2);
         let mut check = |topic: &str, is_sent, expected: Option<(u16, bool)>| {
             let alias = aliases.get(topic);

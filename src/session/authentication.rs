@@ -7,7 +7,7 @@ use crate::codec::{Auth, ReasonCode, UserProperties};
 #[derive(Debug)]
 pub(super) struct Authentication {
     method: &'static str,
-    /// The client has begun to authenticate again and is owed an answer, or owes one.
+    /// Whether a re-authentication is in progress.
     is_under_way: bool,
 }
 
@@ -23,7 +23,7 @@ impl Authentication {
         let is_in_turn = match auth.reason {
             ReasonCode::ReAuthenticate => !self.is_under_way,
             ReasonCode::ContinueAuthentication => self.is_under_way,
-            // Success is the server's to say.
+            // Only the server may send Success.
             _ => false,
         };
         if !is_in_turn || auth.method != Some(self.method) {
@@ -34,7 +34,7 @@ impl Authentication {
         Ok(Request::Authenticate { method: self.method, begins, data })
     }
 
-    /// The answer to the last AUTH: 0x18 when more is to come, 0x00 when the client has proven itself again.
+    /// Builds the response to the last AUTH: 0x18 to continue, 0x00 when re-authentication has succeeded.
     pub(super) fn answer<'a>(&mut self, is_done: bool, data: &'a [u8]) -> Auth<'a> {
         self.is_under_way = !is_done;
         Auth {
@@ -98,7 +98,7 @@ mod tests {
 
     /// [MQTT5-4.12.0-5] [MQTT5-4.12.0-6]
     #[test]
-    fn connack_names_the_method_of_the_connect_and_only_then() {
+    fn connack_has_an_authentication_method_only_if_connect_had_one() {
         let (session, bytes) = connected(Some(METHOD), u32::MAX);
         let properties = connack(&bytes).properties;
         assert_eq!(properties.authentication_method, Some(METHOD));
@@ -156,7 +156,7 @@ mod tests {
 
     /// [MQTT5-4.12.1]: other packets continue, and after the end of one exchange another may begin.
     #[test]
-    fn the_session_goes_on_during_an_exchange() {
+    fn other_packets_are_processed_during_reauthentication() {
         let (mut session, _) = connected(Some(METHOD), u32::MAX);
         let answers = [(false, GO_ON, Some(&b"more"[..])), (true, ReasonCode::Success, None)];
         for round in 0..2 {
@@ -184,7 +184,7 @@ mod tests {
 
     /// [MQTT5-3.1.2-24]
     #[test]
-    fn an_answer_that_the_client_does_not_take_ends_the_connection() {
+    fn auth_response_above_maximum_packet_size_ends_the_connection() {
         let (mut session, _) = connected(Some(METHOD), 30);
         let mut out = Outbox::default();
         send(&mut session, Packet::Auth(auth(BEGIN, METHOD, b""))).unwrap();

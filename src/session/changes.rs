@@ -1,4 +1,4 @@
-//! What changes of a session that is to outlive the process, change by change, for whoever writes it down.
+//! The change journal of a persisted session.
 
 use crate::codec::PacketId;
 use crate::message::Message;
@@ -7,62 +7,63 @@ use crate::topic::SubscriptionFilter;
 use super::{Outstanding, Queued, Subscription};
 use std::sync::Arc;
 
-/// One change. Each delivery has a place of its own that is never used again, and their order is that of the places.
+/// One change. Each delivery has a unique position that is never reused; deliveries are ordered by position.
 #[derive(Debug)]
 pub enum Change {
-    /// A message is kept for the client.
+    /// A message was queued for the client, or sent at once.
     Kept {
-        /// Its place.
+        /// The delivery's position.
         place: u64,
         /// The message.
         copy: Queued,
         /// Its Packet Identifier, when it was sent at once.
         id: Option<PacketId>,
     },
-    /// A message that was kept and never sent has another place now.
+    /// A queued, unsent message has a new position.
     Moved {
-        /// The one that it had.
+        /// The old position.
         from: u64,
-        /// The one that it has.
+        /// The new position.
         to: u64,
     },
-    /// A message that was kept was sent for the first time.
+    /// A queued message was sent for the first time.
     Sent {
-        /// Its place.
+        /// The delivery's position.
         place: u64,
         /// Its Packet Identifier.
         id: PacketId,
-        /// Whether that has to be known after any restart: at QoS 2, and when the message would have expired by then.
+        /// Whether this change must survive any restart: true at QoS 2, and if the message could expire by
+        /// then.
         is_urgent: bool,
     },
-    /// The client has the message of QoS 2, and only PUBREL is to be acknowledged.
+    /// The client has received the QoS 2 message; only PUBCOMP is outstanding.
     Released {
-        /// Its place.
+        /// The delivery's position.
         place: u64,
         /// Its Packet Identifier.
         id: PacketId,
-        /// The message; `None` when this was said before.
+        /// The message; `None` if it was already released.
         message: Option<Arc<Message>>,
     },
-    /// The delivery has ended, however that was.
+    /// The delivery has ended, for any reason.
     Gone {
-        /// Its place.
+        /// The delivery's position.
         place: u64,
         /// The message, unless it was released.
         message: Option<Arc<Message>>,
     },
-    /// A message that was kept and never sent is not wanted any more. It is not in memory.
+    /// A spilled, unsent message was discarded.
     Forgotten {
-        /// Its place.
+        /// The delivery's position.
         place: u64,
     },
     /// A subscription was made, or has other options.
     Subscribed(Subscription),
     /// A subscription has ended.
     Unsubscribed(SubscriptionFilter),
-    /// Retained messages are still to come for a subscription; fewer than before, if this was said before.
+    /// A subscription's retained replay has started or advanced.
     Outstanding(Outstanding),
-    /// The subscription has got all of them, or is not to get any more.
+    /// A subscription's retained replay has completed or was cancelled.
     Replayed(SubscriptionFilter),
     /// A message of QoS 2 of the client was published and waits for its PUBREL.
     Taken(PacketId),
@@ -70,14 +71,14 @@ pub enum Change {
     Finished(PacketId),
 }
 
-/// What has changed since somebody asked last; nothing for a session that nobody writes down.
+/// The changes since they were last taken; disabled for a session that is not persisted.
 #[derive(Debug, Default)]
 pub(super) struct Journal(Option<Box<Log>>);
 
 #[derive(Debug, Default)]
 struct Log {
     changes: Vec<Change>,
-    /// The place that was given last.
+    /// The position assigned last.
     last_place: u64,
     /// See [`Journal::bind`].
     is_binding: bool,
@@ -96,21 +97,21 @@ impl Journal {
         self.0.is_some()
     }
 
-    /// The change is made only for a session that is written down.
+    /// Records a change. The closure runs only if the session is persisted.
     pub(super) fn note(&mut self, change: impl FnOnce() -> Change) {
         if let Some(log) = &mut self.0 {
             log.changes.push(change());
         }
     }
 
-    /// This place and those before it are taken.
+    /// Marks all positions up to this one as used.
     pub(super) fn skip(&mut self, place: u64) {
         if let Some(log) = &mut self.0 {
             log.last_place = log.last_place.max(place);
         }
     }
 
-    /// The next place; 0 for a session that is not written down.
+    /// Assigns the next position; 0 if the session is not persisted.
     pub(super) fn next_place(&mut self) -> u64 {
         self.0.as_mut().map_or(0, |log| {
             log.last_place += 1;
@@ -118,15 +119,15 @@ impl Journal {
         })
     }
 
-    /// What is being said to the client must stay true: it may be said only when all changes so far are written. That
-    /// is so wherever the exchange of QoS 2 goes on a step.
+    /// Requires all changes so far to be on disk before the pending output is sent. Applies to every step of
+    /// a QoS 2 exchange.
     pub(super) fn bind(&mut self) {
         if let Some(log) = &mut self.0 {
             log.is_binding = true;
         }
     }
 
-    /// The changes since the last call, and whether the client may hear of them only when they are written.
+    /// Returns the changes since the last call, and whether output must be held until they are on disk.
     pub(super) fn take(&mut self) -> (Vec<Change>, bool) {
         let Some(log) = &mut self.0 else { return (Vec::new(), false) };
         (std::mem::take(&mut log.changes), std::mem::take(&mut log.is_binding))

@@ -1,4 +1,4 @@
-//! What a CONNECT and this node agree on, and the CONNACK that says so.
+//! Negotiation of a CONNECT's parameters, and the CONNACK that reports them.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,15 +18,15 @@ use crate::topic::TopicName;
 /// The Session Expiry Interval value that means "never" [MQTT5-3.1.2.11.2].
 const NEVER_EXPIRES: u32 = u32::MAX;
 
-/// How long a session outlives its connection.
+/// The Session Expiry Interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Expiry {
-    /// It ends with the connection.
+    /// The session ends with the connection.
     #[default]
     AtClose,
-    /// It ends this long after the connection.
+    /// The session ends this long after the connection.
     After(Duration),
-    /// It is kept until the client ends it.
+    /// The session is kept until the client ends it.
     Never,
 }
 
@@ -64,7 +64,8 @@ impl Expiry {
         self != Self::AtClose
     }
 
-    /// What a DISCONNECT asks for: `None` when it may not (from zero to more, section 3.14.2.2.2).
+    /// Applies a DISCONNECT's Session Expiry Interval; `None` if the change is forbidden (from zero to
+    /// non-zero, section 3.14.2.2.2).
     pub(super) fn changed_to(self, seconds: u32, max: Option<Duration>) -> Option<Self> {
         if self == Self::AtClose && seconds != 0 {
             return None;
@@ -84,25 +85,25 @@ pub struct Negotiated {
     pub(super) is_bridge: bool,
     /// Clean Start (5.0) or Clean Session (3.x).
     pub clean_start: bool,
-    /// How long the session outlives the connection.
+    /// The Session Expiry Interval.
     pub expiry: Expiry,
-    /// Who the client proved to be; `None` for an anonymous one.
+    /// The authenticated user name; `None` for an anonymous client.
     pub user: Option<Arc<str>>,
-    /// Where the client is, for those who ask before it has its session; `None` when nobody has said it.
+    /// The client's address, if known, for checks made before it has its session.
     pub address: Option<IpAddr>,
     /// Seconds of the keep alive that is in force; 0 is off.
     pub keep_alive: u16,
-    /// QoS 1 and 2 publishes that the client takes unacknowledged.
+    /// The client's Receive Maximum.
     pub(super) client_receive_maximum: u16,
-    /// The largest packet that the client takes.
+    /// The client's Maximum Packet Size.
     pub(super) client_packet_size_max: u32,
     /// Whether reason strings and user properties may be sent with more than PUBLISH, CONNACK and DISCONNECT
     /// [MQTT5-3.1.2-29].
     pub(super) problem_information: bool,
-    /// Aliases that the client takes.
+    /// The client's Topic Alias Maximum.
     pub(super) client_topic_alias_maximum: u16,
     pub(super) will: Option<Box<Will>>,
-    /// For a client that asks for it [MQTT5-3.1.2-28].
+    /// Response Information, if the client requested it [MQTT5-3.1.2-28].
     response_information: Option<String>,
     exchange: Option<Exchange>,
     assigned: bool,
@@ -112,7 +113,7 @@ pub struct Negotiated {
     pub(super) settings: Arc<Settings>,
 }
 
-/// The enhanced authentication by which a client has proven itself.
+/// The enhanced authentication that a client has completed.
 #[derive(Clone)]
 struct Exchange {
     method: &'static str,
@@ -173,7 +174,7 @@ impl Negotiated {
         })
     }
 
-    /// The client has proven with its password to be `user`.
+    /// Records that the client authenticated as `user` with a password.
     #[must_use]
     pub fn by_password(mut self, user: Arc<str>) -> Self {
         if let Some(will) = &mut self.will {
@@ -182,8 +183,8 @@ impl Negotiated {
         Self { user: Some(user), ..self }
     }
 
-    /// The client has proven to be `user` by an exchange of this method; CONNACK brings it the server's
-    /// `last_data` [MQTT5-3.2.2.3.18].
+    /// Records that the client authenticated as `user` by enhanced authentication; the CONNACK carries the
+    /// server's `last_data` [MQTT5-3.2.2.3.18].
     #[must_use]
     pub fn by_exchange(self, user: Arc<str>, method: &'static str, last_data: Vec<u8>) -> Self {
         Self { exchange: Some(Exchange { method, last_data }), ..self.by_password(user) }
@@ -195,8 +196,8 @@ impl Negotiated {
         self.assigned
     }
 
-    /// What is said to a client that has connected elsewhere, later, before it got its session here: that it is
-    /// connected, and then that it is no longer.
+    /// Encodes the packets for a connection that lost to a newer one on another node before it got its
+    /// session: a successful CONNACK and then, for MQTT 5, DISCONNECT with Session Taken Over.
     #[must_use]
     pub fn turn_away(&self) -> Vec<u8> {
         let mut out = Outbox::default();
@@ -220,7 +221,7 @@ impl Negotiated {
         self.will.as_deref()
     }
 
-    /// Where the Will is to be published, if there is one.
+    /// Returns the Will Topic, if there is a Will.
     #[must_use]
     pub fn will_topic(&self) -> Option<&TopicName> {
         self.will.as_deref().map(Will::topic)
@@ -232,14 +233,14 @@ impl Negotiated {
         &self.settings
     }
 
-    /// Lets the Will, if there is one, be published to another topic than the client's.
+    /// Replaces the Will Topic, if there is a Will.
     pub fn set_will_topic(&mut self, topic: TopicName) {
         if let Some(will) = &mut self.will {
             will.set_topic(topic);
         }
     }
 
-    /// The Authentication Method of the connection, when the client was proven by one.
+    /// Returns the Authentication Method, if the client used enhanced authentication.
     pub(super) fn method(&self) -> Option<&'static str> {
         self.exchange.as_ref().map(|exchange| exchange.method)
     }
@@ -250,14 +251,14 @@ impl Negotiated {
         self.client_packet_size_max
     }
 
-    /// How long the client may be silent: one and a half times its keep alive [MQTT5-3.1.2-22].
+    /// Returns the idle timeout: one and a half times the Keep Alive [MQTT5-3.1.2-22].
     #[must_use]
     pub fn silence_max(&self) -> Option<Duration> {
         (self.keep_alive != 0).then(|| Duration::from_millis(u64::from(self.keep_alive) * 1_500))
     }
 
-    /// Whether the CONNACK that accepts the client is no larger than it takes [MQTT5-3.1.2-24]. If not, it has to
-    /// be refused.
+    /// Whether the successful CONNACK fits the client's Maximum Packet Size [MQTT5-3.1.2-24]. If not, the
+    /// client must be refused.
     #[must_use]
     pub fn connack_fits(&self) -> bool {
         self.fits(&self.connack_without_information(false))
@@ -304,7 +305,7 @@ impl Negotiated {
     }
 }
 
-/// Without the data: it must not end in a log.
+/// Omits the authentication data, which must not be logged.
 impl fmt::Debug for Exchange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Exchange").field("method", &self.method).finish_non_exhaustive()

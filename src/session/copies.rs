@@ -37,32 +37,32 @@ pub(super) struct Address<'a> {
 }
 
 impl<'a> Copies<'a> {
-    /// `expected` is the number of clients that will ask: for a single one no encoding is kept.
+    /// `expected` is the number of recipients; for a single one no encoding is cached.
     #[must_use]
     pub fn new(publication: Publication<'a>, now: Instant, expected: usize) -> Self {
         Self { publication, id: None, now, expected, message: None, frames: [None, None, None, None] }
     }
 
-    /// One copy of a message that is kept already.
+    /// Prepares one copy of an already owned message.
     #[must_use]
     pub fn of(message: &'a Arc<Message>, now: Instant) -> Self {
         let copies = Self::new(message.publication(), now, 1);
         Self { message: Some(Arc::clone(message)), ..copies }
     }
 
-    /// The same copies of a message with this name.
+    /// Sets the message's cluster-wide id.
     #[must_use]
     pub fn named(self, id: Option<MessageId>) -> Self {
         Self { id, ..self }
     }
 
-    /// What names the message in the whole cluster, if it has a name.
+    /// Returns the message's cluster-wide id, if it has one.
     #[must_use]
     pub fn id(&self) -> Option<MessageId> {
         self.id
     }
 
-    /// When that is.
+    /// Returns the time of the fan-out.
     pub(super) fn now(&self) -> Instant {
         self.now
     }
@@ -132,8 +132,8 @@ fn first_byte(address: &Address<'_>) -> u8 {
     0x30 | (address.qos as u8) << 1 | u8::from(address.retain)
 }
 
-/// Appends a message that is kept, for its first or a repeated delivery. False when it has expired before the
-/// first; what was sent once is sent again in any case [MQTT5-4.4.0-1] [MQTT5-4.3.3-7].
+/// Appends a stored message, as a first delivery or a retransmission. Returns false if it expired before the
+/// first; a message sent once is always retransmitted [MQTT5-4.4.0-1] [MQTT5-4.3.3-7].
 pub(super) fn encode_message(
     message: &Arc<Message>,
     now: Instant,
@@ -153,7 +153,7 @@ pub(super) fn encode_message(
     true
 }
 
-/// Appends a PUBLISH whose payload stays where it is.
+/// Appends a PUBLISH that references its payload instead of copying it.
 fn append_shared(message: &Arc<Message>, now: Instant, address: &Address<'_>, dup: bool, out: &mut Outbox) {
     let publication = message.publication();
     let encoded = outgoing(&publication, now, address, dup).encode_head(address.version, out.bytes_mut());
@@ -185,7 +185,7 @@ fn outgoing<'a>(
         retain: address.retain,
         topic: if is_known { "" } else { publication.topic.as_str() },
         packet_id: address.packet_id,
-        // Counted down [MQTT5-3.3.2-6], a started second as a whole one.
+        // The remaining interval [MQTT5-3.3.2-6], rounded up to whole seconds.
         message_expiry: publication.remaining_expiry(now).map(|left| left.unwrap_or(0)),
         topic_alias: address.alias.map(|alias| alias.number),
         subscription_ids: address.subscription_ids,

@@ -1,33 +1,34 @@
-//! What a session remembers of its messages: where each copy comes from, and which ones its client has acknowledged.
+//! A session's deduplication window: the origin of each copy, and the ids of recently acknowledged messages.
 //!
-//! Two nodes may have a session of one client for a while, and then both get their own copies of what is published. By
-//! the messages' ids the copies are known as the same when the two sessions become one. A row of numbers from the same
-//! few nodes takes little room: an acknowledged message two or three bytes.
+//! Two nodes may briefly both hold a session of one client, and each gets its own copy of every message. The
+//! message ids identify the duplicates when the sessions are merged. Ids are delta-encoded per origin, so an
+//! acknowledged message takes two or three bytes.
 
 use std::collections::VecDeque;
 
 use crate::message::MessageId;
 
-/// Lives of nodes that are known at the same time.
+/// Maximum number of node incarnations tracked at once.
 const ORIGINS_MAX: usize = 64;
-/// Bytes of what is remembered of acknowledged messages, about the last 400: a client may still be reading what its
-/// node sends when another node, which does not hear that one, begins a session for it.
+/// Size of the acknowledgement log, enough for about 400 messages. A client may still be reading from its
+/// node while another node, cut off from the first, starts a session for it.
 const BYTES_MAX: usize = 1 << 10;
-/// The same while another node may have an older session of the client: the last 20,000 and more.
+/// Size of the widened log, used while another node may hold an older session of the client: at least 20,000
+/// messages.
 const DOUBTED_BYTES_MAX: usize = 64 << 10;
-/// A byte for the origin, and a step with a sign in groups of seven bits.
+/// One byte for the origin, plus a signed varint delta.
 const ENTRY_BYTES_MAX: usize = 1 + (SEQ_BITS as usize + 1).div_ceil(7);
-/// Bits of a message's number. No life of a node is long enough for more.
+/// Bits of a message's sequence number. No incarnation runs long enough to need more.
 const SEQ_BITS: u32 = 56;
 const _: () = assert!(ORIGINS_MAX < 1 << (u64::BITS - SEQ_BITS));
 
-/// A message's id in the words of one session: the origin's number in the upper byte, from 1, below it the message's.
-/// Names of one origin are in the order of their messages. 0 is no name.
+/// A compact message id, valid within one session: the origin's index (from 1) in the top byte, the sequence
+/// number below. Ids of one origin sort in message order. 0 means no id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(u64);
 
 impl Name {
-    /// Which of the session's origins; `None` for a message without an id.
+    /// Returns the origin's index; `None` for a message without an id.
     pub(super) fn origin(self) -> Option<usize> {
         usize::try_from(self.0 >> SEQ_BITS).unwrap_or_default().checked_sub(1)
     }
@@ -37,37 +38,37 @@ impl Name {
     }
 }
 
-/// A life of a node, and the numbers between which the steps of the log go.
+/// A node incarnation, and the sequence numbers at both ends of its deltas in the log.
 #[derive(Clone, Copy, Debug)]
 struct Origin {
     node: u128,
     incarnation: u64,
-    /// Before the oldest entry of the log.
+    /// The base of the oldest entry's delta.
     first: u64,
-    /// At its newest.
+    /// The sequence number of the newest entry.
     last: u64,
 }
 
-/// Of one session. One that has got nothing worth it takes no room.
+/// One session's deduplication window, allocated on first use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History(Option<Box<Memory>>);
 
 #[derive(Clone, Debug, Default)]
 struct Memory {
     origins: Vec<Origin>,
-    /// Acknowledged messages in the order of their acknowledgements: the origin's place, then the step from the last
-    /// number of that origin, both as numbers of seven bits to the byte.
+    /// Acknowledged messages in order of acknowledgement. Each entry is two varints: the origin's index and
+    /// the delta from that origin's previous sequence number.
     log: VecDeque<u8>,
     is_doubted: bool,
 }
 
 impl History {
-    /// Another node may have an older session of the client.
+    /// Widens the window, because another node may hold an older session of the client.
     pub(super) fn widen(&mut self) {
         self.0.get_or_insert_default().is_doubted = true;
     }
 
-    /// No other node has one any more.
+    /// Narrows the window, now that no other node holds a session of the client.
     pub(super) fn narrow(&mut self) {
         let Some(Memory { origins, log, is_doubted }) = self.0.as_deref_mut() else { return };
         *is_doubted = false;
@@ -81,8 +82,8 @@ impl History {
         self.0.as_ref().is_some_and(|memory| memory.is_doubted)
     }
 
-    /// The id in the session's words. With too many origins, messages of further ones have no name. `is_idle`: no name
-    /// is in use.
+    /// Converts an id to its compact form. If the origin table is full, a new origin gets no id unless
+    /// `is_idle` (no compact id is in use) allows a reset.
     pub(super) fn name(&mut self, id: MessageId, is_idle: bool) -> Name {
         let MessageId { node, incarnation, seq } = id;
         let is_it = |origin: &Origin| (origin.node, origin.incarnation) == (node, incarnation);
@@ -104,7 +105,7 @@ impl History {
         place.map_or(Name::default(), |place| Name((place as u64 + 1) << SEQ_BITS | seq))
     }
 
-    /// The id behind a name.
+    /// Expands a compact id.
     pub(super) fn id(&self, name: Name) -> Option<MessageId> {
         let origin = self.0.as_ref()?.origins.get(name.origin()?)?;
         Some(MessageId { node: origin.node, incarnation: origin.incarnation, seq: name.seq() })
@@ -125,7 +126,7 @@ impl History {
         put(log, zigzag(step));
     }
 
-    /// What is remembered of acknowledged messages, the oldest first.
+    /// Returns the remembered ids of acknowledged messages, oldest first.
     pub(super) fn acknowledged(&self) -> impl Iterator<Item = MessageId> {
         self.0.iter().flat_map(|memory| memory.acknowledged())
     }
@@ -185,7 +186,7 @@ fn take(bytes: &mut impl Iterator<Item = u8>) -> Option<u64> {
     None
 }
 
-/// Small steps, forwards or back, as small numbers.
+/// Zigzag encoding: maps small signed deltas to small unsigned numbers.
 fn zigzag(step: i64) -> u64 {
     (step << 1 ^ step >> (i64::BITS - 1)).cast_unsigned()
 }
@@ -209,9 +210,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the order: the newest are remembered as they were, and an id is the same there and back.
+        /// For any order of ids, the newest are remembered exactly and compact ids round-trip.
         #[test]
-        fn what_is_remembered_is_what_was_acknowledged_last(
+        fn dedup_window_holds_the_latest_acknowledged_ids(
             messages in prop::collection::vec((0u128..4, 0u64..1 << SEQ_BITS), 0..300),
             is_doubted: bool,
         ) {
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn hundreds_of_messages_in_a_row_are_remembered_and_more_in_doubt() {
+    fn dedup_window_holds_hundreds_of_ids_and_more_when_widened() {
         let check = |is_doubted, at_least: usize, bytes_max: usize| {
             let mut history = History::default();
             if is_doubted {
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_in_doubt_only_is_forgotten_after_it() {
+    fn dedup_window_forgets_old_ids_when_narrowed() {
         let mut history = History::default();
         history.widen();
         (0..10_000_u64).for_each(|n| note(&mut history, id(1, n)));
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_origins_have_no_names_until_none_is_in_use() {
+    fn full_origin_table_assigns_no_ids_until_the_session_is_idle() {
         let mut history = History::default();
         (0..ORIGINS_MAX as u128).for_each(|node| note(&mut history, id(node, 1)));
         let unknown = history.name(id(1_000, 1), false);

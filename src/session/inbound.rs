@@ -20,7 +20,7 @@ pub struct Incoming<'a> {
     expires_at: Option<Instant>,
     /// The Quality of Service it came with.
     pub qos: Qos,
-    /// Set for QoS 1 and 2: the session is to be told the outcome with it.
+    /// Set for QoS 1 and 2; used to report the outcome to the session.
     pub packet_id: Option<PacketId>,
 }
 
@@ -32,7 +32,7 @@ enum Topic<'a> {
 }
 
 impl Incoming<'_> {
-    /// The message in the name of the client that sent it.
+    /// Returns the message as a publication by `publisher`.
     #[must_use]
     pub fn publication<'b>(&'b self, publisher: &'b str) -> Publication<'b> {
         let topic = match &self.topic {
@@ -59,7 +59,7 @@ pub(super) fn check_response_topic(topic: Option<&str>) -> Result<(), ReasonCode
     }
 }
 
-/// Whether a payload that is called UTF-8 is so, where the node looks at it (section 3.3.2.3.2).
+/// Validates a payload that is declared to be UTF-8, if the check is enabled (section 3.3.2.3.2).
 pub(super) fn check_payload_format(
     format: Option<PayloadFormat>,
     payload: &[u8],
@@ -72,14 +72,14 @@ pub(super) fn check_payload_format(
     Ok(())
 }
 
-/// What a PUBLISH asks for.
+/// The action required for an incoming PUBLISH.
 #[derive(Debug)]
 pub(super) enum Arrival<'a> {
-    /// It is new: publish it.
+    /// A new message: publish it.
     New(Incoming<'a>),
     /// A QoS 2 message that was published already: acknowledge it again [MQTT5-4.3.3-10].
     Again(PacketId),
-    /// It is not taken: acknowledge it with this code, and that is the end of it.
+    /// A refused message: acknowledge it with this code and discard it.
     Refused(PacketId, Qos, ReasonCode),
 }
 
@@ -92,19 +92,19 @@ pub(super) struct Inbound {
     unacknowledged: u16,
 }
 
-/// What the client may refer to.
+/// The Topic Aliases and Packet Identifiers that the client may refer to.
 #[derive(Debug, Default)]
 struct Known {
     aliases: BTreeMap<NonZeroU16, TopicName>,
     /// QoS 2 messages that were published on this connection and wait for their PUBREL.
     unreleased: BTreeSet<PacketId>,
-    /// The same of earlier connections. They take nothing of the client's window, which each connection opens anew
-    /// (section 4.9), perhaps with another limit.
+    /// Unreleased QoS 2 messages of earlier connections. They do not count against Receive Maximum, since
+    /// each connection starts a new quota (section 4.9), possibly with another limit.
     unreleased_before: BTreeSet<PacketId>,
 }
 
 impl Inbound {
-    /// As another node had it: these were published and wait for their PUBREL.
+    /// Restores the state from a snapshot's QoS 2 messages that wait for their PUBREL.
     pub(super) fn resumed(unreleased: BTreeSet<PacketId>) -> Self {
         let known = Known { unreleased_before: unreleased, ..Known::default() };
         let is_needed = !known.unreleased_before.is_empty();
@@ -175,7 +175,8 @@ impl Inbound {
         Ok(Arrival::New(Incoming {
             topic,
             payload: publish.payload,
-            // Only a 3.x client can come here with a flag that means nothing: it was not told.
+            // Only a 3.x client gets here with RETAIN set while it is unavailable, since 3.x cannot announce
+            // that.
             retain: publish.retain && settings.retain_available,
             properties: properties.forwarded(),
             expires_at: expiry.and_then(|expiry| now.checked_add(expiry)),
@@ -184,7 +185,7 @@ impl Inbound {
         }))
     }
 
-    /// The Topic Name that a PUBLISH has or means, if it has a valid one. Changes nothing.
+    /// Returns the valid Topic Name of a PUBLISH, if any, resolving its alias. Changes nothing.
     pub(super) fn topic_of(&self, publish: &Publish<'_>) -> Option<TopicName> {
         if !publish.topic.is_empty() {
             return TopicRef::parse(publish.topic).ok().map(TopicName::from);

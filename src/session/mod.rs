@@ -55,7 +55,7 @@ use inbound::{Arrival, Inbound};
 use outbound::{LazyOutbound, Window, release};
 use subscriptions::Subscriptions;
 
-/// What a packet asks of the driver.
+/// The action that a packet requires of the driver.
 #[derive(Debug)]
 pub enum Request<'a> {
     /// Nothing: the session has answered by itself.
@@ -64,19 +64,19 @@ pub enum Request<'a> {
     Publish(Incoming<'a>),
     /// Subscribe; then call [`Session::on_granted`] for each and [`Session::on_subscribed`] once.
     Subscribe {
-        /// Of the SUBSCRIBE, for the SUBACK.
+        /// The Packet Identifier, for the SUBACK.
         packet_id: PacketId,
         /// One for each filter of the packet, in its order; an error stands for the filter's own code.
         filters: Vec<Result<Subscription, ReasonCode>>,
     },
     /// Unsubscribe; then call [`Session::on_unsubscribed`].
     Unsubscribe {
-        /// Of the UNSUBSCRIBE, for the UNSUBACK.
+        /// The Packet Identifier, for the UNSUBACK.
         packet_id: PacketId,
         /// One for each filter of the packet, in its order.
         filters: Vec<Result<SubscriptionFilter, ReasonCode>>,
     },
-    /// The client proves again who it is; then call [`Session::on_authentication`], or close with 0x87.
+    /// Re-authenticate the client; then call [`Session::on_authentication`], or close with 0x87.
     Authenticate {
         /// The Authentication Method of its CONNECT.
         method: &'static str,
@@ -85,14 +85,14 @@ pub enum Request<'a> {
         /// The client's Authentication Data, empty when there was none.
         data: &'a [u8],
     },
-    /// The client said goodbye: close the connection, then call [`Session::on_closed`].
+    /// The client sent DISCONNECT: close the connection, then call [`Session::on_closed`].
     Disconnect,
 }
 
 /// A subscription of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
-    /// The Topic Filter, with what stands in front of it.
+    /// The Topic Filter, including any prefix.
     pub filter: SubscriptionFilter,
     /// QoS, No Local, Retain As Published, Retain Handling.
     pub options: SubscribeOptions,
@@ -100,10 +100,10 @@ pub struct Subscription {
     pub id: Option<u32>,
 }
 
-/// What is left to do for a session whose connection ended.
+/// The remaining work for a session whose connection has ended.
 #[derive(Debug)]
 pub struct Farewell {
-    /// The Will, when it is to be published, and when.
+    /// The Will to publish, if any, and its due time.
     pub will: Option<(Box<Will>, Instant)>,
     /// When the session ends; `None` when it is kept for ever.
     pub ends_at: Option<Instant>,
@@ -127,11 +127,12 @@ struct Connected {
     version: ProtocolVersion,
     window: Window,
     problem_information: bool,
-    /// A bridge, which would get back what it sends, and loses the RETAIN flag, if it were treated as others are.
+    /// Whether the client is a bridge. Its subscriptions get No Local and Retain As Published, so that
+    /// messages do not loop or lose the RETAIN flag.
     is_bridge: bool,
     /// Set when the client's CONNECT named a method.
     authentication: Option<Box<Authentication>>,
-    /// Whether a DISCONNECT came, after which nothing more is processed, or was sent, after which nothing more is.
+    /// Whether a DISCONNECT was received or sent; afterwards nothing is processed or sent.
     said_goodbye: bool,
 }
 
@@ -140,7 +141,7 @@ struct Connected {
 pub struct Session {
     client_id: ClientId,
     user: Option<Arc<str>>,
-    /// Of the listener that the client is connected through, or was last.
+    /// The settings of the client's current or last listener.
     settings: Arc<Settings>,
     connected: Option<Connected>,
     expiry: Expiry,
@@ -167,10 +168,9 @@ impl Session {
         }
     }
 
-    /// Starts or resumes the session on a new connection: CONNACK, then what the client has not acknowledged. From
-    /// now on the limits of this connection's listener hold. What was granted under others stays: subscriptions,
-    /// and messages under way. What waits and finds no room behind those that are sent now is dropped by the new
-    /// listener's rule.
+    /// Starts or resumes the session on a new connection: sends CONNACK, then retransmits unacknowledged
+    /// messages. The limits of the new listener apply from now on. Existing subscriptions and in-flight
+    /// messages stay; queued messages beyond the new limits are dropped by the new listener's policy.
     pub fn on_connected(&mut self, now: Instant, negotiated: &Negotiated, present: bool, out: &mut Outbox) {
         let version = negotiated.version;
         out.push(version, &Packet::ConnAck(negotiated.connack(present)));
@@ -203,7 +203,7 @@ impl Session {
         }
     }
 
-    /// The client's name.
+    /// The Client Identifier.
     #[must_use]
     pub fn client_id(&self) -> &ClientId {
         &self.client_id
@@ -215,7 +215,7 @@ impl Session {
         self.settings.outbox_bytes_max
     }
 
-    /// Who the client proved to be on its present or last connection; `None` for an anonymous one.
+    /// Returns the authenticated user of the current or last connection; `None` for an anonymous client.
     #[must_use]
     pub fn user(&self) -> Option<&Arc<str>> {
         self.user.as_ref()
@@ -227,7 +227,7 @@ impl Session {
         &self.settings
     }
 
-    /// Has the session work under these limits until its client is connected.
+    /// Sets the limits that apply until the client connects.
     pub fn set_limits(&mut self, settings: &Arc<Settings>) {
         self.settings = Arc::clone(settings);
     }
@@ -271,7 +271,7 @@ impl Session {
         self.outbound.queued()
     }
 
-    /// How many messages of this topic wait in memory and will not be sent any more, since they have expired.
+    /// Counts the expired messages on this topic in the in-memory queue.
     #[must_use]
     pub fn expired(&self, now: Instant, topic: TopicRef<'_>) -> usize {
         self.outbound.expired(now, topic)
@@ -330,7 +330,7 @@ impl Session {
                 Some(authentication) => return authentication.on_auth(&auth),
                 None => return Err(ReasonCode::ProtocolError), // [MQTT5-4.12.0-7]
             },
-            // A second CONNECT [MQTT5-3.1.0-2], and what only a server may send.
+            // A second CONNECT [MQTT5-3.1.0-2], or a packet that only a server may send.
             Packet::Connect(_)
             | Packet::ConnAck(_)
             | Packet::SubAck(_)
@@ -370,11 +370,11 @@ impl Session {
         Some(Subscription { filter: filter.clone(), options: *options, id: *id })
     }
 
-    /// The subscription that this node makes for the client by itself; one that it has for the filter already stays
-    /// as it is, but for the Retain Handling.
+    /// Builds an automatic subscription. An existing subscription to the filter keeps its options, except
+    /// Retain Handling.
     ///
     /// # Errors
-    /// The code that a client would get that asks for such a filter.
+    /// The reason code that a SUBSCRIBE with this filter would get.
     pub fn may_have(
         &self,
         filter: SubscriptionFilter,
@@ -404,10 +404,10 @@ impl Session {
         Some(options)
     }
 
-    /// The outcome of a [`Request::Subscribe`]; `note` is shown to MQTT 5 clients as a user property.
+    /// Sends the outcome of a [`Request::Subscribe`]; `note` is shown to MQTT 5 clients as a user property.
     ///
     /// # Errors
-    /// 0x95 when the client has asked for more answers than it takes in one packet: the connection must be closed
+    /// 0x95 if the SUBACK exceeds the client's Maximum Packet Size: the connection must be closed
     /// [MQTT5-3.1.2-24].
     pub fn on_subscribed(
         &mut self,
@@ -505,18 +505,18 @@ impl Session {
         })
     }
 
-    /// Sends what was waiting for room in the outbox.
+    /// Sends the queued messages that waited for room in the outbox.
     pub fn on_drained(&mut self, now: Instant, out: &mut Outbox) {
         self.pump(now, out);
     }
 
-    /// Appends the DISCONNECT by which this node closes the connection; older clients get none
-    /// [MQTT5-4.13.2-1]. From then on the client is as good as away: nothing follows [MQTT5-3.14.4-1].
+    /// Appends the DISCONNECT with which this node closes the connection; older clients get none
+    /// [MQTT5-4.13.2-1]. The client then counts as offline and no packet follows [MQTT5-3.14.4-1].
     pub fn say_goodbye(&mut self, reason: ReasonCode, out: &mut Outbox) {
         self.say_where_to_go(reason, None, out);
     }
 
-    /// The same, and where else the client can go.
+    /// Appends the final DISCONNECT with an optional Server Reference.
     pub fn say_where_to_go(&mut self, reason: ReasonCode, server_reference: Option<&str>, out: &mut Outbox) {
         let Some(connected) = &mut self.connected else { return };
         let was_said = std::mem::replace(&mut connected.said_goodbye, true);
@@ -531,18 +531,18 @@ impl Session {
             let (session_expiry, reason_string, user) = (None, None, UserProperties::default());
             Packet::Disconnect(Disconnect { reason, session_expiry, reason_string, server_reference, user })
         };
-        // Where to go is left out for a client that takes no packet as long as that [MQTT5-3.1.2-24].
+        // Omit the Server Reference if it would exceed the client's Maximum Packet Size [MQTT5-3.1.2-24].
         let mut whole = Vec::new();
         let fits = disconnect(server_reference).encode(ProtocolVersion::V5, &mut whole).is_ok()
             && whole.len() <= packet_size_max;
         self.push(out, &disconnect(server_reference.filter(|_| fits)));
     }
 
-    /// The connection is gone. Says what is left to do; `None` when it was gone already.
+    /// Handles the end of the connection. Returns the remaining work; `None` if it had already ended.
     pub fn on_closed(&mut self, now: Instant, closing: Closing) -> Option<Farewell> {
         self.connected.take()?;
         if self.is_persistent() {
-            // From here on the session sees to what it has.
+            // The session now owns its shared subscription messages, so their senders may forget them.
             self.outbound.if_used().into_iter().for_each(|outbound| outbound.give_up_receipts());
         }
         let ends_at = match self.expiry {
@@ -564,7 +564,7 @@ impl Session {
         Some(Farewell { will, ends_at })
     }
 
-    /// What would be published if the connection ended now without a goodbye, and how long after.
+    /// Returns the Will that an abnormal disconnect would publish now, and its effective delay.
     #[must_use]
     pub fn armed_will(&self) -> Option<(&Will, Duration)> {
         let will = self.will.as_deref().filter(|_| self.connected.is_some())?;
@@ -619,8 +619,9 @@ impl Session {
                 Some(reason) => Err(reason),
                 None => Ok(filter),
             });
-            // MQTT 5 clients were told so: it is an error of theirs (sections 3.2.2.3.11 and 3.2.2.3.13). Older ones
-            // hear it filter by filter [MQTT311-3.8.3-2].
+            // The CONNACK told MQTT 5 clients that these are unavailable, so this is a protocol error
+            // (sections 3.2.2.3.11 and 3.2.2.3.13). Older clients get a failure code per filter
+            // [MQTT311-3.8.3-2].
             if let Err(
                 reason @ (ReasonCode::WildcardSubscriptionsNotSupported
                 | ReasonCode::SharedSubscriptionsNotSupported),
@@ -640,13 +641,13 @@ impl Session {
         Ok(Request::Subscribe { packet_id: subscribe.packet_id, filters })
     }
 
-    /// The code for a filter that asks for what this node does not offer.
+    /// Returns the reason code for a filter that uses a disabled feature.
     fn unavailable(&self, filter: &SubscriptionFilter) -> Option<ReasonCode> {
         match filter.kind {
             SubscriptionKind::Shared(_) if !self.settings.shared_available => {
                 return Some(ReasonCode::SharedSubscriptionsNotSupported);
             }
-            // The standard knows nothing of it, so there is no code of its own, and nothing that announces it.
+            // Exclusive subscriptions are non-standard, so they have no reason code or CONNACK property.
             SubscriptionKind::Exclusive if !self.settings.exclusive_available => {
                 return Some(ReasonCode::TopicFilterInvalid);
             }
@@ -662,7 +663,7 @@ impl Session {
         Ok(filter)
     }
 
-    /// `text` is the whole, with what stands in front of the filter.
+    /// `text` is the whole filter, including any prefix.
     fn check_size(&self, filter: &SubscriptionFilter, text: &str) -> Result<(), ReasonCode> {
         let levels = filter.filter.as_str().split('/').count();
         if self.settings.takes_topic(text, levels) { Ok(()) } else { Err(ReasonCode::TopicFilterInvalid) }
@@ -694,21 +695,21 @@ impl Session {
         }
     }
 
-    /// Has a change written down, if the session is.
+    /// Records a change if the session is persisted.
     fn note(&mut self, change: impl FnOnce() -> Change) {
         if let Some(outbound) = self.outbound.if_used() {
             outbound.journal.note(change);
         }
     }
 
-    /// Holds the next answer back until all changes so far are written, if the session is written down.
+    /// Holds the next response until all changes so far are on disk, if the session is persisted.
     fn bind(&mut self) {
         if let Some(outbound) = self.outbound.if_used() {
             outbound.journal.bind();
         }
     }
 
-    /// Appends a packet that may be larger than the client takes.
+    /// Appends a packet unless it exceeds the client's Maximum Packet Size.
     fn push_if_it_fits(&self, out: &mut Outbox, packet: &Packet<'_>) -> Result<(), ReasonCode> {
         let Some(Connected { version, window, .. }) = &self.connected else { return Ok(()) };
         let fits = packet.encoded_len(*version).is_ok_and(|len| len <= window.packet_size_max as usize);
@@ -764,7 +765,7 @@ fn is_said_by_clients(reason: ReasonCode) -> bool {
     )
 }
 
-/// What answers a PUBLISH above QoS 0.
+/// Builds the PUBACK or PUBREC for a QoS 1 or 2 PUBLISH.
 fn acknowledgement<'a>(packet_id: PacketId, qos: Qos, reason: ReasonCode) -> Packet<'a> {
     let user = UserProperties::default();
     match qos {

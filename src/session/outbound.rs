@@ -27,7 +27,7 @@ pub(super) use lazy::LazyOutbound;
 use spilled::Rest;
 pub(super) use spilled::Spilled;
 
-/// How a subscription wants its copy.
+/// The subscription options that apply to one copy.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
     /// The highest QoS that the matching subscriptions grant.
@@ -38,8 +38,8 @@ pub struct Delivery<'a> {
     pub subscription_ids: &'a [u32],
     /// The shared subscription by which the client was chosen, if it was.
     pub share: Option<&'a Arc<SubscriptionFilter>>,
-    /// To be held until the copy is acknowledged, or as good as that: sent at QoS 0 or 2, or the client's own because it
-    /// is away and its session goes on.
+    /// Held until the copy is acknowledged, sent at QoS 0 or 2, or owned by the persistent session of an
+    /// offline client.
     pub receipt: Option<&'a Arc<Receipt>>,
 }
 
@@ -51,24 +51,24 @@ pub(super) struct Window {
     pub(super) packet_size_max: u32,
 }
 
-/// A message that waits, or waits for its acknowledgement.
+/// A queued or in-flight message.
 #[derive(Debug)]
 struct Pending {
     message: Arc<Message>,
     qos: Qos,
     retain: bool,
     subscription_ids: Option<Box<[u32]>>,
-    /// Whose members may get it instead.
+    /// The shared subscription whose other members may get the message instead.
     share: Option<Arc<SubscriptionFilter>>,
-    /// Somebody else cares for it as long as this is here.
+    /// The sending node keeps the message while this receipt exists.
     receipt: Option<Arc<Receipt>>,
-    /// By the session's history.
+    /// The compact message id from the session's history.
     name: Name,
-    /// By the session's journal; 0 when nobody writes it down.
+    /// Position in the session's journal; 0 if the session is not persisted.
     place: u64,
 }
 
-/// How far a QoS 1 or 2 delivery has come.
+/// The stage of a QoS 1 or 2 delivery.
 #[derive(Debug)]
 enum Stage {
     /// PUBLISH is to be acknowledged (PUBACK or PUBREC).
@@ -85,7 +85,7 @@ struct Inflight {
     sent: bool,
     /// When it was sent for the first time; `None` when that was at another node.
     sent_at: Option<Instant>,
-    /// By the session's journal; 0 when nobody writes it down.
+    /// Position in the session's journal; 0 if the session is not persisted.
     place: u64,
 }
 
@@ -93,28 +93,28 @@ struct Inflight {
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
     last_id: u16,
-    /// Whether identifiers went round past an entry that is still unacknowledged.
+    /// Whether Packet Identifiers have wrapped around past an entry that is still in flight.
     lapped: bool,
     inflight: VecDeque<Inflight>,
-    /// What the messages of `inflight` weigh together, see [`Inflight::weight`].
+    /// Total weight of the messages in `inflight`, see [`Inflight::weight`].
     weight: u16,
-    /// How many of `inflight` were sent on the present connection.
+    /// Number of `inflight` entries sent on the current connection.
     sent: usize,
-    /// How many of `inflight` wait for PUBCOMP only, and are no messages any more.
+    /// Number of `inflight` entries that only await PUBCOMP and hold no message.
     released: usize,
-    /// The oldest messages that wait.
+    /// The in-memory front of the queue.
     queue: VecDeque<Pending>,
     queue_bytes: usize,
-    /// When it was looked for expired messages in a full queue.
+    /// The last time that the full queue was scanned for expired messages.
     cleared_at: Option<Box<Instant>>,
-    /// All behind those.
+    /// The rest of the queue, which is only on disk.
     spilled: Rest,
-    /// What is put into the queue stays in memory as well: it is to follow the session to another node.
+    /// Whether newly queued messages also stay in memory, to follow the session to another node.
     collects: bool,
-    /// How many messages were ever put into the queue.
+    /// Total number of messages ever queued.
     enqueued: u64,
     aliases: Aliases,
-    /// The session may go on at another node, or another one may join it, so its messages keep their names.
+    /// Whether messages keep their ids, because the session may move or be merged with another.
     keeps_names: bool,
     history: History,
     pub(super) journal: Journal,
@@ -126,7 +126,7 @@ impl Outbound {
         self.queued().0 + self.inflight.len() - self.released
     }
 
-    /// Messages and releases that wait or are unacknowledged, without counting them.
+    /// Returns the number of queued and in-flight entries, including released ones, in constant time.
     pub(super) fn load(&self) -> usize {
         self.queued().0 + self.inflight.len()
     }
@@ -158,7 +158,7 @@ impl Outbound {
         taken
     }
 
-    /// The oldest ones, so many at most. Nothing behind them is looked at.
+    /// Removes up to `max` of the oldest matching shared messages, without scanning further.
     fn take_queued(&mut self, max: usize, wanted: impl Fn(&SubscriptionFilter) -> bool) -> Vec<Returned> {
         let (mut taken, mut passed) = (Vec::new(), Vec::new());
         while taken.len() < max
@@ -176,7 +176,7 @@ impl Outbound {
         taken
     }
 
-    /// Nobody else cares any longer for what waits here and what is unacknowledged.
+    /// Releases the receipts of all queued and in-flight messages, so that their senders forget them.
     pub(super) fn give_up_receipts(&mut self) {
         let unacknowledged = self.inflight.iter_mut().filter_map(|entry| match &mut entry.stage {
             Stage::Published(pending) => Some(pending),
@@ -194,7 +194,7 @@ impl Outbound {
         self.sent = 0;
     }
 
-    /// Drops what the queue holds beyond limits that were not there when it was filled.
+    /// Drops queued messages that exceed the current, possibly lowered, limits.
     pub(super) fn shrink_queue(&mut self, settings: &Settings, out: &mut Outbox) {
         let is_too_long = |(len, bytes)| settings.queue_len_max < len || settings.queue_bytes_max < bytes;
         while is_too_long(self.queued()) && self.drop_one(settings.queue_drops_oldest, out) {}
@@ -219,7 +219,7 @@ impl Outbound {
         true
     }
 
-    /// Takes one copy. `window` is `None` while the client is away.
+    /// Sends or queues one copy. `window` is `None` while the client is offline.
     pub(super) fn deliver(
         &mut self,
         now: Instant,
@@ -254,17 +254,17 @@ impl Outbound {
         self.push_inflight(now, id, pending);
     }
 
-    /// Messages get names from now on if the session outlives its connection, or if an older one may join it.
+    /// Keeps message ids from now on if the session is persistent or an older one may be merged into it.
     pub(super) fn keep_names(&mut self, is_persistent: bool) {
         self.keeps_names = is_persistent || self.history.is_doubted();
     }
 
-    /// Another node may have an older session of the client.
+    /// Widens the deduplication window: another node may hold an older session of the client.
     pub(super) fn widen_dedup_window(&mut self) {
         self.history.widen();
     }
 
-    /// No other node has one any more.
+    /// Narrows the deduplication window: no other node holds a session of the client.
     pub(super) fn narrow_dedup_window(&mut self) {
         self.history.narrow();
     }
@@ -365,7 +365,7 @@ impl Outbound {
         out: &Outbox,
     ) -> bool {
         match qos {
-            // What waits may be older messages of the same topic.
+            // Do not overtake queued messages, which may be older ones on the same topic.
             Qos::AtMostOnce => self.has_sent_all() && out.has_room(settings.outbox_bytes_max),
             Qos::AtLeastOnce | Qos::ExactlyOnce => self.is_open(window, settings, out),
         }
@@ -416,19 +416,19 @@ impl Outbound {
         self.sent += 1;
     }
 
-    /// Counts anew what of `inflight` was sent and what it weighs, when some of it has gone.
+    /// Recomputes the sent count and weight of `inflight` after entries were removed.
     fn recount(&mut self) {
         self.sent = self.inflight.iter().filter(|entry| entry.sent).count();
         self.weight = self.inflight.iter().map(Inflight::weight).fold(0, u16::saturating_add);
     }
 
-    /// Whether as many bytes are unacknowledged as may be.
+    /// Whether the limit on in-flight bytes is reached.
     fn is_heavy(&self, settings: &Settings) -> bool {
         self.weight != 0 && settings.inflight_bytes_max <= usize::from(self.weight) * WEIGHT_BYTES
     }
 
-    /// Has it written down that the message is kept, and under which Packet Identifier it was sent. One of QoS 2 may
-    /// reach the client only then: sent anew after a restart it would be another message.
+    /// Journals the message and the Packet Identifier that it was sent with. A QoS 2 PUBLISH is held until
+    /// the commit: resent under a new identifier after a restart, it would be a duplicate.
     fn keep(&mut self, pending: &mut Pending, id: Option<PacketId>) {
         if !self.journal.is_on() {
             return;
@@ -582,7 +582,7 @@ impl Outbound {
             && out.has_room(settings.outbox_bytes_max)
     }
 
-    /// Nothing waits: neither in the queue nor of what an earlier connection left unacknowledged.
+    /// Whether nothing is queued and nothing awaits retransmission.
     fn has_sent_all(&self) -> bool {
         self.queue.is_empty() && self.spilled.is_empty() && self.sent == self.inflight.len()
     }
@@ -591,8 +591,8 @@ impl Outbound {
         self.sent < usize::from(window.inflight_max)
     }
 
-    /// What the queue may have: less than its own limits when all queues together have nearly too much. What it has already
-    /// stays.
+    /// Returns the queue's effective limits, which shrink when the node-wide limits are nearly reached.
+    /// Messages already queued stay.
     fn queue_max(&self, settings: &Settings, out: &Outbox) -> QueueMax {
         let Settings { queue_len_max: len, queue_bytes_max: bytes, .. } = *settings;
         let (queued, queued_bytes) = self.queued();
@@ -622,8 +622,9 @@ impl Outbound {
         loop {
             self.last_id = self.last_id.wrapping_add(1);
             let Some(id) = PacketId::new(self.last_id) else { continue };
-            // Identifiers grow from the oldest entry to the newest, so the next one can only meet the oldest.
-            // Once it has, the order says nothing any more and all are compared until the window is empty.
+            // Identifiers increase from the oldest entry to the newest, so the first collision can only be
+            // with the oldest. After that the order is lost, and all entries are compared until the window is
+            // empty.
             self.lapped |= self.inflight.front().is_some_and(|oldest| oldest.id == id);
             if !self.lapped || !self.inflight.iter().any(|entry| entry.id == id) {
                 return id;
@@ -632,24 +633,24 @@ impl Outbound {
     }
 }
 
-/// The unit in which unacknowledged bytes are counted. So many messages as may be unacknowledged of less than that are no
-/// burden.
+/// The unit in which in-flight bytes are counted. Smaller messages are ignored, since the in-flight count
+/// bounds them well enough.
 const WEIGHT_BYTES: usize = 64 << 10;
 
-/// The part of its own limits that a queue may use while there is little room for all.
+/// Divisor of a queue's limits while the node-wide limits are nearly reached.
 const SHORT_PART: usize = 16;
 
-/// Messages that a queue may have at present, and their bytes.
+/// A queue's effective limits, in messages and bytes.
 struct QueueMax {
     len: usize,
     bytes: usize,
 }
 
-/// How long a full queue is left alone that was looked through for expired messages.
+/// Minimum interval between scans of a full queue for expired messages.
 const CLEAR_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a message takes in the queue of one client: its own memory, as if nobody shared it, and the Subscription
-/// Identifiers of this copy, of which there can be thousands.
+/// Returns the size charged to a client's queue: the message's full memory, even if it is shared, plus this
+/// copy's Subscription Identifiers, of which there can be thousands.
 #[must_use]
 pub fn queued_bytes(message: &Message, subscription_ids: &[u32]) -> usize {
     message.bytes() + size_of_val(subscription_ids)
@@ -666,7 +667,7 @@ impl Inflight {
         Change::Gone { place: self.place, message }
     }
 
-    /// What the message takes, in units of [`WEIGHT_BYTES`]: only large ones count.
+    /// Returns the payload size in units of [`WEIGHT_BYTES`], so only large messages count.
     fn weight(&self) -> u16 {
         let payload_len = self.pending().map_or(0, |pending| pending.message.payload().len());
         u16::try_from(payload_len / WEIGHT_BYTES).unwrap_or(u16::MAX)
@@ -705,13 +706,13 @@ impl Pending {
         Change::Gone { place: self.place, message: Some(Arc::clone(&self.message)) }
     }
 
-    /// For another member, if it came by such a shared subscription.
+    /// Takes the message for redispatch if it came through a `wanted` shared subscription.
     fn give_back(&mut self, wanted: impl Fn(&SubscriptionFilter) -> bool) -> Option<Returned> {
         let share = self.share.take_if(|share| wanted(share))?;
         Some(Returned { share, message: Arc::clone(&self.message), receipt: self.receipt.take() })
     }
 
-    /// What was sent at QoS 2 is never sent to anybody else [MQTT5-4.8.2-5], so nobody else has to care.
+    /// Releases the receipt at QoS 2: once sent, the message never goes to another member [MQTT5-4.8.2-5].
     fn on_sent(&mut self) {
         if self.qos == Qos::ExactlyOnce {
             self.receipt = None;
@@ -753,7 +754,8 @@ impl Pending {
 }
 
 impl Window {
-    /// Whether the client takes a packet of this size. A new alias, which makes it larger, is given up for that.
+    /// Whether the packet fits the client's Maximum Packet Size. Omits a new Topic Alias if that makes it
+    /// fit.
     fn takes(&self, address: &mut Address<'_>, len: impl Fn(&Address<'_>) -> usize) -> bool {
         let max = self.packet_size_max as usize;
         if self.packet_size_max == u32::MAX || len(address) <= max {
@@ -764,7 +766,7 @@ impl Window {
     }
 }
 
-/// Whether the client takes a packet of this size.
+/// Whether the packet fits the client's Maximum Packet Size.
 pub(super) fn fits(copies: &Copies<'_>, qos: Qos, delivery: &Delivery<'_>, window: &Window) -> bool {
     if window.packet_size_max == u32::MAX {
         return true;
@@ -780,7 +782,7 @@ pub(super) fn fits(copies: &Copies<'_>, qos: Qos, delivery: &Delivery<'_>, windo
     copies.encoded_len(&address) <= window.packet_size_max as usize
 }
 
-/// A PUBREL without further words.
+/// Builds a PUBREL without properties.
 pub(super) fn release<'a>(packet_id: PacketId, reason: ReasonCode) -> PubRel<'a> {
     PubRel { packet_id, reason, reason_string: None, user: UserProperties::default() }
 }

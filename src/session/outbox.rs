@@ -10,7 +10,7 @@ use crate::message::{DurabilityWait, Message};
 pub(super) use packets::SHARED_BYTES_MIN;
 pub use packets::{Packets, Slices};
 
-/// What a session did with message copies since the tally was last taken.
+/// Counts of the copies sent and dropped since the tally was last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Copies sent to the client for the first time.
@@ -21,13 +21,13 @@ pub struct Tally {
     pub too_large: u32,
     /// QoS 0 copies dropped because the client reads too slowly.
     pub outbox_full: u32,
-    /// QoS 0 copies for a client that is away.
+    /// QoS 0 copies for an offline client.
     pub offline: u32,
     /// Copies that found the queue full.
     pub queue_full: u32,
     /// Copies that the client may not have any more.
     pub withheld: u32,
-    /// Copies that were on the disk only, which does not give them back.
+    /// Spilled copies that could not be read from disk.
     pub unreadable: u32,
 }
 
@@ -40,15 +40,15 @@ impl Tally {
         expired + too_large + outbox_full + offline + queue_full + withheld + unreadable
     }
 
-    /// Whether the client would have got one more copy with more room, or if it had been there.
+    /// Whether a copy was lost because of a full buffer, an offline client or a failed read.
     #[must_use]
     pub fn has_losses(&self) -> bool {
         self.outbox_full + self.offline + self.queue_full + self.unreadable > 0
     }
 }
 
-/// Copies that came into a session and those that its client has got since this was last taken. Others are dropped, and
-/// stand in the [`Tally`], or are taken out by the driver.
+/// Counts of the copies that entered a session and that reached its client, since last taken. All other
+/// copies are dropped and counted in the [`Tally`], or removed by the driver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Copies of published messages that came.
@@ -59,10 +59,10 @@ pub struct Traffic {
     pub done: u32,
 }
 
-/// The most memory that an outbox gets before it has something to put there.
+/// Maximum capacity that an outbox reserves in advance.
 const ROOM_MAX: usize = 32 << 10;
 
-/// What was put into an outbox since it was last taken out.
+/// Counts of the packets appended since the counts were last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
     /// Packets of every type.
@@ -71,14 +71,14 @@ pub struct Contents {
     pub payload_bytes: u32,
 }
 
-/// Where the bytes end that may be written, and those that have to wait.
+/// The end offsets of the writable bytes and of each held range.
 #[derive(Debug, Default)]
 struct Held {
     free: usize,
     ends: VecDeque<End>,
 }
 
-/// What the bytes up to here wait for.
+/// The end of a held range, with the commit and peer copies that it waits for.
 #[derive(Debug)]
 struct End {
     at: usize,
@@ -92,7 +92,7 @@ pub enum QueueRoom {
     /// Each queue has its own limits only.
     #[default]
     Plenty,
-    /// A queue grows no longer that uses more than a small part of its limits.
+    /// A queue that uses more than a small part of its limits may not grow.
     Little,
     /// No queue grows.
     Nothing,
@@ -102,19 +102,20 @@ pub enum QueueRoom {
 #[derive(Debug, Default)]
 pub struct Outbox {
     packets: Packets,
-    /// How many bytes were taken last. The next ones are mostly as many, so they get that much memory at once.
+    /// Size of the previous batch, reserved up front for the next one, which is usually similar.
     taken: u32,
-    /// How many bytes are being written.
+    /// Number of bytes being written.
     writing: u32,
-    /// The client does not read, and the node has too much for such clients.
+    /// Whether new messages are refused: the client is not reading and the node-wide limit on pending output
+    /// is reached.
     is_closed: bool,
     queue_room: QueueRoom,
     contents: Contents,
-    /// What may not be said yet.
+    /// The ranges that may not be sent yet.
     held: Option<Box<Held>>,
-    /// What became of messages since [`Outbox::take_tally`].
+    /// Copies sent and dropped since [`Outbox::take_tally`].
     pub(super) tally: Tally,
-    /// The same for [`Outbox::take_traffic`].
+    /// Copies accepted and completed since [`Outbox::take_traffic`].
     pub(super) traffic: Traffic,
 }
 
@@ -131,22 +132,22 @@ impl Outbox {
         self.packets.is_empty()
     }
 
-    /// Whether one more message may be put behind what is here, when `bytes_max` bytes may wait.
+    /// Whether another message may be appended under a limit of `bytes_max`.
     pub(super) fn has_room(&self, bytes_max: usize) -> bool {
         !self.is_closed && self.len() < bytes_max
     }
 
-    /// Takes no more messages until the client has read, or takes them again.
+    /// Stops or resumes accepting messages.
     pub fn set_closed(&mut self, is_closed: bool) {
         self.is_closed = is_closed;
     }
 
-    /// The room for what cannot be written and has to wait in the queue behind this.
+    /// Returns the room left under the node-wide queue limits.
     pub(super) fn queue_room(&self) -> QueueRoom {
         self.queue_room
     }
 
-    /// Says how much room there is in all queues.
+    /// Sets the room left under the node-wide queue limits.
     pub fn set_queue_room(&mut self, room: QueueRoom) {
         self.queue_room = room;
     }
@@ -162,13 +163,13 @@ impl Outbox {
         std::mem::take(&mut self.packets)
     }
 
-    /// What was appended since the last call. What was put back does not count again.
+    /// Returns the counts of packets appended since the last call. Restored bytes are not counted again.
     pub fn take_contents(&mut self) -> Contents {
         std::mem::take(&mut self.contents)
     }
 
-    /// Everything that is here now may be written only when `is_over` says so of `event` to [`Outbox::take_free`].
-    /// Events are over in their order. It also waits for the copies of `durability_wait`.
+    /// Holds all current bytes until the `is_over` passed to [`Outbox::take_free`] accepts `event` and the
+    /// copies of `durability_wait` are durable. Events complete in order.
     pub fn hold(&mut self, event: u64, durability_wait: DurabilityWait) {
         if self.packets.is_empty() {
             return;
@@ -185,13 +186,13 @@ impl Outbox {
         }
     }
 
-    /// What the first bytes wait for that may not be written.
+    /// Returns the event and peer copies that the first held range waits for.
     #[must_use]
     pub fn first_held(&self) -> Option<(u64, &DurabilityWait)> {
         self.held.as_ref()?.ends.front().map(|first| (first.event, &first.durability_wait))
     }
 
-    /// Whether something had to wait when it was looked at last.
+    /// Whether any bytes were still held at the last check.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.held.is_some()
@@ -200,7 +201,7 @@ impl Outbox {
     /// Takes all bytes that may be written. They count until [`Outbox::on_written`] or [`Outbox::restore`].
     pub fn take_free(&mut self, is_over: impl Fn(u64) -> bool) -> Packets {
         let free = self.take_all_free(is_over);
-        // More is never written at once: a socket has less room.
+        // Saturating is harmless: no socket accepts that much in one write.
         self.writing = u32::try_from(free.len()).unwrap_or(u32::MAX);
         free
     }
@@ -220,12 +221,12 @@ impl Outbox {
         self.packets.take_first(free)
     }
 
-    /// What was taken last is written.
+    /// Records that the bytes taken last have been written.
     pub fn on_written(&mut self) {
         self.writing = 0;
     }
 
-    /// Puts back what could not be written, before what was appended meanwhile.
+    /// Puts unwritten bytes back, ahead of those appended meanwhile.
     pub fn restore(&mut self, unwritten: impl Into<Packets>, written: usize) {
         let unwritten = unwritten.into();
         if let Some(held) = &mut self.held {
@@ -272,11 +273,11 @@ impl Outbox {
     /// A PUBLISH packet with so many bytes of payload was appended by its encoder.
     pub(super) fn on_publish(&mut self, payload_len: usize) {
         self.contents.packets += 1;
-        // No outbox gets as long as that.
+        // An outbox never gets large enough to overflow this.
         self.contents.payload_bytes = self.contents.payload_bytes.saturating_add(payload_len as u32);
     }
 
-    /// Where encoders append.
+    /// Returns the buffer that encoders append to.
     pub(super) fn bytes_mut(&mut self) -> &mut Vec<u8> {
         self.packets.end_mut(self.taken as usize)
     }
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_count_once_when_they_are_taken_and_not_when_they_are_given_up() {
+    fn outbox_counts_packets_once_and_not_after_clear() {
         let mut outbox = Outbox::default();
         outbox.push(ProtocolVersion::V5, &Packet::PingResp);
         outbox.on_publish(7);
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_waits_with_all_behind_it() {
+    fn held_output_blocks_all_later_bytes() {
         let mut outbox = Outbox::default();
         outbox.bytes_mut().extend_from_slice(b"abc");
         outbox.hold(1, DurabilityWait::default());

@@ -1,23 +1,23 @@
-//! What would become of one more message for a client: for people who ask. Nothing changes.
+//! Predicts the outcome of one more message for a client, for admin queries. Changes nothing.
 
 use super::Session;
 use super::outbox::Outbox;
 use crate::codec::Qos;
 use crate::message::Room;
 
-/// What a session would do with one more copy whose size the client takes.
+/// The predicted outcome of one more copy that fits the client's Maximum Packet Size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outlook {
-    /// It goes to the client at once.
+    /// Sent to the client at once.
     Sent,
-    /// It goes into the queue.
+    /// Queued.
     Waits {
-        /// For what.
+        /// The event that the copy waits for.
         wait: Wait,
-        /// How many older messages are dropped to make room for it.
+        /// Number of older messages dropped to make room.
         displaced: usize,
     },
-    /// Dropped: QoS 0, and the client is away.
+    /// Dropped: QoS 0, and the client is offline.
     Offline,
     /// Dropped: QoS 0, and the client reads too slowly.
     OutboxFull,
@@ -25,14 +25,14 @@ pub enum Outlook {
     QueueFull,
 }
 
-/// What a message in the queue waits for.
+/// The event that a queued message waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
     /// The client's return.
     Away,
-    /// Acknowledgements: as many messages are unacknowledged as may be.
+    /// An acknowledgement: the in-flight window is full.
     Window,
-    /// Room in front of the client's socket.
+    /// Room in the outbox.
     Outbox,
     /// Older messages, which are sent first.
     Behind,
@@ -43,30 +43,30 @@ pub enum Wait {
 pub struct Ahead {
     /// Sent at QoS 1 or 2.
     pub(super) sent: usize,
-    /// What each costs that is put into the queue.
+    /// The size of each queued copy.
     pub(super) queued: Vec<usize>,
-    /// Dropped out of the queue for them.
+    /// Number of older messages dropped to make room for those copies.
     pub(super) displaced: usize,
 }
 
-/// What a session has to get through, each with its limit.
+/// A session's backlog and its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backlog {
     /// Messages in the queue.
     pub queued: usize,
-    /// Most of them.
+    /// The limit on queued messages.
     pub queued_max: usize,
     /// Bytes of memory of the queue.
     pub queued_bytes: usize,
-    /// Most of them.
+    /// The limit on queued bytes.
     pub queued_bytes_max: usize,
     /// QoS 1 and 2 messages that were sent and are not acknowledged.
     pub unacknowledged: usize,
-    /// Most of them, on the present connection.
+    /// The limit on in-flight messages for the current connection.
     pub unacknowledged_max: u16,
     /// Bytes that wait for the socket.
     pub outbox_bytes: usize,
-    /// Above it QoS 0 is dropped and the rest waits.
+    /// The limit on pending output. Above it QoS 0 is dropped, and QoS 1 and 2 are queued.
     pub outbox_bytes_max: usize,
 }
 
@@ -85,7 +85,7 @@ impl Ahead {
 }
 
 impl Outlook {
-    /// Where that is, as those see it who can give the message to somebody else.
+    /// Converts the outcome to the room that a shared subscription would see.
     #[must_use]
     pub fn room(self) -> Room {
         match self {
@@ -98,15 +98,15 @@ impl Outlook {
 }
 
 impl Session {
-    /// What [`Session::deliver`] would do with one more message of this QoS that costs `message_bytes` in a queue, if
-    /// the client takes its size and it does not expire.
+    /// Predicts the outcome of [`Session::deliver`] for a message with this QoS that takes `message_bytes` in
+    /// a queue, assuming that it is neither too large nor expired.
     #[must_use]
     pub fn outlook(&self, qos: Qos, message_bytes: usize, ahead: &Ahead, out: &Outbox) -> Outlook {
         let window = self.connected.as_ref().map(|connected| &connected.window);
         self.outbound.outlook(qos, message_bytes, ahead, window, &self.settings, out)
     }
 
-    /// What waits for the client or for its acknowledgement.
+    /// Returns the session's backlog.
     #[must_use]
     pub fn backlog(&self, out: &Outbox) -> Backlog {
         let window = self.connected.as_ref().map(|connected| &connected.window);

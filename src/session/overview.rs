@@ -1,25 +1,25 @@
-//! A session in numbers, for people who ask.
+//! A summary of a session, for admin queries.
 
 use super::{Backlog, Expiry, Outbox, Session};
 use crate::codec::ProtocolVersion;
 
-/// What a session holds, and what the present connection has agreed on.
+/// A session's counts and negotiated parameters.
 #[derive(Clone, Copy, Debug)]
 pub struct Overview {
-    /// Of the present connection; `None` while the client is away.
+    /// The protocol version of the current connection; `None` while the client is offline.
     pub version: Option<ProtocolVersion>,
-    /// How long the session outlives its connection.
+    /// The Session Expiry Interval.
     pub expiry: Expiry,
     /// Subscriptions.
     pub subscriptions: usize,
-    /// What waits for the client or for its acknowledgement.
+    /// Queued and in-flight messages.
     pub backlog: Backlog,
     /// QoS 2 messages of the client that wait for its PUBREL.
     pub unreleased: usize,
 }
 
 impl Session {
-    /// What the session holds.
+    /// Returns a summary of the session.
     #[must_use]
     pub fn overview(&self, out: &Outbox) -> Overview {
         Overview {

@@ -14,13 +14,13 @@ pub struct Settings {
     /// QoS 1 and 2 publishes that may be unacknowledged towards a client; the client's own Receive Maximum
     /// lowers it.
     pub inflight_max: u16,
-    /// Bytes of them, but one message in any case.
+    /// Maximum bytes in flight towards a client; one message of any size is always allowed.
     pub inflight_bytes_max: usize,
-    /// Messages that wait for a client that is away or slow.
+    /// Maximum messages queued for an offline or slow client.
     pub queue_len_max: usize,
-    /// Payload and topic bytes that wait for a client that is away or slow.
+    /// Maximum bytes queued for an offline or slow client, including per-message overhead.
     pub queue_bytes_max: usize,
-    /// Which message is dropped when the queue is full: the one that has waited longest, or the new one.
+    /// Whether a full queue drops its oldest message instead of the new one.
     pub queue_drops_oldest: bool,
     /// Encoded packets that may wait for a socket; beyond it QoS 0 is dropped and QoS 1 and 2 wait in the
     /// queue.
@@ -42,7 +42,7 @@ pub struct Settings {
     pub topic_aliases_made_max: u16,
     /// Told to clients that ask for Response Information [MQTT5-3.2.2.3.15]; `%c` stands for the Client Identifier.
     pub response_information: Option<Box<str>>,
-    /// Whether a message that calls its payload UTF-8 is refused when it is not (0x99).
+    /// Whether a payload that is falsely declared to be UTF-8 is refused (0x99).
     pub payload_format_check: bool,
     /// Subscriptions of one session.
     pub subscriptions_max: usize,
@@ -54,10 +54,10 @@ pub struct Settings {
     pub topic_len_max: usize,
     /// Bytes of a Client Identifier.
     pub client_id_len_max: usize,
-    /// PUBLISH packets per second from a client, and at once after a pause; 0 is no limit. A client that sends
-    /// more is not read from until its rate allows it.
+    /// Maximum PUBLISH packets per second from a client, which is also the burst size; 0 means no limit.
+    /// Reading from a faster client pauses until its rate allows more.
     pub message_rate_max: u32,
-    /// The same for all bytes.
+    /// Maximum bytes per second from a client, enforced like the message rate; 0 means no limit.
     pub byte_rate_max: u64,
     /// Highest QoS of a PUBLISH, of a Will and of a subscription: announced as Maximum QoS [MQTT5-3.2.2-9].
     /// Subscriptions that ask for more are granted this one [MQTT5-3.2.2-10].
@@ -66,7 +66,7 @@ pub struct Settings {
     pub retain_available: bool,
     /// Whether shared subscriptions are taken; if not, clients are told so [MQTT5-3.2.2.3.13].
     pub shared_available: bool,
-    /// Whether exclusive subscriptions are taken; if not, their filters are refused as no Topic Filters.
+    /// Whether exclusive subscriptions are available; if not, their filters are refused as invalid.
     pub exclusive_available: bool,
     /// Whether Topic Filters may contain wildcards; if not, clients are told so [MQTT5-3.2.2.3.11].
     pub wildcard_available: bool,
@@ -87,7 +87,8 @@ impl Default for Settings {
             session_expiry_max: None,
             keep_alive_min: 0,
             keep_alive_max: u16::MAX,
-            // Firmware images, and the lists of devices that bridges retain. Memory is taken for what has arrived.
+            // Large enough for firmware images and the device lists that bridges retain. Memory is allocated
+            // only as bytes arrive.
             packet_size_max: 16 << 20,
             topic_alias_maximum: 16,
             topic_aliases_made_max: 16,
@@ -96,7 +97,7 @@ impl Default for Settings {
             subscriptions_max: 10_000,
             topic_levels_max: 128,
             control_characters_refused: false,
-            // What the standard allows: memory is bounded by bytes everywhere but in the subscriptions.
+            // The standard's maximum. Byte limits bound memory everywhere except in subscriptions.
             topic_len_max: 65_535,
             client_id_len_max: 256,
             message_rate_max: 0,
@@ -129,7 +130,7 @@ impl Settings {
         NonZeroU32::new(self.packet_size_max).filter(|max| max.get() <= REMAINING_LEN_MAX)
     }
 
-    /// Sets `qos_max` from its number; what is above 2 is 2.
+    /// Sets `qos_max` from its number, clamped to 2.
     pub fn set_qos_max(&mut self, number: u8) {
         self.qos_max = Qos::from_u8(number).unwrap_or(Qos::ExactlyOnce);
     }
@@ -149,7 +150,7 @@ impl Settings {
         match asked {
             0 if is_limited => self.keep_alive_max,
             0 => 0,
-            // The longest wins where the two contradict each other.
+            // The maximum wins if the two limits conflict.
             asked => asked.max(self.keep_alive_min).min(self.keep_alive_max),
         }
     }

@@ -1,4 +1,5 @@
-//! A session as a member of shared subscriptions: what it could take, and what another member gets instead.
+//! A session as a member of shared subscriptions: its room for messages, and the messages that it returns for
+//! redispatch.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,19 +19,19 @@ pub struct Returned {
     pub share: Arc<SubscriptionFilter>,
     /// The message.
     pub message: Arc<Message>,
-    /// Held for as long as nobody else has seen to it.
+    /// Held until the redispatched message has an outcome.
     pub receipt: Option<Arc<Receipt>>,
 }
 
 impl Session {
     /// The filters of its shared subscriptions.
     pub fn shared_filters(&self) -> impl Iterator<Item = &SubscriptionFilter> {
-        // They are ordered behind all that have no share.
+        // Shared filters sort after all others.
         let filters = self.subscriptions.iter().rev().map(|(filter, _)| filter);
         filters.take_while(|filter| filter.share().is_some())
     }
 
-    /// Where one more message of this QoS would go. It costs `message_bytes` if it has to wait.
+    /// Returns the room for one more message with this QoS that takes `message_bytes` if queued.
     #[must_use]
     pub fn room(&self, qos: Qos, message_bytes: usize, out: &Outbox) -> Room {
         let connected = open(&self.connected);
@@ -41,14 +42,14 @@ impl Session {
         self.outbound.room(qos, message_bytes, window, &self.settings, out)
     }
 
-    /// How many messages of QoS 1 and 2 it has to get through.
+    /// Returns the number of queued and in-flight QoS 1 and 2 messages.
     #[must_use]
     pub fn load(&self) -> usize {
         self.outbound.load()
     }
 
-    /// Takes one copy if its place is `least` or better and the client takes its size; otherwise it could go
-    /// to another client, and nothing is counted. True when it was taken.
+    /// Takes one copy if the room is `least` or better and the packet is not too large for the client.
+    /// Otherwise returns false and counts nothing, so that another member can take it.
     pub fn offer(
         &mut self,
         now: Instant,
@@ -76,9 +77,8 @@ impl Session {
         self.outbound.take_waiting(share, max)
     }
 
-    /// The session ends: takes back the messages of its shared subscriptions that another member is to get,
-    /// oldest first. Those are the ones that were never sent, and QoS 1 without an acknowledgement. What was
-    /// sent at QoS 2 stays and ends with the session [MQTT5-4.8.2-5].
+    /// Removes the shared subscription messages of an ending session for redispatch, oldest first: the unsent
+    /// ones and unacknowledged QoS 1. In-flight QoS 2 messages stay and end with the session [MQTT5-4.8.2-5].
     pub fn take_shared(&mut self) -> Vec<Returned> {
         self.outbound.take_shared()
     }

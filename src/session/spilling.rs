@@ -7,15 +7,15 @@ use super::{Session, open};
 use crate::message::Message;
 use crate::topic::SubscriptionFilter;
 
-/// What a disk says of the message in a place.
+/// A queue position and the result of reading its message from disk.
 pub type ReadCopy = (u64, Result<Queued, Absent>);
 
-/// Why it has none.
+/// The reason why a read returned no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
     /// The message has gone since: it was sent, or had to make room.
     Gone,
-    /// It cannot be read.
+    /// The message cannot be read.
     Unreadable,
 }
 
@@ -32,30 +32,30 @@ impl Session {
         self.outbound.has_spilled()
     }
 
-    /// The place of the newest of those; 0 without any.
+    /// Returns the position of the newest spilled message; 0 if there is none.
     #[must_use]
     pub fn spilled_through(&self) -> u64 {
         self.outbound.spilled_through()
     }
 
-    /// Lets go of the messages that wait and are written down, until the rest takes `bytes_max` at most. While the client is
-    /// there, the next one stays. To be called when everything that [`Session::take_changes`] has said is on its way to the
-    /// disk.
+    /// Spills persisted messages until the queue takes at most `bytes_max` of memory. A connected client
+    /// keeps its next message. Call only after all changes from [`Session::take_changes`] have been pushed to
+    /// the store.
     pub fn spill(&mut self, bytes_max: usize) {
         let len_min = usize::from(self.connected.is_some());
         self.outbound.spill(bytes_max, len_min);
     }
 
-    /// The places of messages that should be read now, so that the client does not wait for them: of about `bytes_max`, and
-    /// none while half of that is there. [`Session::on_read`] takes them.
+    /// Returns the positions of about `bytes_max` of messages to read ahead; none while half that much is
+    /// still in memory. Pass the result to [`Session::on_read`].
     #[must_use]
     pub fn next_spilled(&self, bytes_max: usize) -> Vec<u64> {
         let is_wanted = open(&self.connected).is_some() && self.outbound.bytes_here() < bytes_max / 2;
         if is_wanted { self.outbound.next_spilled(bytes_max, |_| true) } else { Vec::new() }
     }
 
-    /// What was read for [`Session::next_spilled`]. `may_have` says of a place and a message whether the client may still
-    /// have it. [`Session::on_drained`] sends what there is room for.
+    /// Takes the messages read for [`Session::next_spilled`]. `may_have` checks, by position and message,
+    /// that the client is still authorized. [`Session::on_drained`] then sends them.
     pub fn on_read(
         &mut self,
         copies: Vec<ReadCopy>,
@@ -65,8 +65,8 @@ impl Session {
         self.outbound.on_read(copies, may_have, out);
     }
 
-    /// The places of messages of a shared subscription, or of all of them, that other members are to get and that are only on
-    /// the disk: about `bytes_max` of them. [`Session::take_read`] takes them.
+    /// Returns the positions of about `bytes_max` of spilled messages to redispatch, from one shared
+    /// subscription or all. Pass the result to [`Session::take_read`].
     #[must_use]
     pub fn spilled_of(&self, share: Option<&SubscriptionFilter>, bytes_max: usize) -> Vec<u64> {
         let is_it = |of: &SubscriptionFilter| share.is_none_or(|share| share == of);
@@ -78,8 +78,7 @@ impl Session {
         self.outbound.take_read(copies, out)
     }
 
-    /// The session has ended: forgets all messages but those that are only on the disk and that other members are to get.
-    /// Returns how many these are.
+    /// Clears an ended session except for its spilled shared subscription messages, and returns their number.
     pub fn keep_shared_spilled(&mut self) -> usize {
         self.outbound.keep_shared_spilled()
     }

@@ -8,7 +8,7 @@ use std::slice;
 use crate::codec::SubscribeOptions;
 use crate::topic::SubscriptionFilter;
 
-/// A session with more subscriptions keeps them in a tree, where one more costs the same however many there are.
+/// Maximum subscriptions kept in a sorted list. More go into a tree, where insertion stays cheap.
 const LISTED_MAX: usize = 32;
 
 /// The options of a subscription and its Subscription Identifier.
@@ -29,7 +29,7 @@ impl Subscriptions {
         Self::List(Vec::new())
     }
 
-    /// How many there are.
+    /// Returns the number of subscriptions.
     pub(super) fn len(&self) -> usize {
         match self {
             Self::List(list) => list.len(),
@@ -86,7 +86,7 @@ impl Subscriptions {
             }
             Self::Tree(tree) => {
                 let terms = tree.remove(filter);
-                // Half as many as made it a tree, so that it does not change its form with every subscription.
+                // Convert back only at half the threshold, to avoid switching with every change.
                 if tree.len() <= LISTED_MAX / 2 {
                     *self = Self::List(std::mem::take(tree).into_iter().collect());
                 }
@@ -116,9 +116,9 @@ impl FromIterator<(SubscriptionFilter, Terms)> for Subscriptions {
 
 /// An iterator over subscriptions, from either end.
 pub(super) enum Iter<'a> {
-    /// Of a list.
+    /// Iterates over a list.
     List(slice::Iter<'a, (SubscriptionFilter, Terms)>),
-    /// Of a tree.
+    /// Iterates over a tree.
     Tree(btree_map::Iter<'a, SubscriptionFilter, Terms>),
 }
 

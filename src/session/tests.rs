@@ -57,7 +57,7 @@ impl Peer {
         Self::connected(&connect(V5, true, persistent()), Settings::default())
     }
 
-    /// The next connection; what the session sends on it, without the CONNACK.
+    /// Reconnects and returns the packets sent after the CONNACK.
     fn reconnect(&mut self, connect: &Connect<'_>) -> Vec<String> {
         let negotiated = Negotiated::new(connect, &self.settings, 1).unwrap();
         self.session.on_connected(self.now, &negotiated, true, &mut self.out);
@@ -94,7 +94,7 @@ impl Peer {
         self.session.deliver(self.now, &mut copies, &delivery, &mut self.out);
     }
 
-    /// What was sent since the last call, in short form.
+    /// Returns the packets sent since the last call, in short form.
     fn sent(&mut self) -> Vec<String> {
         let version = self.session.version().unwrap_or(V5);
         let bytes = self.out.take();
@@ -190,7 +190,7 @@ fn names(requests: &Result<Request<'_>, ReasonCode>) -> &'static str {
 
 /// [MQTT5-3.1.3-6] [MQTT311-3.1.3-7] [MQTT311-3.1.3-8]: who may come without a Client Identifier.
 #[test]
-fn a_client_without_an_identifier_is_named_where_the_version_allows_it() {
+fn client_identifier_is_assigned_where_the_version_allows_it() {
     let check = |version, clean_start, expected: Result<(), ReasonCode>| {
         let connect = Connect { clean_start, ..Connect::new(version, "") };
         let negotiated = Negotiated::new(&connect, &Arc::default(), 0xF10C);
@@ -234,9 +234,9 @@ fn session_expiry_is_capped_and_the_client_is_told() {
     check(V311, false, None, Some(Duration::ZERO), Expiry::AtClose, None);
 }
 
-/// [MQTT5-3.1.2-24]: what is not needed is left out for a client that takes little.
+/// [MQTT5-3.1.2-24]: optional properties are omitted to fit the Maximum Packet Size.
 #[test]
-fn a_client_is_told_where_to_go_if_it_takes_that() {
+fn server_reference_is_sent_only_within_maximum_packet_size() {
     for (size_max, has_room) in [(20, false), (40, true)] {
         let mut peer = Peer::v5();
         peer.session.on_closed(peer.now, Closing::Ended);
@@ -269,7 +269,7 @@ fn keep_alive_is_one_and_a_half_times_and_may_be_shortened() {
 
 /// [MQTT5-4.3.1] [MQTT5-4.3.2] [MQTT5-4.3.3]: the flows from the client.
 #[test]
-fn each_quality_of_service_is_acknowledged_in_its_own_way() {
+fn each_qos_has_its_own_acknowledgement_flow() {
     let mut peer = Peer::v5();
     let request = peer.send(Packet::Publish(publish("a", Qos::AtMostOnce, None)));
     assert_eq!(names(&request), "publish");
@@ -280,7 +280,7 @@ fn each_quality_of_service_is_acknowledged_in_its_own_way() {
     assert_eq!(names(&request), "publish");
     peer.session.on_published(id(2), Qos::ExactlyOnce, ReasonCode::Success, &mut peer.out);
     assert_eq!(peer.sent(), ["PUBACK #1 Success", "PUBREC #2 Success"]);
-    // The same identifier before its PUBREL is the same message [MQTT5-4.3.3-10], also after a reconnect.
+    // An identifier repeated before its PUBREL is a duplicate [MQTT5-4.3.3-10], also after a reconnect.
     let request = peer.send(Packet::Publish(publish("a", Qos::ExactlyOnce, Some(2))));
     assert_eq!(names(&request), "none");
     assert_eq!(peer.sent(), ["PUBREC #2 Success"]);
@@ -310,7 +310,7 @@ fn a_refused_qos_2_message_leaves_nothing_behind() {
 
 /// [MQTT5-3.3.4-7] and the errors of section 3.3.
 #[test]
-fn what_a_publish_may_not_be_closes_the_connection() {
+fn invalid_publish_closes_the_connection() {
     let alias =
         |number| PublishProperties { topic_alias: NonZeroU16::new(number), ..PublishProperties::default() };
     let check = |packet: Publish<'_>, expected: ReasonCode| {
@@ -356,7 +356,7 @@ fn a_client_may_not_exceed_the_receive_maximum() {
 
 /// [MQTT5-3.3.2-7] [MQTT5-3.3.2.3.4]: an alias stands for its topic, on its connection only.
 #[test]
-fn an_alias_stands_for_its_topic_until_the_connection_ends() {
+fn topic_alias_is_valid_until_the_connection_ends() {
     let aliased = |topic| Publish {
         properties: PublishProperties { topic_alias: NonZeroU16::new(3), ..PublishProperties::default() },
         ..publish(topic, Qos::AtMostOnce, None)
@@ -376,7 +376,7 @@ fn an_alias_stands_for_its_topic_until_the_connection_ends() {
 /// [MQTT5-4.9.0-1] [MQTT5-4.9.0-2]: no more than the client's Receive Maximum is unacknowledged, and the rest
 /// follows in order.
 #[test]
-fn the_window_opens_with_each_acknowledgement() {
+fn receive_maximum_window_opens_with_each_acknowledgement() {
     let properties = ConnectProperties { receive_maximum: NonZeroU16::new(2), ..persistent() };
     let mut peer = Peer::connected(&connect(V5, true, properties), Settings::default());
     for topic in ["a", "b", "c", "d"] {
@@ -416,7 +416,7 @@ fn a_qos_2_delivery_ends_with_pubcomp() {
 /// [MQTT5-4.4.0-1] [MQTT5-4.6.0-1]: after a reconnect everything unacknowledged comes again, in order, with DUP
 /// and the same identifiers; then what was queued meanwhile.
 #[test]
-fn a_resumed_session_sends_again_what_was_not_acknowledged() {
+fn resumed_session_retransmits_unacknowledged_messages() {
     let mut peer = Peer::v5();
     peer.deliver("a", Qos::AtLeastOnce);
     peer.deliver("b", Qos::ExactlyOnce);
@@ -441,7 +441,7 @@ fn a_resumed_session_sends_again_what_was_not_acknowledged() {
 
 /// [MQTT5-3.3.2-5] [MQTT5-3.3.2-6]: the remaining time is counted down while a message waits; none is sent late.
 #[test]
-fn a_queued_message_ages() {
+fn message_expiry_counts_down_in_the_queue() {
     let mut peer = Peer::v5();
     peer.session.on_closed(peer.now, Closing::Ended);
     peer.deliver_with("short", Qos::AtLeastOnce, Some(Duration::from_secs(5)), &[]);
@@ -452,9 +452,9 @@ fn a_queued_message_ages() {
     assert_eq!(peer.out.take_tally(), Tally { delivered: 1, expired: 1, ..Tally::default() });
 }
 
-/// [MQTT5-3.1.2-25]: what the client cannot take is dropped as if it had been delivered.
+/// [MQTT5-3.1.2-25]: a message above the client's Maximum Packet Size is dropped as if it had been delivered.
 #[test]
-fn a_message_too_large_for_the_client_is_dropped_and_counted() {
+fn message_above_maximum_packet_size_is_dropped_and_counted() {
     let properties = ConnectProperties { packet_size_max: NonZeroU32::new(30), ..persistent() };
     let mut peer = Peer::connected(&connect(V5, true, properties), Settings::default());
     let long = "x".repeat(30);
@@ -516,7 +516,7 @@ fn subscription_identifiers_count_for_the_queue() {
     assert_eq!(peer.out.take_tally(), Tally { queue_full: 1, ..Tally::default() });
     peer.reconnect(&connect(V5, false, persistent()));
     (1..=2).for_each(|number| peer.send(puback(number)).map(drop).unwrap());
-    // What has left the queue counts no more.
+    // Messages that have left the queue no longer count.
     peer.session.on_closed(peer.now, Closing::Ended);
     peer.deliver_with("d", Qos::AtLeastOnce, None, &ids);
     peer.deliver_with("e", Qos::AtLeastOnce, None, &ids);
@@ -583,7 +583,7 @@ fn a_shared_encoding_carries_each_clients_own_identifier() {
 
 /// [MQTT5-3.8.4] [MQTT5-3.9.3-1]: one code for each filter, in order; the bad ones do not spoil the good ones.
 #[test]
-fn each_filter_of_a_subscribe_has_its_own_fate() {
+fn suback_has_one_reason_code_per_filter() {
     let options = SubscribeOptions {
         qos: Qos::AtLeastOnce,
         no_local: false,
@@ -692,7 +692,7 @@ fn disconnect_may_not_make_a_session_persistent() {
 
 /// After the last DISCONNECT of either side nothing is processed any more.
 #[test]
-fn after_goodbye_nothing_is_heard() {
+fn no_packet_is_processed_after_disconnect() {
     let mut peer = Peer::v5();
     peer.session.say_goodbye(ReasonCode::ServerShuttingDown, &mut peer.out);
     peer.session.say_goodbye(ReasonCode::ServerBusy, &mut peer.out);
@@ -705,7 +705,7 @@ fn after_goodbye_nothing_is_heard() {
 
 /// [MQTT5-4.6.0-1]
 #[test]
-fn what_a_full_outbox_kept_from_being_sent_again_still_goes_before_what_is_new() {
+fn retransmissions_delayed_by_a_full_outbox_precede_new_messages() {
     let settings = Settings { outbox_bytes_max: 16, ..Settings::default() };
     let mut peer = Peer::connected(&connect(V5, true, persistent()), settings);
     for topic in ["a", "b", "c"] {
@@ -727,7 +727,7 @@ fn what_a_full_outbox_kept_from_being_sent_again_still_goes_before_what_is_new()
 /// [MQTT5-3.1.2-26] [MQTT5-3.1.2-27] [MQTT5-3.3.2-11]: no client gets an alias that it, or the node, did not allow.
 /// [MQTT5-3.1.2-28]: nor Response Information without asking for it.
 #[test]
-fn a_client_gets_aliases_and_response_information_only_where_both_sides_allow_it() {
+fn topic_aliases_and_response_information_need_both_sides_to_allow_them() {
     let information = Some(Box::from("answers/"));
     for (allowed, made_max) in [(None, 16), (Some(0), 16), (Some(1), 0), (Some(1), 16), (Some(u16::MAX), 1)] {
         for asked in [None, Some(false), Some(true)] {
@@ -786,7 +786,7 @@ fn a_large_payload_is_copied_once_for_all_and_a_small_one_for_each() {
         for peer in &mut peers {
             peer.session.deliver(peer.now, &mut copies, &delivery, &mut peer.out);
         }
-        // Beside the outboxes, the copies have it and who asks.
+        // Besides the outboxes, `copies` and this call each hold a reference.
         assert_eq!(Arc::strong_count(&copies.message()), 2 + holders, "{len} bytes");
         for peer in &mut peers {
             assert_eq!(peer.sent(), ["PUBLISH t q0"]);

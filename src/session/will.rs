@@ -1,4 +1,4 @@
-//! The Will Message: what is published when a client goes without saying goodbye.
+//! The Will Message, published when a connection ends without a normal DISCONNECT.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ pub struct Will {
     author: Option<Arc<str>>,
 }
 
-/// Everything that a Will is, borrowed.
+/// The fields of a Will, borrowed.
 pub(super) struct WillParts<'a> {
     pub(super) topic: &'a TopicName,
     pub(super) payload: &'a [u8],
@@ -43,18 +43,18 @@ impl Will {
         WillParts { topic, payload, qos, retain, properties, message_expiry, delay, author }
     }
 
-    /// One that was taken elsewhere.
+    /// Restores a Will that was already validated at its CONNECT.
     pub(super) fn from_parts(parts: WillParts<'_>) -> Self {
         let WillParts { topic, payload, qos, retain, properties, message_expiry, delay, author } = parts;
         let (topic, payload, properties) = (topic.clone(), payload.into(), properties.into());
         Self { topic, payload, qos, retain, properties, message_expiry, delay, author }
     }
 
-    /// Takes over what the CONNECT said.
+    /// Validates and copies the Will of a CONNECT.
     ///
     /// # Errors
-    /// 0x90 when the topic is not a Topic Name that this node takes, 0x82 when the Response Topic is none, 0x99
-    /// when the payload is not what it says.
+    /// 0x90 if the topic is invalid or exceeds this node's limits, 0x82 if the Response Topic is invalid,
+    /// 0x99 if the payload does not match its Payload Format Indicator.
     pub(super) fn new(will: &codec::Will<'_>, settings: &Settings) -> Result<Self, ReasonCode> {
         let topic = TopicName::parse(will.topic).map_err(|_| ReasonCode::TopicNameInvalid)?;
         if !settings.takes_topic(will.topic, topic.as_ref().levels()) {
@@ -92,7 +92,7 @@ impl Will {
         size_of::<Self>() + self.topic.as_str().len() + self.payload.len() + self.properties.len()
     }
 
-    /// Where it is published, at which QoS, and whether it is to be retained.
+    /// Returns the Will Topic, Will QoS and Will Retain flag.
     #[must_use]
     pub fn heading(&self) -> (TopicRef<'_>, codec::Qos, bool) {
         (self.topic.as_ref(), self.qos, self.retain)
@@ -106,7 +106,7 @@ impl Will {
         self.topic = topic;
     }
 
-    /// How long after the end of the connection it is published, unless the session ends before
+    /// Returns the Will Delay Interval. The Will is published earlier if the session ends first
     /// [MQTT5-3.1.3.2.2].
     #[must_use]
     pub fn delay(&self) -> Duration {

@@ -1,4 +1,4 @@
-//! What was said to the store and is not on the disk yet: how much that is, and whether the disk moves.
+//! Tracks the writes not yet on disk: their size, and whether the disk is making progress.
 
 use std::ops::AddAssign;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use super::Write;
 use crate::session::Change;
 
-/// A commit begins with so much at the latest, whatever [`Settings::flush_interval`](super::Settings::flush_interval) says.
+/// A backlog of this size starts a commit, regardless of
+/// [`Settings::flush_interval`](super::Settings::flush_interval).
 const COMMIT: Load = Load { writes: 16 << 10, bytes: 8 << 20 };
-/// With so much the disk is slower than publishers are, and these wait.
+/// A backlog of this size means the disk cannot keep up, so publishers wait.
 const BEHIND: Load = Load { writes: 64 << 10, bytes: 32 << 20 };
-/// How long the disk may take for one step before the node says that it does not answer.
+/// Duration of one writer step after which the disk is reported as unresponsive.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// A number of writes, and about how much memory they take.
@@ -64,18 +65,18 @@ fn bytes_of(change: &Change) -> usize {
     size_of::<Change>() + message
 }
 
-/// Everything that is not on the disk yet, for those who ask without a lock.
+/// The size of all uncommitted writes, readable without a lock.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     writes: AtomicUsize,
     bytes: AtomicUsize,
-    /// When the step began at which the writer is; `None` while it waits for work.
+    /// Start time of the writer's current step; `None` while it is idle.
     busy_since: Mutex<Option<Instant>>,
     is_stuck: AtomicBool,
 }
 
 impl Backlog {
-    /// Adds what has come. True when it is enough for a commit, and was not before.
+    /// Adds new writes. Returns true if they take the backlog across the commit threshold.
     pub(super) fn add(&self, load: Load) -> bool {
         let before = Load {
             writes: self.writes.fetch_add(load.writes, Ordering::Relaxed),
@@ -86,7 +87,7 @@ impl Backlog {
         now.reaches(COMMIT) && !before.reaches(COMMIT)
     }
 
-    /// So much is on the disk.
+    /// Subtracts committed writes.
     pub(super) fn remove(&self, load: Load) {
         self.writes.fetch_sub(load.writes, Ordering::Relaxed);
         self.bytes.fetch_sub(load.bytes, Ordering::Relaxed);
@@ -96,7 +97,7 @@ impl Backlog {
         Load { writes: self.writes.load(Ordering::Relaxed), bytes: self.bytes.load(Ordering::Relaxed) }
     }
 
-    /// Whether a commit is worth it before its time.
+    /// Whether the backlog justifies an early commit.
     pub(super) fn is_due(&self) -> bool {
         self.load().reaches(COMMIT)
     }
@@ -106,18 +107,18 @@ impl Backlog {
         self.load().reaches(BEHIND)
     }
 
-    /// The writer begins a step, or has ended one.
+    /// Records the start of a writer step, or with `None` its end.
     pub(super) fn on_step(&self, since: Option<Instant>) {
         *self.busy_since.lock() = since;
     }
 
-    /// Looks how long the present step takes. True when the answer is another one than at the last look.
+    /// Checks whether the current step is stuck. Returns true if that has changed since the last check.
     pub(super) fn look(&self, now: Instant) -> bool {
         let is_stuck = self.busy_since.lock().is_some_and(|since| since + STUCK_AFTER <= now);
         self.is_stuck.swap(is_stuck, Ordering::Relaxed) != is_stuck
     }
 
-    /// Whether the disk did not answer for long when somebody looked last.
+    /// Whether the disk was unresponsive at the last check.
     pub(super) fn is_stuck(&self) -> bool {
         self.is_stuck.load(Ordering::Relaxed)
     }
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_takes_long_for_one_step_does_not_answer() {
+    fn slow_writer_step_reports_the_disk_as_stuck() {
         let (backlog, start) = (Backlog::default(), clock::now());
         let check = |after, is_news, is_stuck| {
             assert_eq!((backlog.look(start + after), backlog.is_stuck()), (is_news, is_stuck), "{after:?}");

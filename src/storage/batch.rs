@@ -1,9 +1,9 @@
-//! What one commit writes: the last word on each key.
+//! The contents of one commit: the latest value of each key.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// Keys and their new values; what came and went within one batch is not in it.
+/// Keys and their new values. A key created and removed within one batch is omitted.
 #[derive(Debug, Default)]
 pub struct Batch {
     entries: BTreeMap<Vec<u8>, Slot>,
@@ -11,7 +11,7 @@ pub struct Batch {
 
 #[derive(Debug)]
 struct Slot {
-    /// `None` when the key is to go.
+    /// `None` deletes the key.
     value: Option<Vec<u8>>,
     /// The store cannot have the key, so nothing has to be removed there.
     is_new: bool,
@@ -40,19 +40,20 @@ impl Batch {
         }
     }
 
-    /// Its word on the key, if it has one: the value, or `None` when the key is to go.
+    /// The batch's entry for the key, if any: the new value, or `None` for a deletion.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         self.entries.get(key).map(|slot| slot.value.as_deref())
     }
 
-    /// What it sets among the keys that begin so.
+    /// The entries that the batch sets under this key prefix.
     pub(super) fn set_below(&self, prefix: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let from = self.entries.range(prefix.to_vec()..);
         let below = from.take_while(|(key, _)| key.starts_with(prefix));
         below.filter_map(|(key, slot)| Some((key.clone(), slot.value.clone()?))).collect()
     }
 
-    /// It may have been written, or a part of it: from now on every key counts as one that the store has.
+    /// Treats every key as present in the store, because a failed commit may have written some or all of
+    /// them.
     pub(super) fn on_doubt(&mut self) {
         self.entries.values_mut().for_each(|slot| slot.is_new = false);
     }
@@ -67,13 +68,13 @@ impl Batch {
         self.entries.is_empty()
     }
 
-    /// How many keys there are.
+    /// Number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Each key with its new value, or `None` when it is to go, in the order of the keys.
+    /// Iterates in key order over each key and its new value, or `None` for a deletion.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.entries.iter().map(|(key, slot)| (key.as_slice(), slot.value.as_deref()))
     }

@@ -1,4 +1,4 @@
-//! Large messages of the store that somebody has in memory: whoever else waits for one shares it.
+//! A weak cache of large stored messages that are in memory, so that sessions share one copy.
 
 use std::sync::{Arc, Weak};
 
@@ -6,12 +6,12 @@ use foldhash::HashMap;
 
 use crate::message::Message;
 
-/// Smaller ones cost little more than to remember them.
+/// Smallest cached payload; a copy of a smaller one costs little more than its cache entry.
 const BYTES_MIN: usize = 4 << 10;
-/// Messages that are remembered at least before those are forgotten that nobody has any longer.
+/// Least number of entries before dead references are purged.
 const KNOWN_KEPT: usize = 1_024;
 
-/// They are known by the numbers under which they are stored.
+/// Weak references to messages, by their number in the store.
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
     known: HashMap<u64, Weak<Message>>,
@@ -19,7 +19,7 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// Somebody has this message.
+    /// Registers a message that is in memory.
     pub(super) fn add(&mut self, number: u64, message: &Arc<Message>) {
         if message.payload().len() < BYTES_MIN {
             return;
@@ -31,7 +31,7 @@ impl Bodies {
         self.known.insert(number, Arc::downgrade(message));
     }
 
-    /// The message, if somebody has it.
+    /// The message, if it is still in memory.
     pub(super) fn get(&self, number: u64) -> Option<Arc<Message>> {
         self.known.get(&number)?.upgrade()
     }
@@ -44,7 +44,7 @@ mod tests {
     use crate::topic::TopicRef;
 
     #[test]
-    fn a_large_message_is_known_as_long_as_somebody_has_it() {
+    fn large_message_is_cached_while_it_is_referenced() {
         let message = |len| {
             let publication = Publication {
                 topic: TopicRef::parse("t").unwrap(),

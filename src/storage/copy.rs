@@ -1,4 +1,5 @@
-//! A copy of a store, of which it is found out how much can be opened. Tables, which never change, are the same files in both.
+//! A scratch copy of a store, used to find out how much of it can be opened. Tables are immutable, so they
+//! are hard-linked.
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -11,12 +12,13 @@ use super::journals::{Journal, is_journal, journals};
 use super::keys::TABLE_BYTES_MAX;
 use super::repair::repair;
 
-/// The copy, in the data directory: so it is on the same disk.
+/// The copy's directory; inside the data directory, so that it is on the same file system.
 const COPY_DIRECTORY: &str = "store.copy";
-/// How closely the damage in a journal is looked for. A commit has more bytes before the first that can be found damaged.
+/// Precision in bytes of the binary search for journal damage. Every commit has more bytes than this before
+/// the first one in which damage is detectable.
 const JOURNAL_STEP: u64 = 16;
 
-/// A store to be opened in the place of another one. Its files go with it.
+/// A copy that is opened instead of the original store. Its files are removed on drop.
 pub(super) struct StoreCopy {
     from: PathBuf,
     to: PathBuf,
@@ -24,20 +26,20 @@ pub(super) struct StoreCopy {
     is_repaired: Cell<bool>,
 }
 
-/// What could be opened of a store.
+/// The part of a store that could be opened.
 pub(super) struct Salvaged {
     pub(super) opened: Opened,
-    /// Why that is not everything.
+    /// The error that prevented opening all of it.
     pub(super) damage: Option<EngineError>,
-    /// How much of the journals it is.
+    /// Number of journal bytes included.
     pub(super) journal_bytes: u64,
-    /// What else was damaged, in sentences. The copy is for reading only then.
+    /// Descriptions of damage outside the journals. If there is any, the copy is for reading only.
     pub(super) repaired: Vec<String>,
 }
 
 impl Drop for StoreCopy {
     fn drop(&mut self) {
-        // What is left of it is removed by the next one.
+        // The next copy removes any leftovers.
         _ = fs::remove_dir_all(&self.to);
     }
 }
@@ -48,11 +50,11 @@ impl StoreCopy {
         Self { from, to, is_repaired: Cell::new(false) }
     }
 
-    /// Opens as much of the store as can be opened: without the end of its journal, when that is damaged, and without what cannot
-    /// be read of its tables.
+    /// Opens as much of the store as possible, omitting a damaged journal tail and unreadable parts of
+    /// tables.
     ///
     /// # Errors
-    /// It cannot be copied, or nothing at all is left.
+    /// The store cannot be copied, or nothing of it can be opened.
     pub(super) fn open(&self) -> Result<Salvaged, EngineError> {
         let (damage, repaired) = match self.open_until(u64::MAX)? {
             Ok(opened) => {
@@ -85,7 +87,7 @@ impl StoreCopy {
         Ok(Salvaged { opened, damage: Some(damage), journal_bytes: sound, repaired })
     }
 
-    /// Leaves the store itself only so much of its journals.
+    /// Truncates the original store's journals to `journal_bytes` in total.
     pub(super) fn cut_journals(&self, journal_bytes: u64) -> io::Result<()> {
         let mut left = journal_bytes;
         for Journal { path, bytes, .. } in journals(&self.from)? {
@@ -101,13 +103,14 @@ impl StoreCopy {
         Ok(())
     }
 
-    /// Copies the store with so many bytes of its journals, and opens that. The outer error is the copy's.
+    /// Copies the store with the first `journal_bytes` of its journals, and opens the copy. The outer error
+    /// is from copying.
     fn open_until(&self, journal_bytes: u64) -> Result<Result<Opened, EngineError>, EngineError> {
         self.copy(journal_bytes)?;
         Ok(Opened::open(&self.to, TABLE_BYTES_MAX, 1))
     }
 
-    /// Returns what was damaged besides the journals, when that is repaired.
+    /// Copies the store. If repair is enabled, returns the damage found outside the journals.
     fn copy(&self, journal_bytes: u64) -> Result<Vec<String>, EngineError> {
         let copied = self.copy_files(journal_bytes);
         copied.map_err(|error| EngineError(format!("cannot copy to {}: {error}", self.to.display())))?;

@@ -1,7 +1,9 @@
-//! The store on disk: the crate fjall, which has one journal for all keys, and beside it the number of the last commit.
+//! The on-disk store: fjall, which has one journal for all keys, plus a file with the number of the last
+//! commit.
 //!
-//! A flipped bit in the journal can make fjall end it there without a word. So each commit has a number, and the number of
-//! the last one that was acknowledged stands in a file of its own: a store that ends before it is damaged, and says so.
+//! A flipped bit can make fjall silently truncate its journal. Commits are therefore numbered, and the last
+//! acknowledged number is kept in a separate file. A store that ends before that commit is reported as
+//! damaged.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -28,29 +30,30 @@ pub(super) const MARK_FILE: &str = "last-commit";
 /// The number of the last commit.
 pub(super) const MARK_KEY: &[u8] = b"m";
 
-/// Memory for blocks that were read. What is read is read once, in order: at the start, and when a long queue is sent.
+/// Size of the block cache. Data is read once and in order: at startup, and when a long queue is sent.
 const CACHE_BYTES: u64 = 8 << 20;
-/// Threads that write tables and merge them. A single one can wait for ever for room in the queue that only it empties.
+/// Number of flush and compaction threads. A single one can deadlock, waiting for room in the queue that only
+/// it drains.
 const WORKERS: usize = 4;
-/// Memtables that wait to be written, and runs of tables that wait to be merged, before a commit waits for them. With more than
-/// these fjall holds up the commit itself, for ever when its threads have ended.
+/// Most sealed memtables and unmerged runs of tables before a commit waits for the workers. Beyond these
+/// fjall stalls the commit itself, indefinitely if its threads have exited.
 const SEALED_MAX: usize = 2;
 const RUNS_MAX: usize = 16;
 const RUNS_MAX_ALONE: usize = 25;
 const WORKERS_PAUSE: Duration = Duration::from_millis(1);
-/// The least that fjall takes.
+/// The smallest value that fjall accepts.
 const JOURNALS_BYTES_MAX: u64 = 64 << 20;
 
-/// How far apart the numbers at the end of keys may be on average that are read in one go. Between them may be others, and what
-/// is left of others that were removed.
+/// Largest average gap between the numeric suffixes of keys that are read with one range scan. The gaps may
+/// hold other keys and tombstones.
 const SPAN_MAX: u64 = 4;
 
 /// A store in a directory.
 pub struct Disk {
     pub(super) data_dir: PathBuf,
-    /// `None` after an error: fjall takes nothing more then, and is opened anew.
+    /// `None` after an error: fjall accepts no more writes then, and must be reopened.
     opened: Option<Opened>,
-    /// Since the last commit that the disk has taken.
+    /// Journal lengths known to be durable, recorded since the last successful commit.
     certain: Certain,
     mark: File,
     last_commit: u64,
@@ -67,10 +70,10 @@ pub(super) struct Opened {
 }
 
 impl Disk {
-    /// Opens the store below the data directory, or makes one.
+    /// Opens or creates the store in the data directory.
     ///
     /// # Errors
-    /// It cannot be opened or is damaged. What is behind the damage in its journal may have been cut off.
+    /// The store cannot be opened or is damaged. The journal may have been truncated at the damage.
     pub fn open(data_dir: &Path) -> Result<Self, EngineError> {
         Self::open_as(data_dir, TABLE_BYTES_MAX)
     }
@@ -106,10 +109,11 @@ impl Disk {
         })
     }
 
-    /// The same with room on the disk for deletions, which is given up when a full disk cannot be opened without it.
+    /// Like `open`, with disk space reserved for deletions. The reserve is released if the store cannot
+    /// otherwise be opened on a full disk.
     ///
     /// # Errors
-    /// The same.
+    /// As for `open`.
     pub fn open_with(data_dir: &Path, mut reserve: Reserve) -> Result<Self, EngineError> {
         let table_bytes = reserve.table_bytes();
         let open = || Self::open_as(data_dir, table_bytes);
@@ -136,7 +140,7 @@ impl Disk {
         }
     }
 
-    /// It is opened anew when it is needed.
+    /// Closes the database; it is reopened on demand.
     pub(super) fn close(&mut self) {
         self.opened = None;
     }
@@ -166,8 +170,8 @@ impl Disk {
     }
 }
 
-/// Opens a store whose last commit was being written when the power failed. Any of its pages may be on the disk and others not,
-/// which fjall takes for damage. It can only be the one that nobody was promised.
+/// Opens a store whose last commit was torn by a power failure. Any subset of its pages may be on disk, which
+/// fjall treats as damage. Only an unacknowledged commit may be discarded.
 fn open_torn(data_dir: &Path, error: EngineError) -> Result<Opened, EngineError> {
     let copy = StoreCopy::of(data_dir);
     let Salvaged { opened, damage, journal_bytes, repaired } = copy.open().map_err(|_| error.clone())?;
@@ -192,7 +196,7 @@ fn guarded<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, Engine
         .unwrap_or_else(|_| Err(EngineError("a table of the store is damaged".to_owned())))
 }
 
-/// The last commit that somebody was promised; 0 when that is not known.
+/// The number of the last acknowledged commit; 0 if unknown.
 pub(super) fn acknowledged_commit(data_dir: &Path) -> u64 {
     let mut number = [0; 8];
     let read = File::open(data_dir.join(MARK_FILE)).and_then(|mut mark| mark.read_exact(&mut number));
@@ -226,7 +230,7 @@ impl Engine for Disk {
         if outcome.is_ok() || !self.reserve.as_mut().is_some_and(Reserve::is_needed) {
             return outcome;
         }
-        // The disk is full: what has come goes into the reserve.
+        // The disk is full: write the batch into the reserved space.
         self.garbage.on_short();
         let outcome = self.try_commit(batch, sync).inspect_err(|_| self.close());
         if outcome.is_err() && self.reserve.as_mut().is_some_and(Reserve::give_up) {
@@ -241,7 +245,7 @@ impl Engine for Disk {
 }
 
 impl Opened {
-    /// All entries whose key begins so, from either end.
+    /// Iterates over all entries with this key prefix, from either end.
     pub(super) fn below(
         &self,
         prefix: &[u8],
@@ -253,7 +257,7 @@ impl Opened {
         self.keys.get(key)
     }
 
-    /// Reading on is much cheaper than looking for each key, when they are side by side.
+    /// Reads many keys. For adjacent keys a range scan is much cheaper than point lookups.
     fn get_all(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(Vec::new()) };
         let (first_number, last_number) = (number_of(first)?, number_of(last)?);
@@ -274,10 +278,10 @@ impl Opened {
         Ok(found)
     }
 
-    /// Waits until few enough memtables are to be written and few enough tables to be merged that a commit is not held up.
+    /// Waits until pending flushes and compactions are few enough not to stall a commit.
     ///
     /// # Errors
-    /// The threads that do that have ended, mostly because the disk is full, or there are none.
+    /// The worker threads have exited, usually because the disk is full, or there are none.
     fn await_workers(&self) -> Result<(), EngineError> {
         loop {
             let (memtables, runs) = self.keys.pending();
@@ -292,7 +296,8 @@ impl Opened {
         }
     }
 
-    /// Opens a store, or makes one; what is new there has tables of this size. So many threads write and merge them.
+    /// Opens or creates a store. New keyspaces get tables of `table_bytes`, and `workers` threads flush and
+    /// compact them.
     pub(super) fn open(directory: &Path, table_bytes: u64, workers: usize) -> Result<Self, EngineError> {
         // A flipped bit in a length makes fjall panic.
         catch_unwind(|| Self::try_open(directory, table_bytes, workers))
@@ -312,7 +317,7 @@ impl Opened {
         Ok(Self { database, keys, workers })
     }
 
-    /// Puts what is in memory into a table.
+    /// Flushes the memtable to a table.
     #[cfg(test)]
     pub(super) fn write_table(&self) {
         self.keys.flush(&self.database).expect("the disk takes it");
@@ -334,7 +339,7 @@ fn damaged(data_dir: &Path, error: &EngineError) -> EngineError {
     ))
 }
 
-/// The store of a data directory is open, and what it has cannot be understood.
+/// The error for a store that opens but whose contents cannot be decoded.
 #[must_use]
 pub fn unreadable(data_dir: &Path, error: &EngineError) -> EngineError {
     let store = data_dir.join(STORE_DIRECTORY);

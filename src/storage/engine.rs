@@ -1,4 +1,4 @@
-//! What a store of keys and values has to do for us, and one in memory that does it.
+//! The key-value engine interface, and an in-memory implementation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,32 +8,32 @@ use parking_lot::Mutex;
 use super::batch::Batch;
 use super::reserve::Room;
 
-/// Why something could not be read or written, in words.
+/// A description of a failed read or write.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct EngineError(pub String);
 
-/// How much more a store can take.
+/// The free-space status of a store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Condition {
-    /// The room that there is, when it is too little for new messages.
+    /// The available space, if it is too little for new messages.
     pub shortage: Option<Room>,
-    /// Whether more can be done about that at once.
+    /// Whether more work to reclaim space can be done immediately.
     pub is_busy: bool,
 }
 
-/// An ordered map that keeps what was committed.
+/// An ordered, durable key-value map.
 pub trait Engine: Send {
-    /// Shows all entries whose key begins so, in the order of the keys, as they were committed last.
+    /// Calls `show` for every committed entry with this key prefix, in key order.
     ///
     /// # Errors
-    /// They cannot all be read.
+    /// An entry cannot be read.
     fn scan(&mut self, prefix: &[u8], show: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EngineError>;
 
-    /// What was committed last under this key.
+    /// Returns the committed value of a key.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The value cannot be read.
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
         let mut found = None;
         self.scan(key, &mut |found_key, value| {
@@ -44,38 +44,39 @@ pub trait Engine: Send {
         Ok(found)
     }
 
-    /// The same for many keys, which are in their order.
+    /// Returns the committed values of many keys, which must be sorted.
     ///
     /// # Errors
-    /// One of them cannot be read.
+    /// A value cannot be read.
     fn get_all(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
         keys.iter().map(|key| self.get(key)).collect()
     }
 
-    /// Writes all of the batch or nothing of it. With `sync` it returns when that outlives a power failure.
+    /// Writes the batch atomically. With `sync`, returns only once it would survive a power failure.
     ///
     /// # Errors
-    /// It may be there or not. The same keys can be written again, with the same values or others.
+    /// The batch may or may not have been written. Its keys can be written again, with the same or other
+    /// values.
     fn commit(&mut self, batch: &Batch, sync: bool) -> Result<(), EngineError>;
 
-    /// To be called after each commit, and now and then: does some work that the store needs, and says how it stands.
+    /// Runs a maintenance step and returns the store's status. Call it after each commit and periodically.
     fn tend(&mut self) -> Condition {
         Condition::default()
     }
 }
 
-/// A store that lives as long as somebody has a clone of it.
+/// An in-memory store, shared between its clones.
 #[derive(Clone, Debug, Default)]
 pub struct Memory(Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>);
 
 impl Memory {
-    /// How many keys it has.
+    /// Number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.lock().len()
     }
 
-    /// Whether it has none.
+    /// Whether the store has no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
@@ -102,7 +103,7 @@ impl Engine for Memory {
     }
 }
 
-/// A store of which a part cannot be read: what it does not give back is not there.
+/// Wraps a partly unreadable store, treating unreadable entries as absent.
 pub(super) struct Lenient<'a>(pub(super) &'a mut dyn Engine);
 
 impl Engine for Lenient<'_> {

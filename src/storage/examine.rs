@@ -1,6 +1,6 @@
-//! What a store has, damaged or not, for people who ask while the node is stopped.
+//! Offline inspection of a store, which may be damaged.
 //!
-//! Opening a store changes it: the end of a damaged journal is cut off. So all of this works on a copy.
+//! Opening a store modifies it, since a damaged journal is truncated. Inspection therefore works on a copy.
 
 use std::collections::HashSet;
 use std::io;
@@ -27,15 +27,15 @@ use crate::message::Message;
 use crate::session::Snapshot;
 use crate::topic::TopicRef;
 
-/// Damage that is told one by one.
+/// Most problems listed individually.
 const PROBLEMS_MAX: usize = 20;
 
-/// What a store has, and what is wrong with it.
+/// A summary of a store's contents and damage.
 #[derive(Debug, Default, Serialize)]
 pub struct Findings {
-    /// What is damaged, in sentences; nothing when the node will start with it.
+    /// Descriptions of the damage; empty if a node can start with this store.
     pub problems: Vec<String>,
-    /// How many more there are.
+    /// Number of further problems that are not listed.
     pub more_problems: usize,
     /// The number of the last commit that can be read.
     pub last_commit: u64,
@@ -45,17 +45,17 @@ pub struct Findings {
     pub sessions: usize,
     /// Their subscriptions.
     pub subscriptions: usize,
-    /// Messages that wait for them, or for an acknowledgement.
+    /// Queued or unacknowledged messages of those sessions.
     pub waiting: usize,
     /// Retained messages.
     pub retained: usize,
-    /// Messages that wait for their time.
+    /// Delayed messages.
     pub delayed: usize,
-    /// Messages that wait for other nodes.
+    /// Messages spooled for other nodes.
     pub spooled: usize,
     /// Entries in all.
     pub entries: usize,
-    /// Whose store it is; none when the identity cannot be read.
+    /// The node that owns the store; `None` if its identity cannot be read.
     #[serde(skip)]
     pub(super) identity: Option<Incarnation>,
 }
@@ -76,14 +76,14 @@ impl Findings {
     }
 }
 
-/// One entry that can be read: key, value, and what it is.
+/// A readable entry: key, value and description.
 pub(super) type Entry<'a> = (&'a [u8], &'a [u8], Value);
 
-/// Looks at everything in the store of a data directory that no node uses, and leaves it as it is. `show` gets what is
-/// sound, in the order of the keys.
+/// Inspects the whole store of an unused data directory without modifying it. Calls `show` for each intact
+/// entry, in key order.
 ///
 /// # Errors
-/// There is no store, a node uses it, or not even its oldest part can be read; or `show` has failed.
+/// The store is missing or in use, not even its oldest part can be read, or `show` fails.
 pub(super) fn examine(
     data_dir: &Path,
     moment: Moment,
@@ -142,7 +142,7 @@ pub(super) fn examine(
 /// Reads entries one after the other.
 struct Reading<'a> {
     moment: Moment,
-    /// Messages that are there for copies to refer to.
+    /// Numbers of the message bodies found, which copies may refer to.
     bodies: HashSet<u64>,
     findings: Findings,
     show: &'a mut dyn FnMut(Entry<'_>) -> io::Result<()>,
@@ -150,7 +150,8 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Everything whose key begins with this byte; around a damaged part from both its ends.
+    /// Reads all entries whose key begins with this byte. After hitting damage, reads the rest backwards from
+    /// the end.
     fn read_below(&mut self, opened: &Opened, first: u8) {
         let mut entries = opened.below(&[first]);
         let mut last = None;
@@ -193,7 +194,7 @@ impl Reading<'_> {
         }
     }
 
-    /// What an entry is, as far as this version knows its kind.
+    /// Describes an entry, if this version knows its kind.
     fn look_at(&mut self, key: &[u8], value: &[u8]) -> Result<Value, Malformed> {
         let moment = self.moment;
         match key.first().copied().unwrap_or_default() {
@@ -312,7 +313,7 @@ impl Reading<'_> {
     }
 }
 
-/// A message for people to read, and what else there is to say of it.
+/// Adds a human-readable description of a message to `what`.
 fn describe(kind: &str, message: &Message, mut what: Value) -> Value {
     what["kind"] = kind.into();
     what["topic"] = message.topic().as_str().into();

@@ -1,8 +1,8 @@
-//! A store as a text: one line of JSON for each entry, between a first line that says what it is and a last one that says
-//! that nothing is missing.
+//! Export and import of a store as JSON Lines: a header, one line per entry, and a trailer that proves the
+//! export complete.
 //!
-//! `key` and `value` are the entry, in Base64; what else a line has is for people, and not read again. So everything comes
-//! back exactly, also what this version does not know.
+//! `key` and `value` hold the entry in Base64. Other fields are for human readers and ignored on import.
+//! Every entry therefore round-trips exactly, including kinds that this version does not know.
 
 use std::fs;
 use std::io::{self, BufRead, Read as _, Write};
@@ -22,9 +22,9 @@ use super::identity::DataDir;
 use super::recovery;
 use super::scribe::Scribe;
 
-/// The version of the text.
+/// The version of the export format.
 const EXPORT_VERSION: u32 = 1;
-/// The longest packet of MQTT, twice in a line, with room for what Base64 and escapes add.
+/// Longest line: twice the largest MQTT packet, plus the overhead of Base64 and escaping.
 const LINE_BYTES_MAX: u64 = 2 << 30;
 /// Bytes of entries that are written in one commit.
 const COMMIT_BYTES: usize = 4 << 20;
@@ -38,7 +38,7 @@ struct First {
 struct Line {
     key: String,
     value: String,
-    /// For people.
+    /// A human-readable description.
     #[serde(flatten)]
     what: Value,
 }
@@ -52,18 +52,18 @@ struct Last {
     incarnation: Option<u64>,
 }
 
-/// Says what the store in a data directory has and what is damaged. No node may use it; nothing is changed.
+/// Reports the contents and damage of a data directory's store, without modifying it.
 ///
 /// # Errors
-/// There is no store, a node uses it, or nothing of it can be read.
+/// The store is missing, in use by a node, or entirely unreadable.
 pub fn check(data_dir: &Path, moment: Moment) -> Result<Findings, EngineError> {
     examine(data_dir, moment, &mut |_| Ok(()))
 }
 
-/// Writes down everything that is sound in the store of a data directory. No node may use it; nothing is changed.
+/// Exports every intact entry of a data directory's store, without modifying it.
 ///
 /// # Errors
-/// There is no store, a node uses it, nothing of it can be read, or `out` cannot be written.
+/// The store is missing, in use by a node or entirely unreadable, or `out` cannot be written.
 pub fn export(data_dir: &Path, moment: Moment, out: &mut dyn Write) -> Result<Findings, EngineError> {
     let failed = |error: io::Error| EngineError(format!("cannot write the output: {error}"));
     write_line(out, &First { flockmq_store_export: EXPORT_VERSION }).map_err(failed)?;
@@ -87,11 +87,11 @@ fn write_line(out: &mut dyn Write, line: &impl Serialize) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-/// Makes a store of what [`export`] has written, in a data directory that has none. Returns the number of entries. The
-/// node is the one that was exported, unless the directory is a node's already.
+/// Creates a store from the output of [`export`], in a data directory that has none. Returns the number of
+/// entries. The directory gets the exported node's identity unless it already has one.
 ///
 /// # Errors
-/// There is a store, the text is not whole, or the disk refuses. No store is left then.
+/// A store exists already, the export is incomplete, or a write fails. No partial store is left behind.
 pub fn import(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result<usize, EngineError> {
     let lock = DataDir::open(data_dir).map_err(in_words)?;
     for name in [STORE_DIRECTORY, MARK_FILE] {
@@ -109,7 +109,7 @@ pub fn import(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result
         Ok(last.entries)
     });
     if imported.is_err() {
-        // All of it was made here.
+        // This import created both, so they are safe to remove.
         _ = fs::remove_dir_all(data_dir.join(STORE_DIRECTORY));
         _ = fs::remove_file(data_dir.join(MARK_FILE));
     }
@@ -158,7 +158,7 @@ fn fill(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result<Last,
         }
     };
     disk.commit(&batch, true)?;
-    // A node will do the same.
+    // Verify that a node can recover from the result.
     recovery::load(&mut disk, moment, &mut Scribe::default())?;
     Ok(last)
 }

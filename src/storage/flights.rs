@@ -1,59 +1,59 @@
-//! Deliveries that have an entry of their own in the store, with their Packet Identifier.
+//! In-flight deliveries whose Packet Identifier has its own entry in the store.
 //!
-//! Nobody waits for that of a delivery of QoS 1, and most clients acknowledge within milliseconds. So it is written only when a
-//! client takes longer: the others cost no write.
+//! Nothing waits for the entry of a QoS 1 delivery, and most clients acknowledge within milliseconds. The
+//! entry is therefore written only when a client takes longer; faster deliveries cost no write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use foldhash::HashSet;
 
-/// How long a delivery of QoS 1 is under way before it is written.
+/// Time that a QoS 1 delivery is in flight before it is persisted.
 pub(super) const WRITTEN_AFTER: Duration = Duration::from_millis(50);
 
-/// All deliveries of messages that were kept before they were sent, by session and place.
+/// In-flight deliveries of messages that were stored before being sent, by session and queue position.
 #[derive(Debug, Default)]
 pub(super) struct Flights {
     stored: HashSet<(u64, u64)>,
-    /// Those that the store does not have yet.
+    /// Deliveries not yet persisted.
     recent: BTreeMap<(u64, u64), u16>,
-    /// When those have begun, the oldest first. Some of them are over.
+    /// Start times of those deliveries, oldest first. May include completed ones.
     begun: VecDeque<(Instant, (u64, u64))>,
 }
 
 impl Flights {
-    /// The store has an entry for this one, or gets it.
+    /// Records that the delivery has, or is about to get, an entry in the store.
     pub(super) fn add_stored(&mut self, session: u64, place: u64) {
         self.stored.insert((session, place));
     }
 
-    /// One has begun that can be written later.
+    /// Records the start of a delivery whose write can be deferred.
     pub(super) fn begin(&mut self, now: Instant, session: u64, place: u64, packet: u16) {
         self.recent.insert((session, place), packet);
         self.begun.push_back((now, (session, place)));
     }
 
-    /// One is over. True when the store has an entry for it.
+    /// Records the end of a delivery. Returns true if the store has an entry for it.
     pub(super) fn end(&mut self, session: u64, place: u64) -> bool {
         let flight = (session, place);
         self.recent.remove(&flight).is_none() && self.stored.remove(&flight)
     }
 
-    /// Takes the oldest one of a session that the store does not have yet: its place and its Packet Identifier.
+    /// Takes a session's oldest unpersisted delivery: its queue position and Packet Identifier.
     pub(super) fn take_recent(&mut self, session: u64) -> Option<(u64, u16)> {
         let (flight, _) = self.recent.range((session, 0)..=(session, u64::MAX)).next()?;
         let flight = *flight;
         Some((flight.1, self.recent.remove(&flight)?))
     }
 
-    /// How long it takes until the next one is to be written; `None` when all are.
+    /// Time until the next delivery must be persisted; `None` if none is pending.
     pub(super) fn pause(&mut self, now: Instant) -> Option<Duration> {
         while self.begun.pop_front_if(|(_, flight)| !self.recent.contains_key(flight)).is_some() {}
         let (begun, _) = self.begun.front()?;
         Some((*begun + WRITTEN_AFTER).saturating_duration_since(now))
     }
 
-    /// The session of the next one that is to be written now.
+    /// The session of the next delivery that is due to be persisted.
     pub(super) fn next_due(&mut self, now: Instant) -> Option<u64> {
         self.pause(now)?.is_zero().then(|| self.begun.front().map(|(_, (session, _))| *session)).flatten()
     }
@@ -65,7 +65,7 @@ mod tests {
     use crate::net::clock;
 
     #[test]
-    fn a_delivery_is_written_when_its_client_takes_long() {
+    fn in_flight_delivery_is_persisted_only_if_acknowledged_slowly() {
         let (mut flights, start) = (Flights::default(), clock::now());
         for place in 1..=3 {
             flights.begin(start, 1, place, place as u16);

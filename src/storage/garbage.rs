@@ -1,4 +1,4 @@
-//! A disk that is nearly full gets back the room of everything that was removed from the store.
+//! Reclaims the space of deleted entries when the disk is nearly full.
 
 use std::fs::File;
 
@@ -9,21 +9,22 @@ use super::engine::{Condition, EngineError};
 use super::journals::{journal_room, journals};
 use super::reserve::{Reserve, Room};
 
-/// What was removed has to be this part of the store at least before the rest of it is written anew.
+/// Deleted data must be at least 1/N of the store before the rest is rewritten.
 const GARBAGE_PART_MIN: u64 = 16;
-/// Journals that take more than this part of the reserve are emptied when the disk is nearly full. On a large disk none do.
+/// On a nearly full disk, journals larger than 1/N of the reserve are emptied. On a large disk they never
+/// reach that size.
 const JOURNALS_PART_MAX: u64 = 4;
-/// With more runs of tables that are not merged the store is compacted in any case.
+/// More unmerged runs of tables than this always trigger a compaction.
 const RUNS_MAX: usize = 10;
-/// How much of the store is written at once at most, which nobody waits for long.
+/// Most bytes rewritten in one compaction step, so that commits are not delayed for long.
 const PIECE_BYTES_MAX: u64 = 4 << 20;
 
-/// What is known of the room that removed entries take.
+/// Tracks the space occupied by deleted entries.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
-    /// New messages are not taken at present.
+    /// Space is short, so new messages are refused.
     is_short: bool,
-    /// Bytes that were removed since the store was compacted last; `None`: nobody has counted them.
+    /// Bytes deleted since the last compaction; `None` if unknown.
     bytes: Option<u64>,
 }
 
@@ -32,12 +33,12 @@ impl Garbage {
         self.is_short
     }
 
-    /// There is too little room from now on.
+    /// Records that space has run short.
     pub(super) fn on_short(&mut self) {
         *self = Self { is_short: true, bytes: None };
     }
 
-    /// Whether it counts how much is removed.
+    /// Whether deleted bytes are being counted.
     pub(super) fn is_measured(&self) -> bool {
         self.is_short && self.bytes.is_some()
     }
@@ -48,7 +49,7 @@ impl Garbage {
 }
 
 impl Disk {
-    /// Looks how much room there is, and does a part of what gives more.
+    /// Checks the free space and runs one step of reclaiming more.
     pub(super) fn look_after_room(&mut self) -> Option<Condition> {
         let room = self.reserve.as_mut()?.room().ok()?;
         let is_short = 0 < room.missing(self.garbage.is_short);
@@ -65,7 +66,7 @@ impl Disk {
         Some(Condition { shortage: is_short.then_some(room), is_busy })
     }
 
-    /// True when there is more to do at once.
+    /// Runs one step of reclaiming space. Returns true if another should follow at once.
     fn give_back(&mut self, room: Room) -> Result<bool, EngineError> {
         let (is_short, removed) = (self.garbage.is_short, self.garbage.bytes);
         let store = self.data_dir.join(STORE_DIRECTORY);
@@ -99,7 +100,8 @@ impl Disk {
         Ok(moved != Some(0))
     }
 
-    /// Everything that a journal has comes into tables, too, and fjall deletes it when it is long. Until then it takes room twice.
+    /// Flushes and truncates the journals. Their data also goes into tables, and fjall deletes a journal only
+    /// once it is large, so until then the data occupies space twice.
     fn empty_journals(&mut self) -> Result<(), EngineError> {
         let Opened { database, keys, .. } = self.opened()?;
         keys.flush(database)?;

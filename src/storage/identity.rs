@@ -16,12 +16,12 @@ use super::disk::{MARK_FILE, STORE_DIRECTORY};
 const IDENTITY_FILE: &str = "identity.json";
 const LOCK_FILE: &str = "lock";
 const ALIVE_FILE: &str = "alive";
-/// How much later the next life is when the clock says that it was before the last one. That one has counted up from its own
-/// incarnation, for longer than nobody knows.
+/// Amount added to the incarnation when the clock is behind the previous one. The previous process counted up
+/// from its own incarnation for an unknown time.
 pub(super) const CLOCK_SET_BACK_MS: u64 = 3_600_000;
 /// Far more than the file ever has; a larger one is not ours.
 const IDENTITY_BYTES_MAX: u64 = 4_096;
-/// The version of the file's form.
+/// The file's format version.
 const FORM: u32 = 1;
 
 /// A data directory that this process alone uses, until it is dropped.
@@ -31,7 +31,7 @@ pub struct DataDir {
     _lock: File,
 }
 
-/// Who the node is and which of its lives this is.
+/// The node's identity and incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incarnation {
     /// The Node Id, 128 random bits.
@@ -40,21 +40,21 @@ pub struct Incarnation {
     pub incarnation: u64,
 }
 
-/// Why the data directory cannot be used.
+/// The reason a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// The system refused.
+    /// A file system operation failed.
     #[error("cannot {verb} {path}: {error}", path = .path.display())]
     Io {
-        /// What was tried.
+        /// The attempted operation.
         verb: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     #[error("{path} is in use by another process", path = .0.display())]
     InUse(PathBuf),
     /// The file is there and is not one of ours, or damaged.
@@ -62,7 +62,7 @@ pub enum DataDirError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         problem: String,
     },
 }
@@ -77,7 +77,8 @@ struct Stored {
     incarnation: u64,
 }
 
-/// Creates what is not there of the path, for nobody else to read: it will hold messages and passwords of clients.
+/// Creates the missing directories, accessible only to the owner: they will hold clients' messages and
+/// passwords.
 fn create_for_owner(path: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true);
@@ -103,10 +104,10 @@ impl DataDir {
         }
     }
 
-    /// Who the node was in its last life; `None` when it has had none.
+    /// The stored identity with its latest incarnation; `None` if the node has never started.
     ///
     /// # Errors
-    /// When the file cannot be read or is damaged.
+    /// The file cannot be read or is damaged.
     pub fn identity(&self) -> Result<Option<Incarnation>, DataDirError> {
         read(&self.path.join(IDENTITY_FILE))
     }
@@ -132,17 +133,17 @@ impl DataDir {
         Ok(next)
     }
 
-    /// When the node last noted that it lives, in milliseconds since 1970; 0 when that is not known.
+    /// The node's last liveness timestamp, in Unix milliseconds; 0 if unknown.
     #[must_use]
     pub fn alive_at(&self) -> u64 {
         let noted = fs::read_to_string(self.path.join(ALIVE_FILE));
         noted.ok().and_then(|noted| noted.trim().parse().ok()).unwrap_or_default()
     }
 
-    /// Makes the directory that of another node: a process that lives has the Node Id that it had. `random` becomes the new one.
+    /// Gives the directory the new Node Id `random`, because another running process has the old one.
     ///
     /// # Errors
-    /// When the file cannot be read or written, or is damaged.
+    /// The file cannot be read or written, or is damaged.
     pub fn become_other(&self, random: u128, unix_ms: u64) -> Result<Incarnation, DataDirError> {
         let path = self.path.join(IDENTITY_FILE);
         let last = read(&path)?.map_or(0, |last| last.incarnation);
@@ -151,10 +152,11 @@ impl DataDir {
         Ok(other)
     }
 
-    /// Puts the store aside, because another process goes on with what it has. `None` when there is none. The node begins a new one.
+    /// Moves the store aside, because another process is serving its contents; the node then starts an empty
+    /// one. Returns the new path, or `None` if there was no store.
     ///
     /// # Errors
-    /// When the system refuses to move it.
+    /// The store cannot be moved.
     pub fn set_store_aside(&self, unix_ms: u64) -> Result<Option<PathBuf>, DataDirError> {
         let aside = self.path.join(format!("copy-{unix_ms}"));
         for name in [MARK_FILE, STORE_DIRECTORY] {
@@ -195,7 +197,7 @@ impl DataDir {
     }
 }
 
-/// Writes into the file that is there: that takes no room, and a disk takes so few bytes whole or not at all.
+/// Overwrites the file in place. This needs no free space, and disks write so few bytes atomically.
 fn overwrite(path: &Path, mut text: String) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let length = usize::try_from(file.metadata()?.len()).unwrap_or_default();
@@ -207,11 +209,11 @@ fn overwrite(path: &Path, mut text: String) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Notes that the node lives, so that an earlier copy of its directory is known for one. Not synced: after a power failure the note may
-/// be a minute older.
+/// Writes the liveness timestamp, by which an outdated copy of the directory is recognized. Not synced: after
+/// a power failure it may be a minute older.
 ///
 /// # Errors
-/// When the system refuses to write it.
+/// The file cannot be written.
 pub fn note_alive(data_dir: &Path, unix_ms: u64) -> io::Result<()> {
     let path = data_dir.join(ALIVE_FILE);
     let new_path = path.with_extension("new");
@@ -247,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_node_stays_and_its_incarnation_grows() {
+    fn node_id_is_stable_and_incarnation_grows() {
         let directory = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(&directory.path().join("deep/down")).unwrap();
         let first = data_dir.next_incarnation(7, 1_000).unwrap();
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_becomes_another_node_and_leaves_what_the_original_has_aside() {
+    fn cloned_data_dir_gets_a_new_node_id_and_sets_its_store_aside() {
         let directory = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(directory.path()).unwrap();
         let copied = data_dir.next_incarnation(7, 1_000).unwrap();
@@ -291,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_notes_that_it_lives() {
+    fn liveness_timestamp_is_written_and_read_back() {
         let directory = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(directory.path()).unwrap();
         assert_eq!(data_dir.alive_at(), 0);

@@ -1,4 +1,4 @@
-//! The files in which fjall writes each commit first.
+//! The journal files, fjall's write-ahead log.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,11 +11,11 @@ const CHUNK_BYTES: usize = 1 << 16;
 pub(super) struct Journal {
     number: u64,
     pub(super) path: PathBuf,
-    /// How much has been written into it: it is made with room for more, which is 0.
+    /// Bytes written. The file is longer, because it is preallocated with zeros.
     pub(super) bytes: u64,
 }
 
-/// How much of each journal is on the disk for certain.
+/// The length of each journal that is known to be durable.
 pub(super) type Certain = BTreeMap<PathBuf, u64>;
 
 /// The journals of a store, the oldest first.
@@ -27,7 +27,7 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<Journal>> {
         if let Some(number) = number.filter(|_| is_journal(&path)) {
             match written_bytes(&path) {
                 Ok(bytes) => journals.push(Journal { number, path, bytes }),
-                // What it had is in a table by now.
+                // The journal was deleted after its contents were flushed to a table.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -37,7 +37,7 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<Journal>> {
     Ok(journals)
 }
 
-/// The room that the journals of a store take on the disk. They are longer than that.
+/// Disk space allocated to a store's journals. They are sparse, so this is less than their length.
 pub(super) fn journal_room(store: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(store)? {
@@ -53,15 +53,15 @@ pub(super) fn is_journal(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "jnl")
 }
 
-/// Writes again what is not on the disk for certain, and waits until it is. After a sync that failed, Linux takes what was to
-/// be written for written: a later sync would leave a hole there, and all that is behind it would be lost with the power.
+/// Rewrites and syncs the journal bytes not known to be durable. After a failed sync Linux marks the dirty
+/// pages clean, so a later sync would leave a hole, and a power failure would lose everything after it.
 pub(super) fn write_again(store: &Path, certain: &Certain) -> io::Result<()> {
     let mut chunk = vec![0; CHUNK_BYTES];
     for Journal { path, bytes, .. } in journals(store)? {
         let file = File::options().read(true).write(true).open(&path)?;
         let mut at = certain.get(&path).copied().unwrap_or_default();
         while at < bytes {
-            // What is behind it has no room on the disk yet, and may not get any.
+            // Stop at the written length: the rest is unallocated, and the disk may be full.
             let length = usize::try_from(bytes - at).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
             let count = file.read_at(&mut chunk[..length], at)?;
             if count == 0 {
@@ -75,7 +75,7 @@ pub(super) fn write_again(store: &Path, certain: &Certain) -> io::Result<()> {
     Ok(())
 }
 
-/// All that was written into the journals of a store that was just opened, which has ended what was written in part.
+/// The full journal lengths of a freshly opened store; opening has truncated any partial write.
 pub(super) fn all_certain(store: &Path) -> io::Result<Certain> {
     Ok(journals(store)?.into_iter().map(|journal| (journal.path, journal.bytes)).collect())
 }
@@ -103,14 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_certain_is_written_again_and_stays_as_it_is() {
+    fn unsynced_journal_bytes_are_rewritten_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("3.jnl");
         let content: Vec<u8> = (0..CHUNK_BYTES * 3 + 7).map(|at| (at % 251) as u8 + 1).collect();
         let file = File::create(&path).unwrap();
         file.write_all_at(&content, 0).unwrap();
         file.set_len(1 << 20).unwrap();
-        // What was written shows by the time of the last change.
+        // The modification time shows whether the file was written.
         let long_ago = std::time::SystemTime::UNIX_EPOCH;
         for (certain, is_written) in
             [(0, true), (CHUNK_BYTES as u64 + 1, true), (content.len() as u64, false)]

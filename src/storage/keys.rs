@@ -1,13 +1,14 @@
-//! All keys of the store: mostly in one keyspace of fjall, and in two while the store is compacted.
+//! The store's keys: normally in one fjall keyspace, and in two during a compaction.
 //!
-//! fjall merges tables when there are many new ones. So what was removed keeps its room until much more is written, which never
-//! happens on a full disk; and a merge of everything needs as much room again as everything that is left. Here all that is left
-//! moves into a new keyspace, piece by piece and in the order of the keys. The *frontier* says how far that has come: keys before it
-//! are in the new keyspace, the others in the old one. Tables of the old one that are wholly before the frontier are deleted at
-//! once, and at the end the keyspace with the rest. Whenever this stops, the store is whole.
+//! fjall merges tables only when there are many new ones. Deleted data thus keeps its space until much more
+//! is written, which never happens on a full disk, and a full merge needs as much free space as the live
+//! data. This module instead moves the live data into a new keyspace in small steps, in key order. The
+//! *frontier* marks the progress: keys before it are in the new keyspace, the others in the old one. Old
+//! tables entirely before the frontier are deleted at once, and the old keyspace at the end. The store is
+//! consistent wherever this is interrupted.
 //!
-//! Two keys stay in the old keyspace until the end, because they are written again and again: with them in each new table no two
-//! would be apart from each other, and all would have to be merged.
+//! Two keys stay in the old keyspace until the end because they are rewritten constantly. They would be in
+//! every new table, so all tables would overlap and need merging.
 
 use std::sync::Arc;
 
@@ -23,17 +24,17 @@ use super::engine::EngineError;
 
 /// The name of the first keyspace; later ones have a number behind it.
 const KEYSPACE: &str = "flockmq";
-/// The frontier. It is before all other keys.
+/// The key that stores the frontier. Sorts before all other keys.
 pub(super) const FRONTIER_KEY: &[u8] = b"\0";
-/// Behind that.
+/// The first key after the frontier's key.
 const START: &[u8] = b"\0\0";
 /// The keys that move at the end.
 const STAYING: [&[u8]; 2] = [FRONTIER_KEY, MARK_KEY];
-/// Behind all keys.
+/// Sorts after all keys.
 const END: &[u8] = b"\xff";
-/// Tables of a large disk. When fjall merges some, it needs room for about twenty of them.
+/// Table size on a large disk. A merge by fjall needs space for about twenty tables.
 pub(super) const TABLE_BYTES_MAX: u64 = 64 << 20;
-/// What is in memory before it becomes a table on disk.
+/// Size at which a memtable is flushed to a table.
 const MEMTABLE_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) struct Keys {
@@ -52,7 +53,7 @@ struct Next {
 type Entry = Result<(Slice, Slice), EngineError>;
 
 impl Keys {
-    /// Opens what there is, or makes the first keyspace. New ones have tables of this size.
+    /// Opens the existing keyspaces, or creates the first. New keyspaces get tables of `table_bytes`.
     pub(super) fn open(database: &Database, table_bytes: u64) -> Result<Self, EngineError> {
         let names = database.list_keyspace_names();
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
@@ -87,12 +88,12 @@ impl Keys {
         Ok(self.home(key).get(key)?.map(|value| value.to_vec()))
     }
 
-    /// All entries whose key begins so, from either end.
+    /// Iterates over all entries with this key prefix, from either end.
     pub(super) fn below(&self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Entry> + use<> {
         self.range(prefix, &successor(prefix))
     }
 
-    /// All entries from one key to another, which is not among them.
+    /// Iterates over the entries in `from..to`.
     pub(super) fn range(&self, from: &[u8], to: &[u8]) -> impl DoubleEndedIterator<Item = Entry> + use<> {
         let frontier = self.next.as_ref().map_or(&[][..], |next| &next.frontier).clamp(from, to.max(from));
         let moved = self.next.as_ref().filter(|_| from < frontier);
@@ -115,7 +116,7 @@ impl Keys {
         self.keyspaces().map(|keyspace| keyspace.tree.disk_space()).sum()
     }
 
-    /// How many memtables wait to be written at most, and how many runs of tables to be merged.
+    /// The number of sealed memtables and of unmerged runs, each the maximum over the keyspaces.
     pub(super) fn pending(&self) -> (usize, usize) {
         let most = |count: fn(&Keyspace) -> usize| self.keyspaces().map(count).max().unwrap_or_default();
         (
@@ -128,14 +129,15 @@ impl Keys {
         [&self.keyspace].into_iter().chain(self.next.as_ref().map(|next| &next.keyspace))
     }
 
-    /// Whether so much is in memory that it should be written. What an earlier configuration made has larger memtables.
+    /// Whether a memtable is large enough to flush. A keyspace created under an earlier configuration may
+    /// have a higher limit of its own.
     pub(super) fn has_large_memtable(&self, has_threads: bool) -> bool {
-        // Without threads nobody merges the tables, so there should not be many.
+        // Without worker threads tables are not merged, so create few of them.
         let memtable_bytes = if has_threads { memtable_bytes(self.table_bytes) } else { MEMTABLE_BYTES_MAX };
         self.keyspaces().any(|keyspace| memtable_bytes <= keyspace.tree.active_memtable().size())
     }
 
-    /// Has fjall's threads write what is in memory.
+    /// Asks fjall's worker threads to flush the memtables.
     pub(super) fn begin_flush(&self) -> Result<(), EngineError> {
         for keyspace in self.keyspaces() {
             keyspace.rotate_memtable()?;
@@ -143,9 +145,9 @@ impl Keys {
         Ok(())
     }
 
-    /// Writes what is in memory into tables, so that no journal is needed for it. It needs none of fjall's threads.
+    /// Flushes the memtables to tables, making the journals redundant. Works without fjall's worker threads.
     pub(super) fn flush(&self, database: &Database) -> Result<(), EngineError> {
-        // Nobody reads anything older: that is done by the thread that writes.
+        // No reader needs an older version, since the writer thread does all reads.
         let oldest_read = database.visible_seqno();
         for keyspace in self.keyspaces() {
             let tree = &keyspace.tree;
@@ -153,7 +155,7 @@ impl Keys {
             let flushed = tree.flush(&tree.get_flush_lock(), oldest_read);
             flushed.map_err(fjall::Error::from)?;
         }
-        // What a compaction writes is in order, so its tables need not be merged, and only change their level.
+        // A compaction writes in key order, so its tables only move between levels and need no merging.
         if let Some(Next { keyspace, .. }) = &self.next {
             let strategy = Arc::clone(&keyspace.config.compaction_strategy);
             keyspace.tree.compact(strategy, oldest_read).map_err(fjall::Error::from)?;
@@ -166,7 +168,7 @@ impl Keys {
         self.keyspaces().all(|keyspace| keyspace.tree.get_highest_memtable_seqno().is_none())
     }
 
-    /// How much room the entries take that this batch removes or changes.
+    /// Total size of the entries that this batch deletes or overwrites.
     pub(super) fn sizes_of(&self, batch: &Batch) -> Result<u64, EngineError> {
         let size_of = |(key, _): (&[u8], Option<&[u8]>)| {
             let value = self.home(key).size_of(key)?;
@@ -188,11 +190,11 @@ impl Keys {
         self.next.is_some()
     }
 
-    /// Begins to compact the store, or goes on with it: about so many bytes move at once. Returns how many entries have moved, or
-    /// `None` when that is done.
+    /// Starts or continues a compaction by moving about `piece_bytes`. Returns the number of entries moved,
+    /// or `None` when the compaction is complete.
     ///
     /// # Errors
-    /// The disk has no room for the next piece, or is damaged. What has moved stays moved.
+    /// The disk is damaged or has no space for the next step. Earlier progress is kept.
     pub(super) fn compact(
         &mut self,
         database: &Database,
@@ -206,7 +208,7 @@ impl Keys {
                 none.insert(Next { keyspace, frontier: START.to_vec() })
             }
         };
-        // Tables are deleted after this, so it has to be on the disk for certain.
+        // Tables are deleted after this commit, so it must be durable.
         let mut batch = database.batch().durability(Some(PersistMode::SyncData));
         let (mut bytes, mut entries, mut frontier) = (0, 0, END.to_vec());
         for entry in self.keyspace.range(next.frontier.as_slice()..) {
@@ -232,13 +234,13 @@ impl Keys {
             batch.insert(&next.keyspace, MARK_KEY, mark);
         }
         batch.commit()?;
-        // Not the table with the frontier.
+        // The range excludes the table that holds the frontier's key.
         self.keyspace.tree.drop_range(START..frontier.as_slice()).map_err(fjall::Error::from)?;
         next.frontier = frontier;
         Ok(if self.end_compaction(database)? { None } else { Some(entries) })
     }
 
-    /// Deletes the old keyspace when nothing is left there that is wanted.
+    /// Deletes the old keyspace once all live data has moved.
     fn end_compaction(&mut self, database: &Database) -> Result<bool, EngineError> {
         let Some(Next { keyspace, .. }) = self.next.take_if(|next| next.frontier == END) else {
             return Ok(false);
@@ -260,7 +262,7 @@ fn number_of(name: &str) -> Option<u64> {
     }
 }
 
-/// The first key behind all that begin with this one.
+/// The smallest key greater than all keys with this prefix.
 fn successor(prefix: &[u8]) -> Vec<u8> {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX).map_or(0, |last| last + 1);
     let mut successor = prefix[..kept].to_vec();
@@ -279,8 +281,8 @@ fn options(table_bytes: u64) -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(memtable_bytes(table_bytes))
         .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(table_bytes)))
-        // Read are keys that are there, which filters do not help to find. A filter or an index in one piece would be read and
-        // checked anew for each message, being too large for the cache.
+        // Lookups are for existing keys, so Bloom filters do not help. An unpartitioned filter or index would
+        // exceed the cache and be read and verified again for each message.
         .filter_policy(FilterPolicy::disabled())
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }

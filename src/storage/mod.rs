@@ -1,7 +1,8 @@
-//! What outlives the process: the data directory, the node's identity, and the store of sessions and messages.
+//! Persistence: the data directory, the node's identity, and the store of sessions and messages.
 //!
-//! The broker pushes typed [`Write`]s into the [`Store`]; one [`Writer`] on a thread of its own puts all that came while
-//! it was busy into one commit of an [`Engine`]. docs/internals/storage-format.md has the bytes.
+//! The broker pushes typed [`Write`]s into the [`Store`]. A single [`Writer`] thread groups all writes that
+//! arrived while it was busy into one commit of an [`Engine`]. docs/internals/storage-format.md describes the
+//! format.
 
 mod backlog;
 mod batch;
@@ -51,7 +52,7 @@ use crate::message::Message;
 use crate::session::{Change, ClientId, Snapshot};
 use crate::topic::{SubscriptionFilter, TopicName};
 
-/// The same moment by the clock that only grows and by the wall.
+/// One instant on both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// For everything in memory.
@@ -60,7 +61,7 @@ pub struct Moment {
     pub unix_ms: u64,
 }
 
-/// When something was written, and where: by the nodes' clocks.
+/// A cluster-wide timestamp: hybrid logical time and the writing node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The hybrid logical clock.
@@ -69,51 +70,51 @@ pub struct Stamp {
     pub node: u128,
 }
 
-/// A message that another node has to get and does not keep yet.
+/// A message for another node that has not yet stored it.
 #[derive(Clone, Debug)]
 pub struct Spooled {
     /// The other node's Node Id.
     pub peer: u128,
-    /// Its place.
+    /// The position in the peer's queue.
     pub place: LogPosition,
     /// The number in its message id.
     pub seq: u64,
-    /// With which it was retained, if it was.
+    /// The retained message's timestamp, if the message was retained.
     pub stamp: Option<Stamp>,
-    /// The shared subscription that it is for; `None`: for all subscriptions there.
+    /// The target shared subscription; `None` for all subscriptions on that node.
     pub share: Option<Arc<SubscriptionFilter>>,
-    /// When it is not kept any longer.
+    /// The time at which the entry is discarded.
     pub until: Instant,
     /// The message.
     pub message: Arc<Message>,
 }
 
-/// A message that waits for its time.
+/// A delayed message.
 #[derive(Clone, Debug)]
 pub struct Later {
     /// The message.
     pub message: Arc<Message>,
-    /// The User Name of its publisher, empty for an anonymous client; `None` when nobody has noted it.
+    /// The publisher's User Name, empty for an anonymous client; `None` if not recorded.
     pub author: Option<Arc<str>>,
 }
 
-/// What a session is besides its subscriptions and messages.
+/// A session's state apart from its subscriptions and messages.
 #[derive(Clone, Debug)]
 pub struct Head {
-    /// Whose it is.
+    /// The session's Client Identifier.
     pub client: ClientId,
     /// When and where the client connected last.
     pub epoch: Stamp,
     /// The epoch with which a Clean Start began the session.
     pub clean_since: Option<Stamp>,
-    /// What runs out while the client has no connection. Else its Will and the session's time begin to count when that is
-    /// lost, which it is at the latest with the node.
+    /// The deadlines of an offline client. `None` while it is connected: Will Delay and Session Expiry then
+    /// start when the connection is lost, at the latest when the node stops.
     pub away: Option<Away>,
-    /// Only what is neither a subscription nor a message.
+    /// The session snapshot, without subscriptions and messages.
     pub snapshot: Box<Snapshot>,
 }
 
-/// When it ends that a client is waited for.
+/// The deadlines of an offline client.
 #[derive(Clone, Copy, Debug)]
 pub struct Away {
     /// When the session ends; `None` when it is kept for ever.
@@ -122,111 +123,111 @@ pub struct Away {
     pub will_at: Option<Instant>,
 }
 
-/// The last word on somebody who may not connect, or may again.
+/// The latest state of a ban, active or lifted.
 #[derive(Clone, Debug)]
 pub struct Ban {
-    /// Whom it is for.
+    /// The target of the ban.
     pub who: String,
-    /// When and where it was said.
+    /// The timestamp of the latest change.
     pub stamp: Stamp,
-    /// When it is over; `None`: never.
+    /// The expiry time; `None` for a permanent ban.
     pub until: Option<Instant>,
-    /// For people.
+    /// A human-readable reason.
     pub reason: String,
-    /// The ban is over before its time.
+    /// The ban was lifted before it expired.
     pub is_lifted: bool,
 }
 
-/// One thing to write down. Sessions have numbers that are never used again.
+/// One change to persist. Session numbers are never reused.
 #[derive(Debug)]
 pub enum Write {
-    /// A session began, or is another one besides its subscriptions and messages.
+    /// A session was created, or its head changed.
     Head {
         /// The session's number.
         session: u64,
-        /// What it is now.
+        /// The new head.
         head: Head,
     },
-    /// What has changed of a session.
+    /// Incremental changes to a session.
     Changes {
         /// The session's number.
         session: u64,
-        /// In their order.
+        /// The changes, in order.
         changes: Vec<Change>,
     },
-    /// A session has ended, and everything in it.
+    /// A session has ended; deletes all its entries.
     Ended {
         /// The session's number.
         session: u64,
     },
-    /// What is kept for a topic now: a message, or the stamp of its deletion, or nothing.
+    /// A topic's current retained state: a message, a tombstone (timestamp only), or nothing.
     Retained {
         /// The topic.
         topic: TopicName,
-        /// When that was written, in a cluster.
+        /// The timestamp of the write, in a cluster.
         stamp: Option<Stamp>,
         /// The message.
         message: Option<Arc<Message>>,
     },
-    /// A message waits for its time.
+    /// Adds a delayed message.
     Delayed {
-        /// Its number among those; never used again.
+        /// The delayed message's serial number; never reused.
         serial: u64,
-        /// Its time.
+        /// The time to publish it.
         due: Instant,
-        /// The message, and whose it is.
+        /// The message and its publisher.
         later: Later,
     },
-    /// A message does not wait any longer.
+    /// Removes a delayed message.
     Undelayed {
         /// Its number.
         serial: u64,
     },
-    /// A message waits for another node.
+    /// Spools a message for another node.
     Spooled(Spooled),
-    /// The other node has it, or it was given up.
+    /// Removes a spooled message, which the other node has stored or which was discarded.
     Unspooled {
         /// The other node's Node Id.
         peer: u128,
-        /// Its place.
+        /// The position in the peer's queue.
         place: LogPosition,
     },
-    /// This node has taken everything up to here that another one has entrusted to it.
+    /// The watermark up to which this node has taken the messages that another node spooled for it.
     Taken {
         /// That node's Node Id.
         from: u128,
-        /// The place.
+        /// The last position taken.
         place: LogPosition,
     },
-    /// What the persistent sessions of another node want has changed.
+    /// The subscriptions of another node's persistent sessions have changed.
     Wanted {
         /// That node's Node Id.
         peer: u128,
-        /// How far that node has got with its changes.
+        /// The position in that node's log of changes.
         place: LogPosition,
         /// Each subscription, and whether it is there now; in the order of the changes.
         changes: Vec<(SubscriptionFilter, bool)>,
     },
-    /// What they wanted before that node got so far is not wanted any more, unless it was said again since.
+    /// Removes that node's subscriptions last recorded before a log position.
     Unwanted {
         /// That node's Node Id.
         peer: u128,
-        /// How far.
+        /// The log position.
         before: LogPosition,
     },
-    /// Somebody may not connect, or may again.
+    /// A ban was added or lifted.
     Banned(Ban),
-    /// There is nothing more to say of somebody.
+    /// Deletes the record of a ban.
     Unbanned {
         /// As in [`Ban`].
         who: String,
     },
-    /// Something about a Will that is in no session.
+    /// A change to a Will that is stored outside any session.
     Will(WillWrite),
 }
 
 impl Write {
-    /// Whether it can be written without reading what is there, and before others that cannot.
+    /// Whether this write needs no read of the store and may overtake writes that do.
     fn is_independent(&self) -> bool {
         match self {
             Self::Head { .. }

@@ -1,5 +1,5 @@
-//! Keys and values of the store. Numbers in keys have their big end first, so that their order is that of the keys;
-//! values are postcard. docs/internals/storage-format.md has them one by one.
+//! Keys and values of the store. Numbers in keys are big-endian, so keys sort numerically; values use
+//! postcard. docs/internals/storage-format.md lists every record.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::message::{Message, MessageId, Publication, Qos};
 use crate::session::Queued;
 use crate::topic::{SubscriptionFilter, TopicRef};
 
-/// The version of all that is below. A store of another one is not read.
+/// The version of the storage format. A store in another version is not read as it is.
 pub(super) const FORMAT: u8 = 4;
 pub(super) const FORMAT_KEY: &[u8] = b"v";
 
@@ -29,7 +29,7 @@ pub(super) const TAKEN: u8 = b't';
 pub(super) const WANTED: u8 = b'w';
 pub(super) const BANNED: u8 = b'x';
 
-/// The byte behind the number of a session.
+/// The key byte that follows a session's number.
 pub(super) const HEAD: u8 = b'a';
 pub(super) const COPY: u8 = b'c';
 pub(super) const FLIGHT: u8 = b'f';
@@ -37,7 +37,7 @@ pub(super) const OUTSTANDING: u8 = b'r';
 pub(super) const SUBSCRIPTION: u8 = b's';
 pub(super) const UNRELEASED: u8 = b'u';
 
-/// A value that no version of this program has written. It says of what kind.
+/// A value that cannot be decoded, with the name of its record kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a {0} in it is damaged")]
 pub(super) struct Malformed(pub(super) &'static str);
@@ -54,7 +54,8 @@ pub(super) struct MessageRecord<'a> {
     payload: &'a [u8],
 }
 
-/// Stands in a [`CopyRecord`] for the number of its message when that follows the record. No message has this number.
+/// The body number of a [`CopyRecord`] whose message is stored inline, after the record. No message has this
+/// number.
 pub(super) const INSIDE: u64 = 0;
 
 /// A copy for a session. With [`INSIDE`] a [`MessageRecord`] follows, since format 4.
@@ -70,7 +71,7 @@ pub(super) struct CopyRecord<'a> {
     pub(super) share: Option<Cow<'a, str>>,
     /// Node, incarnation, number.
     pub(super) id: Option<(u128, u64, u64)>,
-    /// What it takes in a queue, so that nobody has to read the message for that.
+    /// The copy's size for queue accounting, available without reading the message.
     pub(super) bytes: u32,
 }
 
@@ -89,7 +90,7 @@ pub(super) struct HeadRecord<'a> {
     pub(super) is_away: bool,
     /// Milliseconds since 1970: times in `snapshot` count from here.
     pub(super) written_ms: u64,
-    /// As it goes to other nodes.
+    /// The snapshot, in the encoding used between nodes.
     pub(super) snapshot: &'a [u8],
 }
 
@@ -101,7 +102,7 @@ pub(super) struct RetainedRecord<'a> {
 }
 
 impl RetainedRecord<'_> {
-    /// What it is kept for. `None` for a deletion whose topic is too long for its key.
+    /// The record's topic. `None` for a tombstone whose topic is too long for its key.
     pub(super) fn topic<'k>(&'k self, key: &'k [u8]) -> Result<Option<TopicRef<'k>>, Malformed> {
         let topic = match &self.message {
             Some(message) if is_cut(key) => Some(message.topic),
@@ -121,7 +122,7 @@ pub(super) struct DelayedRecord<'a> {
 }
 
 impl<'a> DelayedRecord<'a> {
-    /// With the User Name of the publisher behind it, if that is known.
+    /// Encodes the record, followed by the publisher's User Name if known.
     pub(super) fn encode(&self, author: Option<&str>) -> Vec<u8> {
         let mut bytes = encode(self);
         author.into_iter().for_each(|author| bytes.extend(encode(&author)));
@@ -144,7 +145,7 @@ pub(super) struct SpooledRecord<'a> {
     pub(super) until_ms: u64,
     #[serde(borrow)]
     pub(super) message: MessageRecord<'a>,
-    /// As a client writes it; since format 3.
+    /// The shared subscription in MQTT syntax; since format 3.
     share: Option<Cow<'a, str>>,
 }
 
@@ -168,7 +169,8 @@ impl<'a> BanRecord<'a> {
         }
     }
 
-    /// With the key under which it stands. `None` when that does not say for whom it is, or for a time that no clock will show.
+    /// Builds the ban from this record and its key. `None` if the key is truncated or the expiry is beyond
+    /// the clock's range.
     pub(super) fn to_ban(&self, key: &[u8], moment: Moment) -> Result<Option<Ban>, Malformed> {
         if is_cut(key) {
             return Ok(None);
@@ -183,8 +185,8 @@ impl<'a> BanRecord<'a> {
     }
 }
 
-/// The longest key that a store takes; one of this length has the hash of a longer one at its end. A text of MQTT has up to
-/// 65,535 bytes, and more stands in front of it in a key.
+/// The engine's key length limit. A key of exactly this length is truncated and ends in a hash of the full
+/// key. This is needed because an MQTT string may have 65,535 bytes, and keys add a prefix.
 const KEY_BYTES_MAX: usize = 65_535;
 
 pub(super) fn fitting(mut key: Vec<u8>) -> Vec<u8> {
@@ -196,7 +198,7 @@ pub(super) fn fitting(mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-/// Whether the text in a key is not whole. Where it counts, it is in the value as well.
+/// Whether the key is truncated. Records that need the full string also keep it in their value.
 pub(super) fn is_cut(key: &[u8]) -> bool {
     key.len() == KEY_BYTES_MAX
 }
@@ -214,18 +216,18 @@ pub(super) fn taken_key(from: u128) -> Vec<u8> {
     [&[TAKEN], &from.to_be_bytes()[..]].concat()
 }
 
-/// Without a Topic Filter it is what the keys of all begin with.
+/// The key of a peer's subscription. An empty Topic Filter gives the prefix of all that peer's keys.
 pub(super) fn wanted_key(peer: u128, filter: &str) -> Vec<u8> {
     fitting([&[WANTED], &peer.to_be_bytes()[..], filter.as_bytes()].concat())
 }
 
-/// The Node Id behind the first byte of a key, and what follows it.
+/// Splits a key into the Node Id after its first byte, and the remainder.
 pub(super) fn split_node_key(key: &[u8]) -> Result<(u128, &[u8]), Malformed> {
     let parts = key.get(1..).and_then(|key| key.split_first_chunk());
     parts.map(|(node, rest)| (u128::from_be_bytes(*node), rest)).ok_or(Malformed("key"))
 }
 
-/// A place, as it stands in a key or a value.
+/// Decodes a log position from a key or value.
 pub(super) fn place_of(bytes: &[u8]) -> Result<LogPosition, Malformed> {
     let (incarnation, number) = bytes.split_first_chunk().ok_or(Malformed("place"))?;
     let number = number.try_into().map_err(|_| Malformed("place"))?;
@@ -297,7 +299,7 @@ pub(super) fn number_of(key: &[u8]) -> Result<u64, Malformed> {
     key.last_chunk().map(|bytes| u64::from_be_bytes(*bytes)).ok_or(Malformed("key"))
 }
 
-/// The number of a session, the kind, and what follows it.
+/// Splits a key into session number, kind and remainder.
 pub(super) fn split_session_key(key: &[u8]) -> Result<(u64, u8, &[u8]), Malformed> {
     let parts = key.get(1..).and_then(|key| key.split_first_chunk()).and_then(|(session, rest)| {
         let (kind, rest) = rest.split_first()?;
@@ -307,7 +309,7 @@ pub(super) fn split_session_key(key: &[u8]) -> Result<(u64, u8, &[u8]), Malforme
 }
 
 pub(super) fn encode(record: &impl Serialize) -> Vec<u8> {
-    // Memory takes everything, and no record has a length that is not known.
+    // Cannot fail: the output is a `Vec`, and all sequences have known lengths.
     postcard::to_stdvec(record).unwrap_or_default()
 }
 
@@ -410,7 +412,7 @@ impl From<Stamp> for (u64, u128) {
 }
 
 impl Moment {
-    /// Rounded up, so that nothing ends early.
+    /// Converts an instant to Unix milliseconds, rounding up so that nothing expires early.
     pub(super) fn unix_ms_at(self, at: Instant) -> u64 {
         let ms = |time: Duration| u64::try_from(time.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
         match at.checked_duration_since(self.now) {
@@ -419,11 +421,11 @@ impl Moment {
         }
     }
 
-    /// `None` for a time that no clock will show.
+    /// Converts Unix milliseconds to an instant. `None` if beyond the monotonic clock's range.
     pub(super) fn instant_of(self, unix_ms: u64) -> Option<Instant> {
         match unix_ms.checked_sub(self.unix_ms) {
             Some(left) => self.now.checked_add(Duration::from_millis(left)),
-            // Before a time that the clock could show it is as good as now.
+            // A time before the monotonic clock's range is treated as now.
             None => {
                 let passed = Duration::from_millis(self.unix_ms - unix_ms);
                 Some(self.now.checked_sub(passed).unwrap_or(self.now))

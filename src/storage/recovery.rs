@@ -1,4 +1,4 @@
-//! What a store has when a node starts.
+//! Loads the store when a node starts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,24 +20,24 @@ use crate::message::{Outline, StoredMessage, stays_in_memory};
 use crate::session::{ClientId, Snapshot};
 use crate::topic::{SubscriptionFilter, TopicName};
 
-/// Everything that a node was entrusted with before it stopped. Times may be over.
+/// All state that a node persisted before it stopped. Deadlines may have passed.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// The moment by which the wall clock's times were turned into those of the other clock.
+    /// The reference used to convert wall-clock times to monotonic ones.
     pub read_at: Option<Moment>,
     /// Sessions, the oldest first.
     pub sessions: Vec<RecoveredSession>,
-    /// What is kept for each topic: a message, or the stamp of its deletion. Large messages are not read while memory is short.
+    /// Each topic's retained message or tombstone. Large messages stay on disk if memory is short.
     pub retained: Vec<(TopicName, Option<Stamp>, Option<StoredMessage>)>,
-    /// Messages that wait for their time, with the numbers that they have, in the order of these.
+    /// Delayed messages, ordered by serial number.
     pub delayed: Vec<(u64, Instant, Later)>,
-    /// Messages that wait for other nodes, those of each in their order.
+    /// Messages spooled for other nodes, in order for each node.
     pub spooled: Vec<Spooled>,
-    /// How far this node has got with what others have entrusted to it, by their Node Ids.
+    /// Watermarks of the spooled messages taken from other nodes, by Node Id.
     pub taken: Vec<(u128, LogPosition)>,
-    /// What the persistent sessions of other nodes want, by their Node Ids.
+    /// Subscriptions of other nodes' persistent sessions, by Node Id.
     pub wanted: Vec<(u128, SubscriptionFilter)>,
-    /// Who may not connect, with those who may again.
+    /// Bans, including lifted ones.
     pub bans: Vec<Ban>,
     /// Wills of clients whose sessions have ended with the node, the oldest first.
     pub last_wills: Vec<LastWill>,
@@ -46,19 +46,19 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// The highest number of a session, or of a Will that is in none.
+    /// The highest number used by a session or by a Will stored outside a session.
     pub(super) fn last_number(&self) -> u64 {
         let sessions = self.sessions.iter().map(|session| session.number);
         sessions.chain(self.last_wills.iter().map(|will| will.number)).max().unwrap_or_default()
     }
 }
 
-/// When something is due that was to happen so and so long after it was written down.
+/// A deadline that was stored as a delay from the time of writing.
 #[derive(Clone, Copy, Debug)]
 pub struct Planned {
-    /// By the wall clock.
+    /// The deadline according to the wall clock.
     pub at: Instant,
-    /// That time from now on: it cannot be later, even if the wall clock is behind.
+    /// The full delay counted from now: an upper bound in case the wall clock is behind.
     pub at_most: Instant,
 }
 
@@ -67,19 +67,19 @@ pub struct Planned {
 pub struct RecoveredSession {
     /// Its number.
     pub number: u64,
-    /// Whose it is.
+    /// The session's Client Identifier.
     pub client: ClientId,
     /// When and where the client connected last.
     pub epoch: Stamp,
     /// The epoch with which a Clean Start began the session.
     pub clean_since: Option<Stamp>,
-    /// When the session ends, if its client was away and is not waited for for ever.
+    /// The session's expiry, if its client was offline and the session expires at all.
     pub ends: Option<Planned>,
-    /// When the Will is published, if its client was away.
+    /// The time to publish the Will, if the client was offline.
     pub will: Option<Planned>,
-    /// Everything else. The times of a client that was connected begin to count now.
+    /// The remaining state. For a client that was connected, its timers start now.
     pub snapshot: Snapshot,
-    /// Where the deliveries are that were sent. What waits stays on the disk until it is sent.
+    /// Queue positions of the in-flight deliveries. Queued messages stay on disk until they are sent.
     pub places: Vec<u64>,
 }
 
@@ -91,18 +91,18 @@ struct Parts {
     ends: Option<Planned>,
     will: Option<Planned>,
     snapshot: Snapshot,
-    /// By their places.
+    /// In-flight deliveries by queue position.
     sent: BTreeMap<u64, Sent>,
 }
 
 /// A delivery that was sent.
 struct Sent {
     packet: u16,
-    /// Whether the message is wanted still.
+    /// Whether the message is still needed for retransmission.
     has_copy: bool,
 }
 
-/// Reads everything. A new store gets the version, an older one today's format.
+/// Loads the whole store. Writes the format version to a new store, and upgrades an older one.
 pub(super) fn load(
     engine: &mut dyn Engine,
     moment: Moment,
@@ -111,7 +111,7 @@ pub(super) fn load(
     load_within(usize::MAX, engine, moment, scribe)
 }
 
-/// The same, and the retained messages take so much memory at most.
+/// Like `load`, with retained messages limited to `retained_memory_max` bytes of memory.
 pub(super) fn load_within(
     retained_memory_max: usize,
     engine: &mut dyn Engine,
@@ -271,7 +271,7 @@ impl Parts {
         Ok(())
     }
 
-    /// The first of a session's keys.
+    /// Reads the head record, which is a session's first key.
     fn take_head(&mut self, head: HeadRecord<'_>, moment: Moment) -> Result<(), Malformed> {
         let client = ClientId::parse(head.client, usize::MAX).map_err(|_| Malformed("Client Identifier"))?;
         self.snapshot.take_piece(moment.now, head.snapshot).map_err(|_| Malformed("session"))?;
@@ -288,14 +288,14 @@ impl Parts {
         Ok(())
     }
 
-    /// What was sent goes before what was not: their places say so.
+    /// Completes the session with its in-flight deliveries, whose positions precede those of queued messages.
     fn finish(
         mut self,
         engine: &mut dyn Engine,
         moment: Moment,
         scribe: &mut Scribe,
     ) -> Result<Option<RecoveredSession>, EngineError> {
-        // Changes of a session that was never begun, or has ended, promise nothing.
+        // Ignore entries without a head: their session was never created or has ended.
         let Some((client, epoch, clean_since)) = self.head else { return Ok(None) };
         let mut places = Vec::with_capacity(self.sent.len());
         for (place, Sent { packet, has_copy }) in self.sent {

@@ -1,8 +1,8 @@
-//! Times that were written while the wall clock was wrong. They are set right when the clock is, so that the next life of the
-//! node does not take them for others.
+//! Corrects timestamps written while the wall clock was wrong, once the clock is set, so that the node's next
+//! incarnation does not misread them.
 //!
-//! Only clocks that are corrected soon after the start are followed: a machine without a battery clock has the time from the
-//! network within seconds or minutes.
+//! Only corrections soon after startup are followed: a machine without a real-time clock gets network time
+//! within seconds or minutes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,15 +17,15 @@ use super::record::{
 
 /// Time after the start in which corrections of the clock are followed.
 const FOLLOWED_MAX: Duration = Duration::from_secs(15 * 60);
-/// Entries with times that are known at most; with more nothing is followed any longer.
+/// Most timestamped entries tracked; beyond this, tracking stops.
 const ENTRIES_MAX: usize = 1 << 16;
 /// Least change of the clock that counts as a correction.
 const JUMP_MS_MIN: u64 = 1_000;
 
-/// The entries with times that this life of the node has written.
+/// The timestamped entries written by this incarnation.
 #[derive(Debug, Default)]
 pub(super) struct Redating {
-    /// The start, and the latest look at the clocks; `None` when nothing is followed.
+    /// Clock readings at startup and at the latest correction; `None` once tracking has stopped.
     looks: Option<[Moment; 2]>,
     keys: BTreeSet<Vec<u8>>,
 }
@@ -35,7 +35,7 @@ impl Redating {
         Self { looks: Some([moment; 2]), keys: BTreeSet::new() }
     }
 
-    /// A batch is in the store.
+    /// Tracks the timestamped entries of a committed batch.
     pub(super) fn on_commit(&mut self, batch: &Batch) {
         if self.looks.is_none() {
             return;
@@ -52,10 +52,10 @@ impl Redating {
         }
     }
 
-    /// Adds to a batch what has to be set right, when the wall clock has jumped.
+    /// Adds corrected entries to the batch if the wall clock has jumped.
     ///
     /// # Errors
-    /// The store cannot be read. The same can be tried again.
+    /// The store cannot be read. The call can be retried.
     pub(super) fn look(
         &mut self,
         engine: &mut dyn Engine,
@@ -90,7 +90,7 @@ impl Redating {
     }
 }
 
-/// A record of one of the kinds that have times.
+/// A record of a kind that contains timestamps.
 enum Dated<'a> {
     Message(MessageRecord<'a>),
     Delayed(DelayedRecord<'a>, Option<&'a str>),
@@ -125,7 +125,7 @@ impl<'a> Dated<'a> {
         }))
     }
 
-    /// All times that it has.
+    /// All timestamps in the record.
     fn times(&mut self) -> Vec<&mut u64> {
         let (own, message) = match self {
             Self::Message(message) => (None, Some(message)),

@@ -1,8 +1,10 @@
-//! Makes a copy of a damaged store readable: without any of its small files fjall opens nothing at all, however much is left.
+//! Makes a copy of a damaged store readable. fjall opens nothing if any one of its metadata files is damaged,
+//! however much data is intact.
 //!
-//! Each keyspace is a folder of tables with a manifest, which lists the tables. Keyspace 0 has the names and options of the
-//! others. All that can be made anew: the manifest out of the tables, a table out of its sound blocks, and keyspace 0 out of what
-//! this version would write. So a repaired copy is for reading; what comes out of it goes into a new store.
+//! Each keyspace is a directory of tables with a manifest that lists them. Keyspace 0 holds the names and
+//! options of the others. All of these can be rebuilt: the manifest from the tables, a table from its intact
+//! blocks, and keyspace 0 from this version's defaults. A repaired copy is therefore for reading only; its
+//! contents go into a new store.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -22,15 +24,15 @@ use super::keys::Keys;
 
 /// The first bytes of fjall's file `version`, and the version of its files.
 const VERSION: &[u8] = b"FJL\x03";
-/// What every block of a table begins with.
+/// The magic bytes at the start of every table block.
 const BLOCK_START: &[u8] = b"LSM\x03";
 const LEVELS: u8 = 7;
 const SCRATCH: &str = "scratch";
 
-/// Repairs the copy of a store. Returns what was damaged, in sentences.
+/// Repairs the copy of a store. Returns descriptions of the damage.
 ///
 /// # Errors
-/// The disk refuses.
+/// A file system operation fails.
 pub(super) fn repair(store: &Path) -> Result<Vec<String>, EngineError> {
     let mut damage = Vec::new();
     let version = store.join("version");
@@ -52,7 +54,7 @@ pub(super) fn repair(store: &Path) -> Result<Vec<String>, EngineError> {
     Ok(damage)
 }
 
-/// Makes keyspace 0 anew, with these others.
+/// Rebuilds keyspace 0 so that it lists the keyspaces `numbers`.
 fn write_names(store: &Path, numbers: &BTreeSet<u64>) -> Result<(), EngineError> {
     let scratch = store.join(SCRATCH);
     let made = scratch.join("keyspaces");
@@ -72,10 +74,10 @@ fn write_names(store: &Path, numbers: &BTreeSet<u64>) -> Result<(), EngineError>
     Ok(fs::remove_dir_all(scratch)?)
 }
 
-/// One keyspace, as its files say it.
+/// One keyspace, as found on disk.
 struct Keyspace {
     path: PathBuf,
-    /// As people find it in the store.
+    /// The path within the store, for messages.
     name: String,
     /// Its tables, by level and by run; `None` when the manifest cannot be read.
     manifest: Option<Vec<Vec<Vec<u64>>>>,
@@ -102,7 +104,7 @@ impl Keyspace {
         self.manifest.is_some() && sound.all(|is_sound| is_sound.unwrap_or(false))
     }
 
-    /// Leaves only what fjall opens.
+    /// Rebuilds or removes the files that fjall cannot open.
     fn repair(self, damage: &mut Vec<String>) -> Result<(), EngineError> {
         let name = &self.name;
         let numbers: Vec<u64> = match &self.manifest {
@@ -139,7 +141,7 @@ impl Keyspace {
         Ok(write_manifest(&self.path, &levels, &lost)?)
     }
 
-    /// Puts tables into runs, in each of which no two have keys in common: the newest first.
+    /// Groups tables into runs with disjoint key ranges, newest first.
     fn runs(&self, numbers: &[u64]) -> Vec<Vec<u64>> {
         let mut tables: Vec<_> = numbers
             .iter()
@@ -174,7 +176,7 @@ fn numbers_in(folder: &Path) -> io::Result<BTreeSet<u64>> {
     Ok(numbers)
 }
 
-/// A table as far as fjall reads it when it opens a store. Damage can make it panic.
+/// Opens a table the way fjall does when it opens a store. Catches the panics that damage can cause.
 fn open_table(path: &Path) -> Option<Table> {
     let cache = Arc::new(Cache::with_capacity_bytes(0));
     let unchecked = Checksum::from_raw(0);
@@ -182,7 +184,7 @@ fn open_table(path: &Path) -> Option<Table> {
     catch_unwind(AssertUnwindSafe(open)).ok().flatten()
 }
 
-/// Makes a damaged table anew out of its sound blocks. Returns how many entries these have.
+/// Rebuilds a damaged table from its intact blocks. Returns the number of entries recovered.
 fn write_table_again(path: &Path, number: u64) -> Result<usize, EngineError> {
     let bytes = fs::read(path).unwrap_or_default();
     // The copy may share the file with the store.
@@ -265,7 +267,7 @@ fn byte(bytes: &mut &[u8]) -> Result<u8, EngineError> {
     take::<1>(bytes).map(|[byte]| byte)
 }
 
-/// Writes a manifest with these tables, by level and by run, but for those that are lost.
+/// Writes a manifest with these tables, by level and by run, omitting those in `lost`.
 fn write_manifest(keyspace: &Path, levels: &[Vec<Vec<u64>>], lost: &BTreeSet<u64>) -> io::Result<()> {
     let (version, none) = (u64::MAX >> 1, 0_u32.to_le_bytes());
     let mut tables = vec![LEVELS];

@@ -1,8 +1,8 @@
-//! Room on the disk that is kept for deletions: without it a full disk could never be made empty, because a deletion has to be
-//! written down, too.
+//! Disk space reserved for deletions. A deletion is itself a write, so without a reserve a full disk could
+//! never be emptied.
 //!
-//! A part of the reserve is space that the node leaves free. The other part is a file, which nobody else can fill: it is given up
-//! when the disk is full all the same.
+//! Part of the reserve is space that the node leaves free. The rest is a preallocated file, which other
+//! processes cannot consume; it is deleted if the disk fills up anyway.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -15,27 +15,27 @@ use tracing::{info, warn};
 use super::keys::TABLE_BYTES_MAX;
 
 pub(super) const RESERVE_FILE: &str = "reserve";
-/// The part of the disk that is kept by default, and its limits.
+/// The default reserve is 1/N of the disk, within the limits below.
 const PART_OF_DISK: u64 = 20;
 const BYTES_MIN: u64 = 32 << 20;
 const BYTES_MAX: u64 = 2 << 30;
-/// Never more than this part of the disk.
+/// The default reserve never exceeds 1/N of the disk.
 const PART_OF_DISK_MAX: u64 = 4;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const TABLES_IN_RESERVE: u64 = 32;
 const TABLE_BYTES_MIN: u64 = 1 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
-/// New messages are taken again when there is so much more than the reserve, as a part of it: else that would change with each.
+/// Hysteresis: new messages are accepted again once free space exceeds the reserve by 1/N of it.
 const MARGIN: u64 = 8;
 
-/// What the disk has, in bytes.
+/// Disk space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// Free, with what the reserve's own file takes.
+    /// Free space, counting the reserve file as free.
     pub free: u64,
-    /// What the file takes.
+    /// Size of the reserve file.
     pub file: u64,
-    /// What is kept for deletions.
+    /// Space reserved for deletions.
     pub reserve: u64,
 }
 
@@ -48,7 +48,8 @@ impl fmt::Display for Room {
 }
 
 impl Room {
-    /// What has to become free before new messages are taken. `is_short`: none are taken at present.
+    /// Bytes that must be freed before new messages are accepted. `is_short` says that they are currently
+    /// refused.
     pub(super) fn missing(self, is_short: bool) -> u64 {
         let margin = if is_short { self.reserve / MARGIN } else { 0 };
         (self.reserve + margin).saturating_sub(self.free)
@@ -67,10 +68,10 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// Keeps `bytes`, or what suits the disk. The directory has to be there.
+    /// Reserves `bytes`, or a default based on the disk's size. The directory must exist.
     ///
     /// # Errors
-    /// The system does not say how large the disk is.
+    /// The disk's size cannot be determined.
     pub fn open(data_dir: &Path, bytes: Option<u64>) -> io::Result<Self> {
         let disk = statvfs(data_dir)?;
         let bytes = bytes.unwrap_or_else(|| suitable(disk.f_blocks.saturating_mul(disk.f_frsize)));
@@ -85,7 +86,7 @@ impl Reserve {
         Ok(reserve)
     }
 
-    /// Looks at the disk, and makes the file anew when there is room for it.
+    /// Measures the free space, and recreates the reserve file if it fits.
     pub(super) fn room(&mut self) -> io::Result<Room> {
         let disk = statvfs(&self.data_dir)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -101,7 +102,7 @@ impl Reserve {
         Ok(Room { free, file: 0, reserve: self.bytes })
     }
 
-    /// The size of tables with which writing and merging them fits into the reserve.
+    /// A table size small enough for flushes and merges to fit in the reserve.
     pub(super) fn table_bytes(&self) -> u64 {
         match self.bytes {
             0 => TABLE_BYTES_MAX,
@@ -114,7 +115,7 @@ impl Reserve {
         self.room().is_ok_and(|room| 0 < room.missing(false))
     }
 
-    /// Gives the disk the file's room. False when there is no file.
+    /// Deletes the reserve file to free its space. Returns false if there is none.
     pub(super) fn give_up(&mut self) -> bool {
         if !std::mem::take(&mut self.has_file) {
             return false;
@@ -128,12 +129,12 @@ impl Reserve {
     }
 }
 
-/// What suits a disk of this size.
+/// The default reserve for a disk of this size.
 fn suitable(disk_bytes: u64) -> u64 {
     (disk_bytes / PART_OF_DISK).clamp(BYTES_MIN, BYTES_MAX).min(disk_bytes / PART_OF_DISK_MAX)
 }
 
-/// Makes a file that has its room on the disk.
+/// Creates a file with all its blocks allocated.
 fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     let mut file = File::create(path)?;
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_suits_the_disk() {
+    fn default_disk_reserve_scales_with_disk_size() {
         const MIB: u64 = 1 << 20;
         for (disk, reserve) in [(0, 0), (100, 25), (150, 32), (1_000, 50), (8_000, 400), (100_000, 2_048)] {
             assert_eq!(suitable(disk * MIB), reserve * MIB, "of {disk} MiB");
@@ -163,14 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn new_messages_wait_for_more_than_the_reserve() {
+    fn disk_reserve_has_hysteresis() {
         let room = |free| Room { free, file: 0, reserve: 800 };
         assert_eq!([700, 800, 900].map(|free| room(free).missing(false)), [100, 0, 0]);
         assert_eq!([700, 800, 900].map(|free| room(free).missing(true)), [200, 100, 0]);
     }
 
     #[test]
-    fn the_file_is_given_up_and_comes_back() {
+    fn reserve_file_is_released_and_recreated() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(RESERVE_FILE);
         let length = || path.metadata().map(|metadata| metadata.len()).ok();
@@ -180,7 +181,7 @@ mod tests {
         assert_eq!(length(), None);
         let room = reserve.room().unwrap();
         assert_eq!((length(), room.reserve), (Some(1 << 20), 4 << 20));
-        // Another configuration, and none.
+        // Reopen with another reserve size, then with no reserve.
         drop(Reserve::open(directory.path(), Some(8 << 20)).unwrap());
         assert_eq!(length(), Some(2 << 20));
         let mut none = Reserve::open(directory.path(), Some(0)).unwrap();

@@ -1,5 +1,6 @@
-//! Turns writes into keys and values. A message for many sessions has one body, to which their copies refer; the last one that
-//! gives it up removes it. A small message for a single session is inside its copy: it is written once and removed once.
+//! Turns writes into keys and values. A message for many sessions has one reference-counted body, which is
+//! deleted with its last copy. A small message for a single session is stored inline in its copy, so it costs
+//! one write and one deletion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,19 +22,20 @@ use crate::message::Message;
 use crate::session::{Absent, Change, Queued, ReadCopy, Snapshot};
 use crate::topic::TopicName;
 
-/// Messages up to this size, in memory, are written inside a copy. A start reads all copies, so they must not be long.
+/// Largest message, by size in memory, that is stored inline in a copy. Startup reads all copies, so they
+/// must stay small.
 const INSIDE_BYTES_MAX: usize = 1_024;
 
-/// How a message is stored, in the place of the number of its body. All copies of one [`Message`] have the same form, so that it
-/// is known without reading them what goes with them.
+/// Sentinel body number for a message stored inline. All copies of one [`Message`] use the same form, so they
+/// can be deleted without being read.
 const IS_INSIDE: u64 = u64::MAX;
-/// One copy will be written, and no other is known yet.
+/// Sentinel body number: one copy is about to be written, and no other is known yet.
 const IS_ALONE: u64 = u64::MAX - 1;
 
-/// Who knows which bodies and deliveries there are.
+/// Encodes writes, and tracks the stored bodies and in-flight deliveries.
 #[derive(Debug, Default)]
 pub(super) struct Scribe {
-    /// How many copies refer to each body.
+    /// Reference count of each body.
     references: HashMap<u64, u32>,
     last_body: u64,
     bodies: Bodies,
@@ -41,13 +43,13 @@ pub(super) struct Scribe {
 }
 
 impl Scribe {
-    /// A copy that is in the store refers to the body.
+    /// Counts a stored copy's reference to a body.
     pub(super) fn count(&mut self, body: u64) {
         *self.references.entry(body).or_default() += 1;
         self.last_body = self.last_body.max(body);
     }
 
-    /// Looks at writes that are to be added next: a message that only one of them keeps needs no body of its own.
+    /// Scans the upcoming writes for messages with a single copy, which need no separate body.
     pub(super) fn look_ahead<'a>(&mut self, writes: impl IntoIterator<Item = &'a Write>) {
         for write in writes {
             let Write::Changes { changes, .. } = write else { continue };
@@ -145,14 +147,15 @@ impl Scribe {
         Ok(())
     }
 
-    /// Adds the deliveries that take long.
+    /// Adds the deliveries that have been in flight long enough to be persisted.
     pub(super) fn add_flights(&mut self, now: Instant, batch: &mut Batch) {
         while let Some(session) = self.flights.next_due(now) {
             self.add_flights_of(session, batch);
         }
     }
 
-    /// All of a session are written at once: after a start, what was sent is sent again before everything else.
+    /// Adds all of a session's in-flight deliveries together, because after a restart they are resent before
+    /// anything else.
     fn add_flights_of(&mut self, session: u64, batch: &mut Batch) {
         while let Some((place, packet)) = self.flights.take_recent(session) {
             self.flights.add_stored(session, place);
@@ -170,7 +173,8 @@ impl Scribe {
         batch: &mut Batch,
     ) {
         let at = |kind, place: u64| session_key(session, kind, &place.to_be_bytes());
-        // Copies of which only the place is said. Those of the same changes are in the batch by now.
+        // Removes and returns a copy identified only by position. Copies added earlier in these changes are
+        // in the batch by now.
         let mut take_copy = |place: u64, batch: &mut Batch| {
             let key = copy_key(session, place);
             let added = batch.get(&key).flatten().map(<[u8]>::to_vec);
@@ -255,7 +259,7 @@ impl Scribe {
         }
     }
 
-    /// One more copy of the message: the number of its body, which is written if it is not there.
+    /// Adds a reference to the message's body, writing the body if it is new. Returns the body's number.
     fn refer(
         &mut self,
         moment: Moment,
@@ -279,7 +283,7 @@ impl Scribe {
         self.last_body
     }
 
-    /// The message of this number, which `stored` is if nobody has it.
+    /// Returns the message with this number: from memory if it is there, otherwise decoded from `stored`.
     fn message(&mut self, moment: Moment, number: u64, stored: &[u8]) -> Result<Arc<Message>, Malformed> {
         if let Some(message) = self.bodies.get(number) {
             return Ok(message);
@@ -300,10 +304,10 @@ impl Scribe {
         }
     }
 
-    /// Removes all keys that begin so, and gives up the bodies to which they refer. `stored` has at least those that the
-    /// store has.
+    /// Removes all keys with this prefix and releases the bodies they refer to. `stored` must include all
+    /// such keys in the store.
     fn remove_below(&mut self, prefix: &[u8], stored: &[Stored], batch: &mut Batch) {
-        // Where the batch has a word on a key, that is the last one.
+        // The batch's entry for a key overrides the stored one.
         let stored = stored.iter().filter(|(key, _)| batch.get(key).is_none());
         let mut found: Vec<Stored> = stored.cloned().collect();
         found.extend(batch.set_below(prefix));
@@ -333,7 +337,7 @@ fn body_of(copy: &[u8]) -> Option<u64> {
     Some(copy.body).filter(|body| *body != INSIDE)
 }
 
-/// The last word on a key, committed or not.
+/// The latest value of a key, committed or not.
 fn look_up(engine: &mut dyn Engine, batch: &Batch, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
     match batch.get(key) {
         Some(value) => Ok(value.map(<[u8]>::to_vec)),
@@ -341,7 +345,7 @@ fn look_up(engine: &mut dyn Engine, batch: &Batch, key: &[u8]) -> Result<Option<
     }
 }
 
-/// The same for many keys, which are in their order.
+/// The latest values of many keys, which must be sorted.
 fn look_up_all(
     engine: &mut dyn Engine,
     batch: &Batch,
@@ -356,7 +360,7 @@ fn look_up_all(
     Ok(keys.iter().map(last_word).collect())
 }
 
-/// The messages that a session has in these places, which are in their order, as [`read_copy`] has each.
+/// Reads a session's messages at these sorted queue positions, like [`read_copy`] for each.
 pub(super) fn read_copies(
     scribe: &mut Scribe,
     engine: &mut dyn Engine,
@@ -398,7 +402,7 @@ pub(super) fn read_retained(
     Ok(record.message.map(|message| message.to_message(moment)).transpose()?)
 }
 
-/// The message that a session has in a place, committed or not; `None` when it has none there.
+/// Reads a session's message at a queue position, committed or not; `None` if there is none.
 pub(super) fn read_copy(
     scribe: &mut Scribe,
     engine: &mut dyn Engine,

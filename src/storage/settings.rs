@@ -1,35 +1,36 @@
-//! What the configuration says of the store.
+//! Storage settings.
 
 use std::time::Duration;
 
-/// What an acknowledgement waits for.
+/// The durability that an acknowledgement guarantees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// Until the disk has what it promises: nothing that was acknowledged is lost.
+    /// Acknowledge after the data is synced to disk, so nothing acknowledged is lost.
     #[default]
     Sync,
-    /// For nothing. The disk has everything after [`Settings::flush_interval`] at the latest.
+    /// Acknowledge at once. Data is synced within [`Settings::flush_interval`].
     Async,
-    /// For nothing. The system writes when it likes: that outlives the process, but not the system.
+    /// Acknowledge at once and never sync. Written data survives a crash of the process, but not of the
+    /// system.
     None,
 }
 
 impl Durability {
-    /// Its words in the configuration.
+    /// The names used in the configuration.
     pub const WORDS: &'static [(&'static str, Self)] =
         &[("sync", Self::Sync), ("async", Self::Async), ("none", Self::None)];
 }
 
-/// How the store is written.
+/// Settings of the store.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// What an acknowledgement waits for.
+    /// The durability that an acknowledgement guarantees.
     pub durability: Durability,
-    /// How much the last moments before a power failure may be, with [`Durability::Async`].
+    /// Time between commits with [`Durability::Async`], and thus the most that a power failure can lose.
     pub flush_interval: Duration,
     /// Bytes of memory for the retained messages that are read at the start; the others stay on the disk.
     pub retained_memory_max: usize,
-    /// Bytes of the disk that are kept for deletions; `None`: what suits the disk.
+    /// Disk space reserved for deletions, in bytes; `None` derives it from the disk's size.
     pub disk_reserve: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Where the broker says what is to outlive the process, and learns when that is so.
+//! The broker's interface to storage: queues writes and reports when they are durable.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,15 +23,15 @@ use crate::seeded_bugs::{self, Bug};
 use crate::session::ReadCopy;
 use crate::topic::TopicName;
 
-/// Sessions that are read for between two commits, so that nobody waits long for those.
+/// Most read requests served between two commits, so that commits are not delayed for long.
 const READINGS_MAX: usize = 4;
 
-/// Names the commit that has, or will have, what was said to the store until then.
+/// Identifies the commit that contains, or will contain, all writes pushed so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub(super) u64);
 
 impl Ticket {
-    /// For whoever has to keep it as a number; 0 is the one that nobody waits for.
+    /// The ticket as a plain number; 0 means there is nothing to wait for.
     #[must_use]
     pub fn number(self) -> u64 {
         self.0
@@ -45,29 +45,30 @@ impl Ticket {
 }
 
 type Then = Box<dyn FnOnce() + Send>;
-/// Takes retained messages; those that cannot be read are `None`.
+/// Callback that receives retained messages, with `None` for unreadable ones.
 type TakeRetained = Box<dyn FnOnce(Vec<Option<Arc<Message>>>) + Send>;
 
-/// Messages that are only on the disk, and who wants them.
+/// A request to read messages from disk, with its callback.
 pub(super) enum Reading {
-    /// Of a session, by their places.
+    /// A session's messages, by queue position.
     Copies { session: u64, places: Vec<u64>, then: Box<dyn FnOnce(Vec<ReadCopy>) + Send> },
-    /// Retained ones.
+    /// Retained messages, by topic.
     Retained { topics: Vec<TopicName>, then: TakeRetained },
 }
 
 /// One node's store. Calls never wait for the disk.
 pub struct Store {
-    /// Shared by turns, taken alone to end a batch: so a batch has all of a turn or nothing of it.
+    /// Held shared by transactions and exclusively to close a batch, so a batch contains all of a transaction
+    /// or none of it.
     turns: RwLock<()>,
     settings: Settings,
     pub(super) open: Mutex<Open>,
-    /// Something is to be written or read, or the store is closed.
+    /// Signals a new write or read request, or that the store is closed.
     pub(super) arrived: Condvar,
-    /// The last commit that is where it should be.
+    /// The ticket of the last completed commit.
     written: AtomicU64,
     is_failing: AtomicBool,
-    /// What is free on the disk is kept for deletions.
+    /// Only the space reserved for deletions is left on the disk.
     is_short: AtomicBool,
     pub(super) backlog: Backlog,
     last_session: AtomicU64,
@@ -75,11 +76,11 @@ pub struct Store {
     pub(super) metrics: Arc<Metrics>,
 }
 
-/// What the next commit will have, and who waits.
+/// The writes for the next commit, and the callbacks waiting for commits.
 #[derive(Default)]
 pub(super) struct Open {
     pub(super) writes: VecDeque<Write>,
-    /// How much these are.
+    /// The size of `writes`.
     load: Load,
     pub(super) readings: VecDeque<Reading>,
     /// The ticket of the next commit.
@@ -89,15 +90,15 @@ pub(super) struct Open {
     /// To be called when the commit is done.
     patient: BTreeMap<u64, Vec<Then>>,
     pub(super) is_closed: bool,
-    /// Why nothing can be written at present, or too little.
+    /// The error of the last commit, if it failed.
     obstacle: Option<String>,
     shortage: Option<Room>,
 }
 
-/// What a commit is made of.
+/// A closed batch: the input of one commit.
 pub(super) struct Cut {
     pub(super) writes: VecDeque<Write>,
-    /// How much these are.
+    /// The size of `writes`.
     pub(super) load: Load,
     pub(super) ticket: u64,
     pub(super) readings: Vec<Reading>,
@@ -106,14 +107,15 @@ pub(super) struct Cut {
 }
 
 thread_local! {
-    /// How many turns this thread has begun within each other, and the newest ticket of what it has written in them.
+    /// This thread's transaction nesting depth, and the newest ticket of the writes in its transaction.
     static TURN: Cell<(u32, Ticket)> = const { Cell::new((0, Ticket(0))) };
 }
 
-/// What one event causes: a commit has all of it or nothing. It must not be held while waiting.
+/// A transaction: the writes caused by one event, which are committed atomically. Must not be held while
+/// waiting.
 pub struct Turn<'a> {
     _guard: Option<RwLockReadGuard<'a, ()>>,
-    /// It belongs to its thread.
+    /// Makes the guard `!Send`, since its state is thread-local.
     _thread: PhantomData<*const ()>,
 }
 
@@ -127,10 +129,10 @@ impl Drop for Turn<'_> {
 }
 
 impl Store {
-    /// Reads what is there. The [`Writer`] has to be run on a thread of its own.
+    /// Opens the store and recovers its contents. The caller must run the [`Writer`] on a dedicated thread.
     ///
     /// # Errors
-    /// It cannot be read, or is damaged. Nothing was changed then.
+    /// The store is unreadable or damaged. It is left unchanged.
     pub fn open(
         mut engine: Box<dyn Engine>,
         settings: Settings,
@@ -158,7 +160,7 @@ impl Store {
         Ok((store, writer, recovered))
     }
 
-    /// Begins a turn, unless this thread is in one.
+    /// Begins a transaction, or joins this thread's current one.
     pub fn turn(&self) -> Turn<'_> {
         let (depth, ticket) = TURN.get();
         let guard = (depth == 0).then(|| self.turns.read());
@@ -166,14 +168,14 @@ impl Store {
         Turn { _guard: guard, _thread: PhantomData }
     }
 
-    /// What an acknowledgement has to wait for that is given in this turn: everything that this thread has written in
-    /// it. Nothing when nothing was, or by the configuration.
+    /// The ticket that an acknowledgement in this transaction must wait for, covering all its writes. Zero if
+    /// there were none, or if the configured durability does not wait.
     #[must_use]
     pub fn ticket(&self) -> Ticket {
         TURN.get().1
     }
 
-    /// Takes something to write. Returns what it is written with.
+    /// Queues a write. Returns the ticket to wait for.
     pub fn push(&self, write: Write) -> Ticket {
         let load = Load::of(&write);
         let ticket = {
@@ -194,13 +196,13 @@ impl Store {
         ticket
     }
 
-    /// Reads messages of a session, as they are after everything that was pushed so far, and calls with one answer for each
-    /// place. A message that the disk does not give back is told in the log. While the disk refuses, nobody is called.
+    /// Reads a session's messages, reflecting all writes pushed so far, and calls `then` with one result per
+    /// position. Unreadable messages are logged. The callback is deferred while the disk is failing.
     pub fn read(&self, session: u64, places: Vec<u64>, then: impl FnOnce(Vec<ReadCopy>) + Send + 'static) {
         self.ask(Reading::Copies { session, places, then: Box::new(then) });
     }
 
-    /// Reads retained messages in the same way. A topic without one, or whose message the disk does not give back, gets `None`.
+    /// Reads retained messages, like `read`. A topic whose message is missing or unreadable yields `None`.
     pub fn read_retained(
         &self,
         topics: Vec<TopicName>,
@@ -214,13 +216,14 @@ impl Store {
         self.arrived.notify_one();
     }
 
-    /// Whether what has this ticket outlives the node.
+    /// Whether this ticket's commit is on disk.
     #[must_use]
     pub fn has_written(&self, ticket: Ticket) -> bool {
         ticket.0 <= self.written.load(Ordering::Acquire)
     }
 
-    /// Calls when it is known whether what has this ticket is written: ask again then. Called at once if it is.
+    /// Runs `call` when this ticket's commit succeeds or an attempt fails, so the caller must check again.
+    /// Runs it at once if the commit is already on disk.
     pub fn on_news(&self, ticket: Ticket, call: Then) {
         self.wait(ticket, call, |open| &mut open.curious);
     }
@@ -231,7 +234,8 @@ impl Store {
         self.clock
     }
 
-    /// Calls when the next commit is done or refused: there may be room for more then. Called at once if nothing is to be written.
+    /// Runs `call` when the next commit succeeds or fails, which may free room in the backlog. Runs it at
+    /// once if nothing is pending.
     pub fn on_next_commit(&self, call: Then) {
         let mut open = self.open.lock();
         let next = self.written.load(Ordering::Acquire) + 1;
@@ -243,14 +247,14 @@ impl Store {
         }
     }
 
-    /// Calls when what has this ticket is written, however long that takes.
+    /// Runs `call` once this ticket's commit is on disk, however many attempts that takes.
     pub fn on_written(&self, ticket: Ticket, call: Then) {
         self.wait(ticket, call, |open| &mut open.patient);
     }
 
     fn wait(&self, ticket: Ticket, call: Then, of: impl FnOnce(&mut Open) -> &mut BTreeMap<u64, Vec<Then>>) {
         let mut open = self.open.lock();
-        // With the lock held, so that the end of the commit is not missed.
+        // Check under the lock, so that the commit's completion is not missed.
         if self.has_written(ticket) {
             drop(open);
             call();
@@ -259,25 +263,25 @@ impl Store {
         }
     }
 
-    /// A number for a new session, or for a Will that is in none.
+    /// Allocates a number for a new session, or for a Will stored outside a session.
     #[must_use]
     pub fn new_session(&self) -> u64 {
         self.last_session.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Whether a message can be taken that is to outlive the node.
+    /// Whether messages that must be persisted can be accepted.
     #[must_use]
     pub fn takes_messages(&self) -> bool {
         !self.is_failing() && !self.is_full() && !self.backlog.is_stuck()
     }
 
-    /// Whether the disk is slower than what comes, which should come more slowly then.
+    /// Whether the disk cannot keep up, so that publishers need backpressure.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.backlog.is_behind() && self.takes_messages()
     }
 
-    /// Looks whether the disk still answers. To be called now and then.
+    /// Updates the backlog metrics and checks that the disk still responds. Call it periodically.
     pub fn on_tick(&self, now: Instant) {
         let Load { writes, bytes } = self.backlog.load();
         self.metrics.storage_waiting.set(writes as i64);
@@ -293,13 +297,13 @@ impl Store {
         }
     }
 
-    /// Whether the disk has refused the last commit.
+    /// Whether the last commit failed.
     #[must_use]
     pub fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
 
-    /// Whether the rest of the disk is kept for deletions.
+    /// Whether only the space reserved for deletions is left on the disk.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
@@ -311,7 +315,7 @@ impl Store {
         self.settings.durability == Durability::Sync
     }
 
-    /// Why messages that must be kept cannot be taken at present.
+    /// The reason that messages which must be persisted are currently refused, if any.
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
         if self.backlog.is_stuck() {
@@ -328,7 +332,7 @@ impl Store {
         self.arrived.notify_one();
     }
 
-    /// How long the writer collects.
+    /// Time for which the writer collects writes before committing.
     pub(super) fn pause(&self) -> Duration {
         match self.settings.durability {
             Durability::Sync => Duration::ZERO,
@@ -340,7 +344,7 @@ impl Store {
         self.settings.durability != Durability::None && !seeded_bugs::has(Bug::SyncSkipped)
     }
 
-    /// Ends the batch: what it has, and what is to be read next.
+    /// Closes the current batch and returns its writes, with the next read requests.
     pub(super) fn cut(&self) -> Cut {
         let _alone = self.turns.write();
         let mut open = self.open.lock();
@@ -356,7 +360,7 @@ impl Store {
         }
     }
 
-    /// Everything up to this ticket is written, which was so much.
+    /// Records that all writes up to this ticket, of size `load`, are committed, and runs their callbacks.
     pub(super) fn on_commit(&self, ticket: u64, load: Load) {
         self.backlog.remove(load);
         self.written.store(ticket, Ordering::Release);
@@ -373,7 +377,7 @@ impl Store {
         calls.into_iter().flat_map(BTreeMap::into_values).flatten().for_each(|call| call());
     }
 
-    /// The disk refuses.
+    /// Records a failed commit and runs the callbacks that want to know of failures.
     pub(super) fn on_refusal(&self, error: &EngineError) {
         self.is_failing.store(true, Ordering::Relaxed);
         let calls = {
@@ -384,7 +388,7 @@ impl Store {
         calls.into_values().flatten().for_each(|call| call());
     }
 
-    /// The disk has so little room left that new messages are not taken, or has enough again.
+    /// Records that disk space is too short for new messages, or with `None` that it suffices again.
     pub(super) fn on_shortage(&self, shortage: Option<Room>) {
         self.is_short.store(shortage.is_some(), Ordering::Relaxed);
         self.open.lock().shortage = shortage;

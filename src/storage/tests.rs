@@ -1,4 +1,4 @@
-//! The store on a disk; what it does for sessions is tested with the broker.
+//! Tests of the on-disk store. Session persistence is tested with the broker.
 
 mod compacted;
 mod damaged;
@@ -33,7 +33,7 @@ fn all(disk: &mut Disk) -> Vec<(String, String)> {
 }
 
 #[test]
-fn what_came_and_went_in_one_batch_is_not_written() {
+fn key_created_and_removed_in_one_batch_is_not_written() {
     let mut batch = Batch::default();
     batch.put_new(b"new".to_vec(), b"1".to_vec());
     batch.put(b"old".to_vec(), b"1".to_vec());
@@ -48,7 +48,7 @@ fn what_came_and_went_in_one_batch_is_not_written() {
 }
 
 #[test]
-fn a_disk_has_what_was_committed() {
+fn commits_survive_reopening_the_store() {
     let directory = tempfile::tempdir().unwrap();
     for life in 0..3 {
         let mut disk = Disk::open(directory.path()).unwrap();
@@ -62,7 +62,7 @@ fn a_disk_has_what_was_committed() {
 }
 
 #[test]
-fn many_keys_are_found_like_each_of_them() {
+fn get_all_matches_single_lookups() {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = Disk::open(directory.path()).unwrap();
     let key = |number: u64| [b"k".as_slice(), &number.to_be_bytes()].concat();
@@ -76,9 +76,9 @@ fn many_keys_are_found_like_each_of_them() {
     }
 }
 
-/// The last word on each Topic Filter, and nothing that an earlier life of the node wanted.
+/// Recovery yields the latest state of each Topic Filter, and none from a peer's earlier incarnation.
 #[test]
-fn what_other_nodes_want_is_known_again() {
+fn persistent_subscriptions_of_peers_are_recovered() {
     let moment = Moment { now: clock::now(), unix_ms: clock::unix_ms() };
     let (mut disk, mut scribe) = (Memory::default(), Scribe::default());
     let mut write = |writes: &[Write]| {
@@ -103,15 +103,15 @@ fn what_other_nodes_want_is_known_again() {
         write(&[changes(1, at(5, 4), &[("c", true), ("$share/g/b", false)])]),
         ["1 a/#", "1 c", "2 a/#"]
     );
-    // A new life: some of it in the same commit.
+    // A new incarnation, with one of its subscriptions in the same commit as the cleanup.
     let anew = [changes(1, at(6, 1), &[("d", true)]), Write::Unwanted { peer: 1, before: at(6, 0) }];
     assert_eq!(write(&anew), ["1 d", "2 a/#"]);
     assert_eq!(write(&[Write::Unwanted { peer: 2, before: at(u64::MAX, 0) }]), ["1 d"]);
 }
 
-/// MQTT allows texts as long as the longest key, and more stands in front of them there.
+/// MQTT strings can be as long as the longest key, and keys add a prefix.
 #[test]
-fn the_longest_texts_find_room_in_keys() {
+fn longest_mqtt_strings_fit_in_keys() {
     let directory = tempfile::tempdir().unwrap();
     let moment = Moment { now: clock::now(), unix_ms: clock::unix_ms() };
     let (mut disk, mut scribe, mut batch) =
@@ -161,9 +161,9 @@ fn a_retained_message_under_a_damaged_topic_is_reported() {
     assert!(recovery::load(&mut disk, moment, &mut Scribe::default()).is_err());
 }
 
-/// FAULTS.md P11: fjall ends its journal at a flipped bit without a word.
+/// FAULTS.md P11: fjall silently truncates its journal at a flipped bit.
 #[test]
-fn a_store_that_ends_too_early_is_reported() {
+fn missing_acknowledged_commit_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = Disk::open(directory.path()).unwrap();
     for number in 0..20 {

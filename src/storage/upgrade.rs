@@ -1,4 +1,4 @@
-//! Stores of earlier formats, which become today's when they are opened.
+//! Upgrades stores in earlier formats when they are opened.
 
 use super::Moment;
 use super::batch::Batch;
@@ -9,13 +9,14 @@ use super::record::{
 
 /// The first format that is understood.
 pub(super) const OLDEST_FORMAT: u8 = 1;
-/// The first format whose entries all mean today what they did: later ones only have more forms of them.
+/// The oldest format whose entries are valid unchanged; later formats only add record variants.
 pub(super) const OLDEST_FORMAT_AS_IS: u8 = 3;
 
-/// Brings everything into today's format, in one commit: whoever is stopped before it finds the old store again.
+/// Converts the store to the current format in one commit, so an interrupted upgrade leaves the old store
+/// intact.
 ///
 /// # Errors
-/// It cannot be read or written, or is damaged.
+/// The store is damaged, or cannot be read or written.
 pub(super) fn upgrade(engine: &mut dyn Engine, moment: Moment, from: u8) -> Result<(), EngineError> {
     let mut batch = Batch::default();
     if from < 2 {
@@ -28,12 +29,12 @@ pub(super) fn upgrade(engine: &mut dyn Engine, moment: Moment, from: u8) -> Resu
     engine.commit(&batch, true)
 }
 
-/// A message for another node says since format 3 at its end for which shared subscription it is: these are for none.
+/// Format 3 appends the target shared subscription to each spooled message; older messages have none.
 fn add_shares(engine: &mut dyn Engine, batch: &mut Batch) -> Result<(), EngineError> {
     engine.scan(&[SPOOLED], &mut |key, value| batch.put(key.to_vec(), [value, &[0]].concat()))
 }
 
-/// A copy says since format 2 what it takes in a queue, at its end.
+/// Format 2 appends to each copy its size for queue accounting.
 fn add_sizes(engine: &mut dyn Engine, moment: Moment, batch: &mut Batch) -> Result<(), EngineError> {
     let mut copies = Vec::new();
     engine.scan(&[SESSION], &mut |key, value| {

@@ -1,5 +1,5 @@
-//! Wills on the disk beside those in sessions: of clients whose sessions end with their connections, and what became of Wills
-//! that other nodes may publish when they are back.
+//! Will records stored outside sessions: Wills of clients whose sessions end with their connections, and the
+//! outcomes of Wills that other nodes might otherwise publish when they return.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,19 +12,19 @@ use crate::session::{ClientId, Snapshot};
 pub(super) const LAST_WILL: u8 = b'l';
 pub(super) const SPENT_WILL: u8 = b'o';
 
-/// One thing to write down about Wills.
+/// One change to the Will records.
 #[derive(Debug)]
 pub enum WillWrite {
     /// A client whose session ends with its connection has a Will.
     Armed(LastWill),
-    /// The Will was published, or its client has said goodbye.
+    /// The Will was published, or its client disconnected normally.
     Over {
         /// As in [`LastWill`].
         number: u64,
     },
     /// The Will of another node's client needs no publication any more.
     Spent(SpentWill),
-    /// That node knows it.
+    /// The owning node has been told that the Will is spent.
     Told {
         /// As in [`SpentWill`].
         owner: u128,
@@ -36,13 +36,13 @@ pub enum WillWrite {
 /// The Will of a client whose session ends with its connection.
 #[derive(Debug)]
 pub struct LastWill {
-    /// Its number among those and the sessions; never used again.
+    /// A number from the same sequence as session numbers; never reused.
     pub number: u64,
     /// The client.
     pub client: ClientId,
     /// When and where the client connected.
     pub epoch: Stamp,
-    /// Only the Will.
+    /// A snapshot that contains only the Will.
     pub snapshot: Box<Snapshot>,
 }
 
@@ -62,13 +62,13 @@ struct LastWillRecord<'a> {
     client: &'a str,
     /// Time and node.
     epoch: (u64, u128),
-    /// As it goes to other nodes.
+    /// The Will, in the encoding used between nodes.
     will: &'a [u8],
 }
 
 #[derive(Serialize, Deserialize)]
 struct SpentWillRecord<'a> {
-    /// In the value as well, because the longest ones find no room in a key.
+    /// Repeated in the value, because the longest Client Identifiers do not fit in a key.
     client: &'a str,
     /// Time and node.
     epoch: (u64, u128),

@@ -1,4 +1,5 @@
-//! The one that writes: everything that came while the disk was busy goes into the next commit.
+//! The writer thread. Uses group commit: all writes that arrive while the disk is busy go into the next
+//! commit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,27 +17,28 @@ use super::store::{Cut, Reading, Store, Ticket};
 use super::{Moment, Write};
 use crate::session::Absent;
 
-/// How long a disk that refuses, or has no room for new messages, is left alone.
+/// Retry interval while the disk is failing or has no space for new messages.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Writes what a [`Store`] takes, and reads what it is asked for. It blocks, so it has a thread of its own.
+/// Performs a [`Store`]'s writes and reads. Blocks, so it runs on a dedicated thread.
 pub struct Writer {
     store: Arc<Store>,
     engine: Box<dyn Engine>,
     scribe: Scribe,
     clock: fn() -> Moment,
-    /// What is not in `batch` yet.
+    /// Writes not yet added to `batch`.
     writes: VecDeque<Write>,
-    /// What is not written yet, though it may have been tried.
+    /// Uncommitted entries, including those of failed attempts.
     batch: Batch,
-    /// The ticket of the newest of all that.
+    /// The newest ticket among the pending writes.
     ticket: u64,
-    /// How much it is.
+    /// The size of the pending writes.
     load: Load,
     is_failing: bool,
     condition: Condition,
     redating: Redating,
-    /// What could not be read. Whether the messages are lost or the whole disk is away, the next commit says.
+    /// Reads that failed. The next commit shows whether the messages are lost or the whole disk is
+    /// unavailable.
     doubted: Vec<Reading>,
 }
 
@@ -63,7 +65,8 @@ impl Writer {
         }
     }
 
-    /// Writes until the store is closed and everything is written; what a disk that refuses does not take then is lost.
+    /// Runs until the store is closed and all writes are committed. If the disk is failing at that point,
+    /// pending writes are lost.
     pub fn run(mut self) {
         loop {
             let is_closed = self.collect();
@@ -98,7 +101,7 @@ impl Writer {
                 (false, true) if has_work || !self.doubted.is_empty() => return false,
                 (false, _) if !open.readings.is_empty() => {
                     drop(open);
-                    // What fails here fails in the commit, too, which tells of it.
+                    // An error here recurs in the commit, which reports it.
                     _ = self.in_step(Self::take_up);
                 }
                 (false, true) if self.condition.shortage.is_some() => {
@@ -115,7 +118,7 @@ impl Writer {
         }
     }
 
-    /// Does something that the disk may hold up, while others can see how long.
+    /// Runs an operation that may block on the disk, recording its start time for stall detection.
     fn in_step<T>(&mut self, act: impl FnOnce(&mut Self) -> T) -> T {
         self.store.backlog.on_step(Some((self.clock)().now));
         let outcome = act(self);
@@ -123,7 +126,7 @@ impl Writer {
         outcome
     }
 
-    /// One commit of everything that is there.
+    /// Commits all pending writes.
     pub fn write(&mut self) {
         self.in_step(Self::write_all);
     }
@@ -136,7 +139,7 @@ impl Writer {
                     info!("the data directory can be written again");
                 }
                 self.store.on_commit(self.ticket, std::mem::take(&mut self.load));
-                // The disk works, so what it does not give back now is lost.
+                // The disk works, so anything still unreadable is lost.
                 for reading in std::mem::take(&mut self.doubted) {
                     self.read_what_is_left(reading);
                 }
@@ -153,7 +156,7 @@ impl Writer {
         }
     }
 
-    /// Has the engine look after itself, and tells others how much it can take.
+    /// Runs engine maintenance and publishes the free-space status.
     fn tend(&mut self) {
         let before = std::mem::replace(&mut self.condition, self.engine.tend());
         let shortage = self.condition.shortage;
@@ -170,7 +173,7 @@ impl Writer {
         }
     }
 
-    /// Adds what has come to the next commit, and reads what is wanted.
+    /// Adds newly queued writes to the next commit, and serves read requests.
     fn take_up(&mut self) -> Result<(), EngineError> {
         let Cut { writes, load, ticket, readings, is_closed } = self.store.cut();
         self.scribe.look_ahead(&writes);
@@ -180,7 +183,7 @@ impl Writer {
         let moment = (self.clock)();
         let mut added = self.redating.look(&mut *self.engine, moment, &mut self.batch);
         for write in std::mem::take(&mut self.writes) {
-            // While the disk does not give back what others need, only those wait that go with them, and these are few.
+            // After a read error, defer only the writes that depend on reading the store, which are few.
             if added.is_ok() || write.is_independent() {
                 match self.scribe.add(&mut *self.engine, moment, &write, &mut self.batch) {
                     Ok(()) => continue,
@@ -189,7 +192,7 @@ impl Writer {
             }
             self.writes.push_back(write);
         }
-        // Before the end nothing is left for later.
+        // On shutdown, persist all in-flight deliveries without the usual delay.
         let late = moment.now + if is_closed { flights::WRITTEN_AFTER } else { Duration::ZERO };
         self.scribe.add_flights(late, &mut self.batch);
         for reading in readings {
@@ -201,8 +204,8 @@ impl Writer {
         added
     }
 
-    /// Something is to be changed that cannot be read. If the disk takes a commit all the same, that is damage, and lost: it must
-    /// not hold up everything else.
+    /// Handles a write that depends on unreadable entries. If the disk still accepts a commit, those entries
+    /// are damaged and count as lost, so that they do not block all other writes.
     fn go_on_without(&mut self, error: &EngineError) -> Result<(), EngineError> {
         self.engine.commit(&Batch::default(), self.store.syncs())?;
         error!(%error, "a part of the store cannot be read, so messages that wait there are lost");
@@ -214,7 +217,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Reads messages for somebody. When one cannot be read, all are tried again after the next commit.
+    /// Serves a read request. If any message is unreadable, the whole request is retried after the next
+    /// commit.
     fn read(&mut self, reading: Reading) {
         let (engine, batch, moment) = (&mut *self.engine, &self.batch, (self.clock)());
         match reading {
@@ -234,7 +238,7 @@ impl Writer {
         }
     }
 
-    /// Reads them one by one. What cannot be read now is lost.
+    /// Retries a read request message by message. Messages that are still unreadable are lost.
     fn read_what_is_left(&mut self, reading: Reading) {
         let moment = (self.clock)();
         match reading {

@@ -1,29 +1,29 @@
-//! Filters that every client is subscribed to, with gaps for what it is called.
+//! Filters for automatic subscriptions, with placeholders for the client's names.
 
 use super::template::{Template, TemplateError, Unfilled, Whose};
 use super::{FilterError, SubscriptionFilter};
 
-/// A filter with `${clientid}` and `${username}` in it, with a share in front or without.
+/// A filter that may contain `${clientid}` and `${username}`, optionally with a share prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterTemplate(Template);
 
-/// Why there cannot be such a filter, or not for a client.
+/// The reason a template is invalid, in general or for one client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterTemplateError {
-    /// Its gaps.
+    /// A placeholder is invalid.
     #[error(transparent)]
     Template(#[from] TemplateError),
-    /// It cannot be filled in.
+    /// The template cannot be expanded for this client.
     #[error(transparent)]
     Unfilled(#[from] Unfilled),
-    /// With its gaps filled it is no Topic Filter.
+    /// The expansion is not a valid Topic Filter.
     #[error(transparent)]
     Filter(#[from] FilterError),
 }
 
 impl FilterTemplate {
     /// # Errors
-    /// A gap that stands for nothing, or a text that is no Topic Filter with its gaps filled by ordinary words.
+    /// A placeholder is unknown, or expanding with ordinary names does not give a valid Topic Filter.
     pub fn parse(text: &str) -> Result<Self, FilterTemplateError> {
         let template = Self(Template::parse(text, &[])?);
         template.fill(&Whose { client_id: "x", user: Some("x") })?;
@@ -37,10 +37,10 @@ impl FilterTemplate {
         self.fill(&somebody).is_ok_and(|filter| filter.share().is_some())
     }
 
-    /// The filter of one client.
+    /// Expands the template for one client.
     ///
     /// # Errors
-    /// The client has no User Name, or a name that cannot stand in the filter.
+    /// The client has no User Name, or a name that is unsafe in a filter.
     pub fn fill(&self, whose: &Whose<'_>) -> Result<SubscriptionFilter, FilterTemplateError> {
         Ok(SubscriptionFilter::parse(&self.0.fill(whose, |_| "")?)?)
     }
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_finds_its_names_in_its_filter() {
+    fn auto_subscribe_expands_client_id_and_user_name() {
         check("a/#", "c", None, Ok("a/#"));
         check("c/${clientid}/+", "c 1", None, Ok("c/c 1/+"));
         check("u/${username}", "c", Some("u"), Ok("u/u"));
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_whose_name_does_not_fit_has_none() {
+    fn auto_subscribe_refuses_unsafe_or_missing_names() {
         let unfit = Err(FilterTemplateError::Unfilled(Unfilled::UnfitName));
         for name in ["+", "#", "a/b"] {
             check("c/${clientid}", name, None, unfit.clone());
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_a_filter_for_nobody_is_refused() {
+    fn invalid_auto_subscribe_template_is_refused() {
         let check = |text: &str, expected: &str| {
             let problem = FilterTemplate::parse(text).map(drop).map_err(|error| error.to_string());
             assert_eq!(problem.as_ref().err().map(String::as_str), Some(expected), "{text}");

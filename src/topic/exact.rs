@@ -1,7 +1,7 @@
-//! The filters without wildcards: a hash table in shards.
+//! The filters without wildcards, in a sharded hash table.
 //!
-//! A shard is small even when there are millions of filters. So none of them takes long to grow, and whoever walks
-//! over all of them can go from one to the next and let others in between.
+//! Shards stay small even with millions of filters, so resizing one is quick and a full scan can yield
+//! between shards.
 
 use std::hash::BuildHasher;
 
@@ -17,7 +17,7 @@ pub(super) const SHARDS: usize = 256;
 pub(super) struct Exact<V> {
     /// Empty, or [`SHARDS`] of them. A filter's shard never changes.
     shards: Vec<HashTable<(TopicFilter, V)>>,
-    /// Seeded, because the filters come from outside.
+    /// Randomly seeded, because filters are untrusted input.
     hasher: RandomState,
     len: usize,
 }
@@ -71,7 +71,7 @@ impl<V> Exact<V> {
         (0..SHARDS).flat_map(|shard| self.iter_shard(shard))
     }
 
-    /// What is in one of the [`SHARDS`] shards.
+    /// The entries of one of the [`SHARDS`] shards.
     pub(super) fn iter_shard(&self, shard: usize) -> impl Iterator<Item = (&TopicFilter, &V)> {
         self.shards.get(shard).into_iter().flatten().map(|(filter, value)| (filter, value))
     }
@@ -101,7 +101,8 @@ impl<V> Exact<V> {
     }
 }
 
-/// The table takes its bucket from the low bits of a hash and its mark from the highest ones.
+/// Uses the hash's middle bits, since the table takes its bucket from the low bits and its tag from the high
+/// ones.
 fn shard(hash: u64) -> usize {
     (hash >> 32) as usize % SHARDS
 }

@@ -39,23 +39,23 @@ pub enum FilterError {
     /// [MQTT5-4.8.2-2]
     #[error("a Share Name is followed by / and a Topic Filter")]
     ShareWithoutFilter,
-    /// `$share/…` or `$queue/…` where only the filter itself may stand: behind another share, for one.
+    /// `$share/…` or `$queue/…` where only a bare filter is allowed, such as after another share prefix.
     #[error("a share cannot stand inside a Topic Filter")]
     MisplacedShare,
-    /// `$exclusive/…` behind a share, or in front of what is not a filter for messages of clients.
+    /// `$exclusive/…` after a share prefix, or before a filter that begins with `$`.
     #[error("$exclusive/ stands at the front and is followed by a Topic Filter that does not begin with $")]
     MisplacedExclusive,
 }
 
-/// A valid Topic Filter with nothing in front; clones share the text. Invariant: `check` passed.
+/// A valid Topic Filter without a subscription prefix; clones share the text. Invariant: `check` passed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicFilter(Arc<str>);
 
 impl TopicFilter {
     /// Checks the rules for Topic Filters of MQTT 3.1.1 and 5.0; levels may be empty.
     ///
-    /// What a client sends is read by [`SubscriptionFilter::parse`](super::SubscriptionFilter::parse),
-    /// which takes off first what stands in front; here that is refused.
+    /// Rejects subscription prefixes. Parse client input with
+    /// [`SubscriptionFilter::parse`](super::SubscriptionFilter::parse), which strips them first.
     ///
     /// # Errors
     /// The first rule that `text` breaks.
@@ -64,7 +64,7 @@ impl TopicFilter {
         Ok(Self(text.into()))
     }
 
-    /// The text as it travels.
+    /// The text as sent on the wire.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -140,7 +140,7 @@ pub(super) fn levels_match(mut filter: Option<&str>, mut name: Option<&str>) -> 
     loop {
         let Some(filter_rest) = filter else { return name.is_none() };
         if filter_rest == "#" {
-            // It also stands for its parent level [MQTT5-4.7.1-1]: `name` may be used up.
+            // `#` also matches its parent level [MQTT5-4.7.1-1], so `name` may be exhausted.
             return true;
         }
         let Some(name_rest) = name else { return false };
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_taken_off_before_or_refused() {
+    fn bare_topic_filter_rejects_share_prefixes() {
         check_parse("$share/g/a", Err(FilterError::MisplacedShare));
         check_parse("$queue/a", Err(FilterError::MisplacedShare));
         check_parse("$exclusive/a", Err(FilterError::MisplacedExclusive));

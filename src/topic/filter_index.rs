@@ -1,4 +1,4 @@
-//! From a Topic Name to the filters that match it, each with a value of the caller's.
+//! An index that finds the filters matching a Topic Name, each with a caller-defined value.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use super::exact::{Exact, SHARDS};
 use super::trie::Trie;
 use super::{TopicFilter, TopicRef};
 
-/// Filters that one slice of a walk looks at, and no more than a shard above it.
+/// Filters visited in one slice of a walk; may be exceeded by at most one shard.
 const SLICE_FILTERS: usize = 1_024;
 
 /// Filters without wildcards in a hash table, the others in a trie.
@@ -19,13 +19,13 @@ pub struct FilterIndex<V> {
     wildcards: Trie<V>,
 }
 
-/// How far a walk over an index has come.
+/// A cursor for walking an index in slices.
 ///
-/// A filter that is in the index from the first slice to the last one is met exactly once, whatever else comes and goes
-/// between two slices.
+/// A filter that is present for the whole walk is visited exactly once, regardless of insertions and removals
+/// between slices.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Walk {
-    /// [`SHARDS`] when all of them are behind.
+    /// The next shard; [`SHARDS`] once all have been visited.
     shard: usize,
     leaf: usize,
 }
@@ -149,8 +149,8 @@ impl<V> FilterIndex<V> {
         self.wildcards.for_each_match(name, &mut found);
     }
 
-    /// Heap bytes of the index itself, about: neither the filters' texts, which are shared with whoever
-    /// inserted them, nor what the values own.
+    /// Approximate heap size of the index itself, excluding the shared filter texts and anything that the
+    /// values own.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         self.exact.heap_bytes() + self.wildcards.heap_bytes()
@@ -228,7 +228,7 @@ mod tests {
         check_match(&["a/#", "a/+", "+/$b", "+/+"], "a/$b", &["a/#", "a/+", "+/$b", "+/+"]);
     }
 
-    /// No level of a name costs stack: neither 65,535 of them nor filters that branch at every one.
+    /// Stack use is independent of depth, even with 65,535 levels or with filters that branch at every level.
     #[test]
     fn depth_does_not_use_up_a_small_stack() {
         let run = || {
@@ -279,7 +279,7 @@ mod tests {
         /// Any history of insertions and removals leaves an index that answers like a list of filters, and
         /// that is built like one that never held the removed ones.
         #[test]
-        fn the_index_is_a_list_of_filters_only_faster(steps in steps()) {
+        fn filter_index_agrees_with_a_naive_list(steps in steps()) {
             let mut index = FilterIndex::new();
             let mut list = BTreeMap::new();
             let mut next = 0;
@@ -374,11 +374,11 @@ mod tests {
     }
 
     #[test]
-    fn a_million_of_them_leave_no_residue() {
+    fn a_million_subscriptions_leave_no_residue() {
         churn(250_000);
     }
 
-    /// What `count` filters cost in the index and, were their texts not shared, in texts; each in bytes.
+    /// Bytes per filter with `count` filters: in the index, and in texts if those were not shared.
     fn bytes_per_filter(count: usize, text: impl Fn(usize) -> String) -> (usize, usize) {
         let mut index = FilterIndex::new();
         let mut texts = 0;

@@ -1,46 +1,47 @@
-//! Where a Topic Filter and a Topic Name part: section 4.7 of both standards, one level after the other.
+//! Finds the level at which a Topic Filter and a Topic Name diverge, following section 4.7 of both standards.
 
 use std::fmt;
 
 /// Why a Topic Filter does not match a Topic Name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch<'a> {
-    /// A filter that begins with a wildcard leaves alone what begins with `$` [MQTT-4.7.2-1] [MQTT5-4.7.2-1].
+    /// A filter that begins with a wildcard does not match a name that begins with `$` [MQTT-4.7.2-1]
+    /// [MQTT5-4.7.2-1].
     LeadingDollar,
     /// The first level that differs.
     Differs {
         /// Its number, counted from 1.
         number: usize,
-        /// What the filter has there.
+        /// The filter's level.
         wanted: &'a str,
-        /// What the name has there.
+        /// The name's level.
         found: &'a str,
     },
     /// The name has ended, the filter has not.
     NameEnds {
         /// The number of the level that is missing.
         number: usize,
-        /// What the filter has there.
+        /// The filter's level.
         wanted: &'a str,
     },
     /// The filter has ended, the name has not.
     FilterEnds {
         /// The number of the first level that is too many.
         number: usize,
-        /// What the name has there.
+        /// The name's level.
         found: &'a str,
     },
 }
 
 impl<'a> Mismatch<'a> {
-    /// Where a filter parts from a name that it is known not to match.
+    /// Locates the mismatch between a filter and a name that it is known not to match.
     pub(super) fn find(filter: &'a str, name: &'a str) -> Self {
         let (mut wanted, mut found) = (filter.split('/'), name.split('/'));
         let mut number = 0;
         loop {
             number += 1;
             match (wanted.next(), found.next()) {
-                // All levels fit, so it is the rule for the first one that keeps them apart.
+                // All levels match, so the cause is the rule for a leading `$`.
                 (None, None) | (Some("#"), _) => return Self::LeadingDollar,
                 (Some(wanted), Some(found)) if wanted == "+" || wanted == found => {}
                 (Some(wanted), Some(found)) => return Self::Differs { number, wanted, found },
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_ends_first_is_named() {
+    fn mismatch_reports_whether_filter_or_topic_ends_first() {
         check("a/b", "a", Some(r#"the topic ends before level 2, which is to be "b""#));
         check("a/+", "a", Some(r#"the topic ends before level 2, which is to be "+""#));
         check("a", "a/b/c", Some(r#"the topic goes on with level 2, "b""#));

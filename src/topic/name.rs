@@ -53,7 +53,7 @@ impl<'a> TopicRef<'a> {
         Ok(Self(text))
     }
 
-    /// The text as it travels.
+    /// The text as sent on the wire.
     #[must_use]
     pub fn as_str(self) -> &'a str {
         self.0
@@ -66,7 +66,7 @@ impl<'a> TopicRef<'a> {
         self.0.starts_with('$')
     }
 
-    /// How many levels stand between the separators, at least one; any of them may be empty.
+    /// The number of levels, at least one; any of them may be empty.
     #[must_use]
     pub fn levels(self) -> usize {
         memchr::memchr_iter(b'/', self.0.as_bytes()).count() + 1
@@ -92,13 +92,13 @@ impl TopicName {
         TopicRef::parse(text).map(Self::from)
     }
 
-    /// The text as it travels.
+    /// The text as sent on the wire.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The same name, borrowed.
+    /// Borrows the name.
     #[must_use]
     pub fn as_ref(&self) -> TopicRef<'_> {
         TopicRef(&self.0)

@@ -1,11 +1,11 @@
-//! Texts that make the corners of section 4.7 of the standard meet.
+//! Generators of names and filters that exercise the corner cases in section 4.7 of the standard.
 
 use proptest::prelude::*;
 
 use super::naive::naive;
 use super::{TopicFilter, TopicName};
 
-/// Few different levels, so that paths meet; some sort before and some behind the separator.
+/// Few distinct levels, so that paths collide; some sort before the separator and some after it.
 fn level() -> impl Strategy<Value = &'static str> {
     prop_oneof![
         4 => Just("a"), 4 => Just("b"), 2 => Just(""), 1 => Just("a-1"), 1 => Just("a0"), 1 => Just("aa"),
@@ -37,7 +37,7 @@ proptest! {
         prop_assert_eq!(filter.matches(name.as_ref()), naive(filter.as_str(), name.as_str()));
     }
 
-    /// The words for people and the matching itself agree on what differs.
+    /// The mismatch explanation agrees with the matcher.
     #[test]
     fn a_mismatch_is_named_when_there_is_one(filter in filters(), name in names()) {
         use super::Mismatch;

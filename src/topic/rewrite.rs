@@ -1,8 +1,9 @@
-//! Rules that give clients other topics than they ask for.
+//! Topic rewrite rules.
 //!
-//! A rule selects a topic with a Topic Filter, takes it apart with a pattern, and makes the new topic of a
-//! template. The first rule decides whose filter and pattern both fit; its result is not rewritten again.
-//! Rules are compiled when they are read; matching takes time in proportion to the topic, whatever it is.
+//! A rule selects topics with a Topic Filter, captures parts with a regular expression, and builds the new
+//! topic from a template. The first rule whose filter and pattern both match applies; its result is not
+//! rewritten again. Rules are compiled when they are read, and matching always takes time linear in the
+//! topic's length.
 
 use regex::{Captures, Regex, RegexBuilder};
 use thiserror::Error;
@@ -11,17 +12,17 @@ use super::filter::levels_match;
 use super::template::{Template, TemplateError, Unfilled, Whose};
 use super::{FilterError, NameError, TopicFilter, TopicName};
 
-/// Most rules of a node: every topic is held against them one by one.
+/// Most rules on a node, since every topic is checked against each in turn.
 pub const REWRITES_MAX: usize = 256;
-/// Bytes of one pattern as it is written.
+/// Longest pattern source in bytes.
 const PATTERN_BYTES_MAX: usize = 1_024;
-/// Bytes of one pattern as it is compiled, and of what each thread keeps to match it.
+/// Size limit of a compiled pattern, and of each thread's cache for matching it.
 const PATTERN_SIZE_MAX: usize = 256 << 10;
 
 /// Which packets a rule is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RewriteAction {
-    /// Both.
+    /// Publishing and subscribing.
     #[default]
     All,
     /// PUBLISH and Wills.
@@ -30,25 +31,25 @@ pub enum RewriteAction {
     Subscribe,
 }
 
-/// Why there cannot be such a rule.
+/// The reason a rule is invalid.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub enum RewriteError {
-    /// The filter that selects.
+    /// The source filter is invalid.
     #[error("{0}")]
     Source(FilterError),
-    /// The pattern is no regular expression, or too large a one.
+    /// The pattern is not a valid regular expression, or is too large.
     #[error("{0}")]
     Pattern(String),
-    /// The template.
+    /// The target template is invalid.
     #[error("{0}")]
     Target(#[from] TemplateError),
-    /// Whatever fills its gaps, the template makes no Topic Name.
+    /// The template never expands to a valid Topic Name.
     #[error("a message could not be published to it: {0}")]
     TargetName(NameError),
-    /// Whatever fills its gaps, the template makes a topic that clients may not publish to.
+    /// The template always expands to a topic that clients may not publish to.
     #[error("a message could not be published to it: topics that begin with $ are the node's own")]
     TargetOwn,
-    /// Whatever fills its gaps, the template makes no Topic Filter.
+    /// The template never expands to a valid Topic Filter.
     #[error("nobody could subscribe to it: {0}")]
     TargetFilter(FilterError),
 }
@@ -60,7 +61,7 @@ pub struct Rewrite {
     source: TopicFilter,
     pattern: Regex,
     target: Template,
-    /// As they were written; two rules of the same texts are the same rule.
+    /// The source texts of pattern and target, used for equality.
     texts: (Box<str>, Box<str>),
 }
 
@@ -68,13 +69,13 @@ pub struct Rewrite {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rewrites(Vec<Rewrite>);
 
-/// A rule that applies to a topic, and what its pattern has found there.
+/// A rule that matched a topic, with its captures.
 pub struct Rewriting<'a> {
     target: &'a Template,
     captures: Captures<'a>,
 }
 
-/// Why a rule gives a client no topic.
+/// The reason a matching rule yields no topic for a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RewriteRefusal {
     /// The template cannot be filled in for this client.
@@ -116,26 +117,27 @@ fn compile(pattern: &str) -> Result<Regex, RewriteError> {
     }
     let build = |pattern: &str| {
         RegexBuilder::new(pattern)
-            // A line end is a character of a topic like others: it must not keep a rule from applying.
+            // A newline is an ordinary topic character and must not let a topic evade a rule.
             .dot_matches_new_line(true)
             .size_limit(PATTERN_SIZE_MAX)
             .dfa_size_limit(PATTERN_SIZE_MAX)
             .nest_limit(64)
             .build()
     };
-    // By itself first: `a)(b` would become right in brackets.
+    // Compile the bare pattern first: `a)(b` would become valid inside the added group.
     let built = build(pattern).and_then(|_| build(&format!(r"\A(?:{pattern})\z")));
     built.map_err(|error| RewriteError::Pattern(one_line(&error)))
 }
 
-/// The last line says what is wrong; those before it draw the pattern with an arrow.
+/// Keeps the error's last line, which names the problem; earlier lines only point into the pattern.
 fn one_line(error: &regex::Error) -> String {
     let text = error.to_string();
     let last = text.lines().last().unwrap_or_default();
     format!("not a regular expression: {}", last.trim_start_matches("error: "))
 }
 
-/// With every gap filled by an ordinary word the target has to be a topic: what is wrong then is wrong for all.
+/// Checks that the target is a valid topic when expanded with ordinary words. If not, it is invalid for every
+/// client.
 fn check_target(action: RewriteAction, target: &Template) -> Result<(), RewriteError> {
     let somebody = Whose { client_id: "x", user: Some("x") };
     let Ok(text) = target.fill(&somebody, |_| "x") else {
@@ -144,7 +146,8 @@ fn check_target(action: RewriteAction, target: &Template) -> Result<(), RewriteE
     match action {
         RewriteAction::All | RewriteAction::Publish => {
             let name = TopicName::parse(&text).map_err(RewriteError::TargetName)?;
-            // But for a delay, what begins with `$` is the node's own to publish [MQTT5-4.7.2-1].
+            // Except for `$delayed/`, only the node may publish to topics that begin with `$`
+            // [MQTT5-4.7.2-1].
             let is_own = name.as_ref().is_dollar() && !text.starts_with("$delayed/");
             if is_own { Err(RewriteError::TargetOwn) } else { Ok(()) }
         }
@@ -152,7 +155,7 @@ fn check_target(action: RewriteAction, target: &Template) -> Result<(), RewriteE
     }
 }
 
-/// By what was written: the rest follows from it.
+/// Compares the source texts, from which everything else is derived.
 impl PartialEq for Rewrite {
     fn eq(&self, other: &Self) -> bool {
         (self.action, &self.source, &self.texts) == (other.action, &other.source, &other.texts)
@@ -195,25 +198,25 @@ impl Rewrites {
     }
 }
 
-/// [MQTT5-4.7.2-1] for sources too: one that begins with a wildcard leaves alone what begins with `$`.
+/// Applies [MQTT5-4.7.2-1] to sources too: a leading wildcard does not match a topic that begins with `$`.
 fn selects(source: &TopicFilter, topic: &str) -> bool {
     let starts_with_wildcard = source.as_str().starts_with(['+', '#']);
     !(starts_with_wildcard && topic.starts_with('$')) && levels_match(Some(source.as_str()), Some(topic))
 }
 
 impl<'a> Rewriting<'a> {
-    /// The topic that a message goes to instead.
+    /// The rewritten Topic Name.
     ///
     /// # Errors
-    /// There is none for this client, or what comes out is no Topic Name.
+    /// The template cannot be expanded for this client, or the result is not a valid Topic Name.
     pub fn name(&self, whose: &Whose<'a>) -> Result<TopicName, RewriteRefusal> {
         Ok(TopicName::parse(&self.text(whose)?)?)
     }
 
-    /// The filter that is subscribed to instead.
+    /// The rewritten Topic Filter.
     ///
     /// # Errors
-    /// There is none for this client, or what comes out is no Topic Filter.
+    /// The template cannot be expanded for this client, or the result is not a valid Topic Filter.
     pub fn filter(&self, whose: &Whose<'a>) -> Result<TopicFilter, RewriteRefusal> {
         Ok(TopicFilter::parse(&self.text(whose)?)?)
     }
@@ -251,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_decides_whose_filter_and_pattern_both_fit() {
+    fn first_rewrite_rule_matching_filter_and_pattern_applies() {
         use RewriteAction::All;
         let rules = rules([
             rule(All, "y/+/z/#", r"^y/(.+)/z/(.+)$", "y/z/$2"),
@@ -268,12 +271,12 @@ mod tests {
         check_name(&rules, "who", Some("u1/c1"));
         check_name(&rules, "nobody", None);
         check_name(&Rewrites::default(), "x", None);
-        // What comes out is not taken in again.
+        // The result is not rewritten again.
         check_name(&rules, "y/x/z/x/y/1", Some("y/z/x/y/1"));
     }
 
     #[test]
-    fn a_rule_is_for_its_packets_only() {
+    fn rewrite_rule_applies_only_to_its_action() {
         let rules = rules([
             rule(RewriteAction::Publish, "a/#", "a/(.*)", "published/$1"),
             rule(RewriteAction::Subscribe, "a/#", "a/(.*)", "subscribed/$1"),
@@ -385,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_only_so_many_rules() {
+    fn number_of_rewrite_rules_is_limited() {
         let mut rules = Rewrites::default();
         for _ in 0..REWRITES_MAX {
             assert!(rules.push(rule(RewriteAction::All, "a", "a", "b")));

@@ -1,4 +1,4 @@
-//! What may stand in front of the Topic Filter of a subscription: a Share Name, or the wish to be alone with it.
+//! Subscription prefixes: `$share/{ShareName}/`, `$queue/` and `$exclusive/`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,12 +11,12 @@ const QUEUE_PREFIX: &str = "$queue/";
 const QUEUE_NAME: &str = "$queue";
 const EXCLUSIVE_PREFIX: &str = "$exclusive/";
 
-/// Whether the text asks for a share, rightly or wrongly.
+/// Whether the text has a share prefix, valid or not.
 pub(super) fn is_shared(text: &str) -> bool {
     text.starts_with(SHARE_PREFIX) || text.starts_with(QUEUE_PREFIX)
 }
 
-/// Whether the text asks for an exclusive subscription, rightly or wrongly.
+/// Whether the text has the exclusive prefix, valid or not.
 pub(super) fn is_exclusive(text: &str) -> bool {
     text.starts_with(EXCLUSIVE_PREFIX)
 }
@@ -66,35 +66,35 @@ impl fmt::Debug for ShareName {
     }
 }
 
-/// What a subscription is, apart from what it matches.
+/// The kind of a subscription, as given by its prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SubscriptionKind {
-    /// Every client may have one.
+    /// An ordinary subscription.
     Plain,
     /// One client at a time may have one for this very filter.
     Exclusive,
-    /// Each message goes to one of those that share it.
+    /// Each message goes to one member of the group.
     Shared(ShareName),
 }
 
-/// What a client writes in SUBSCRIBE and UNSUBSCRIBE: a Topic Filter, with a share or `$exclusive/` in front, or
-/// without.
+/// A filter as sent in SUBSCRIBE and UNSUBSCRIBE: a Topic Filter with an optional share or `$exclusive/`
+/// prefix.
 ///
-/// `$queue/{filter}` is the older spelling of one nameless share. It stands for
-/// `$share/$queue/{filter}`, is the same subscription and is written back in the short form.
+/// `$queue/{filter}` is the older spelling of one nameless share. It is the same subscription as
+/// `$share/$queue/{filter}`, and both are displayed in the short form.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionFilter {
-    /// What stands in front. Shared subscriptions are ordered behind all others.
+    /// The prefix. Shared subscriptions sort after all others.
     pub kind: SubscriptionKind,
-    /// What Topic Names are matched against.
+    /// The filter that Topic Names are matched against.
     pub filter: TopicFilter,
 }
 
 impl SubscriptionFilter {
-    /// Reads `$share/{ShareName}/{filter}`, `$queue/{filter}`, `$exclusive/{filter}` or `{filter}`.
+    /// Parses `$share/{ShareName}/{filter}`, `$queue/{filter}`, `$exclusive/{filter}` or `{filter}`.
     ///
     /// # Errors
-    /// The first rule that `text` breaks, those for what stands in front before the filter's.
+    /// The first rule that `text` breaks; the prefix is checked before the filter.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         if text.len() > TOPIC_BYTES_MAX {
             return Err(FilterError::TooLong);
@@ -113,7 +113,7 @@ impl SubscriptionFilter {
         TopicFilter::parse(text).map(Self::from)
     }
 
-    /// That of whoever shares it, or an ordinary one.
+    /// Creates a shared filter, or a plain one if `share` is `None`.
     #[must_use]
     pub fn new(share: Option<ShareName>, filter: TopicFilter) -> Self {
         Self { kind: share.map_or(SubscriptionKind::Plain, SubscriptionKind::Shared), filter }
@@ -141,7 +141,8 @@ impl SubscriptionFilter {
         Ok(Self { kind: SubscriptionKind::Shared(share), filter: TopicFilter::parse(filter)? })
     }
 
-    /// What the node says of itself is for everybody, and shares exclude nobody: neither can be exclusive.
+    /// Rejects filters that begin with `$`: neither the node's own topics nor shared subscriptions can be
+    /// exclusive.
     fn exclusive(filter: &str) -> Result<Self, FilterError> {
         if filter.starts_with('$') {
             return Err(FilterError::MisplacedExclusive);
@@ -189,9 +190,9 @@ mod tests {
         assert_eq!(parts, expected, "{text:?}");
     }
 
-    /// The examples of 4.8.2, and what stands around them.
+    /// The examples of section 4.8.2, and related cases.
     #[test]
-    fn a_share_is_split_from_its_filter() {
+    fn shared_subscription_splits_into_share_name_and_filter() {
         check_parse("sport/#", Ok((None, "sport/#")));
         check_parse("$share/consumer1/sport/tennis/+", Ok((Some("consumer1"), "sport/tennis/+")));
         check_parse("$share/consumer1//finance", Ok((Some("consumer1"), "/finance")));
@@ -203,9 +204,9 @@ mod tests {
         check_parse("$share/$queue/a", Ok((Some("$queue"), "a")));
     }
 
-    /// Only `$share/` and `$queue/`, with the separator and in this case, ask for a share.
+    /// Only `$share/` and `$queue/`, in lower case and with the separator, are share prefixes.
     #[test]
-    fn what_only_looks_like_a_share_is_a_plain_filter() {
+    fn lookalike_share_prefix_is_a_plain_filter() {
         for text in ["$share", "$queue", "$SHARE/g/a", "$shared/g/a", "/$share/g/a", "share/g/a", "$/g/a"] {
             check_parse(text, Ok((None, text)));
         }
@@ -233,14 +234,14 @@ mod tests {
     }
 
     #[test]
-    fn a_share_does_not_stand_behind_a_share() {
+    fn nested_shared_subscription_is_refused() {
         check_parse("$share/g/$share/h/a", Err(FilterError::MisplacedShare));
         check_parse("$queue/$queue/a", Err(FilterError::MisplacedShare));
         check_parse("$queue/$share/g/a", Err(FilterError::MisplacedShare));
     }
 
     #[test]
-    fn an_exclusive_filter_is_any_that_messages_of_clients_can_match() {
+    fn exclusive_subscription_takes_any_filter_without_a_leading_dollar() {
         for filter in ["a", "a/+", "#", "/", "a/$b", "exclusive/a"] {
             let parsed = SubscriptionFilter::parse(&format!("$exclusive/{filter}")).unwrap();
             assert_eq!((parsed.kind, parsed.filter.as_str()), (SubscriptionKind::Exclusive, filter));

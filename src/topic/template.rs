@@ -1,7 +1,7 @@
-//! Texts of the configuration with gaps: what a client is called, and what a pattern has found.
+//! Configuration templates with placeholders for client names and capture groups.
 //!
-//! `${clientid}` and `${username}`, or `%c` and `%u`, are the client; `$1`, `${1}` and `${name}` are groups of a pattern; `$$` is a
-//! `$`. In front of anything else `$` stands for itself, so that `$share/…` is written as it is.
+//! `${clientid}` and `${username}`, or `%c` and `%u`, are the client's names; `$1`, `${1}` and `${name}` are
+//! capture groups; `$$` is a `$`. Any other `$` is literal, so `$share/…` needs no escaping.
 
 use thiserror::Error;
 
@@ -10,7 +10,7 @@ use super::TOPIC_BYTES_MAX;
 const CLIENT_ID: &str = "clientid";
 const USER_NAME: &str = "username";
 
-/// A text with gaps. Invariant: every group that it names exists in the pattern it was parsed with.
+/// A text with placeholders. Invariant: every group that it names exists in the pattern it was parsed with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Template(Vec<Part>);
 
@@ -28,34 +28,34 @@ pub enum TemplateError {
     /// `${` without its `}`.
     #[error("${{ has no }}")]
     Unclosed,
-    /// A name or number that stands for nothing.
+    /// A placeholder names no known variable or group.
     #[error("nothing is called {0:?} here: ${{clientid}} and ${{username}} are, and groups of a pattern")]
     UnknownGroup(String),
-    /// A pattern has a group of a name that stands for something else already.
+    /// A capture group has a reserved name.
     #[error("a group cannot be called {0}")]
     ReservedGroup(&'static str),
 }
 
-/// Who a client is, as far as templates ask.
+/// The client's names, for expanding templates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Whose<'a> {
     /// The Client Identifier.
     pub client_id: &'a str,
-    /// The User Name that the client has proven; `None` for an anonymous one.
+    /// The authenticated User Name; `None` for an anonymous client.
     pub user: Option<&'a str>,
 }
 
 /// Why a template cannot be filled in for a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Unfilled {
-    /// It asks for the User Name of a client that has none.
+    /// The template needs a User Name and the client has none.
     #[error("the client has no user name")]
     Nameless,
-    /// The client chose a name that would change the meaning of what stands around it: it has more than one level,
-    /// a wildcard, or a `$` where a topic begins.
+    /// The client's name would change the topic's structure: it contains `/` or a wildcard, or would put `$`
+    /// at the start.
     #[error("the client's name cannot be a level of a topic")]
     UnfitName,
-    /// What it makes is longer than a topic can be.
+    /// The result exceeds the length limit of a topic.
     #[error("the result is longer than {TOPIC_BYTES_MAX} bytes")]
     TooLong,
 }
@@ -69,7 +69,7 @@ impl Template {
                 return Err(TemplateError::ReservedGroup(name));
             }
         }
-        // As rules and mosquitto write it.
+        // Also accept the placeholder syntax of access rules and mosquitto.
         let text = &text.replace("%c", "${clientid}").replace("%u", "${username}");
         let mut parts = Vec::new();
         let mut literal = String::new();
@@ -106,7 +106,8 @@ impl Template {
         Ok(Self(parts))
     }
 
-    /// Fills the gaps. `group` is what the pattern has found for a number; a group that took no part is empty.
+    /// Expands the placeholders. `group` returns the capture for a group number, empty if the group did not
+    /// participate.
     pub(super) fn fill<'a>(
         &self,
         whose: &Whose<'a>,
@@ -141,7 +142,7 @@ fn gap(name: &str, groups: &[Option<&str>]) -> Result<Part, TemplateError> {
     }
 }
 
-/// A name that a client chose itself stays within one level and stands for itself only.
+/// Checks that a client-chosen name stays within one level and has no special meaning.
 fn fit(name: &str, is_first: bool) -> Result<&str, Unfilled> {
     let is_unfit = name.contains(['+', '#', '/']) || (is_first && name.starts_with('$'));
     if is_unfit { Err(Unfilled::UnfitName) } else { Ok(name) }
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_are_filled_and_everything_else_stays() {
+    fn placeholders_are_expanded_and_literals_kept() {
         check("", Ok(""));
         check("a/b", Ok("a/b"));
         check("${clientid}/${username}", Ok("c1/u1"));
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dollar_that_begins_no_gap_is_a_dollar() {
+    fn dollar_outside_a_placeholder_is_literal() {
         check("$share/g/$1", Ok("$share/g/first"));
         check("$delayed/5/x", Ok("$delayed/5/x"));
         check("$$1", Ok("$1"));
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_for_nothing_is_refused() {
+    fn unknown_placeholder_is_refused() {
         check("$3", Err(TemplateError::UnknownGroup("3".into())));
         check("$10", Err(TemplateError::UnknownGroup("10".into())));
         check("$99999999999999999999999", Err(TemplateError::UnknownGroup("99999999999999999999999".into())));

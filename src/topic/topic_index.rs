@@ -1,4 +1,4 @@
-//! From a Topic Filter to the Topic Names that it matches: the other direction, for retained messages.
+//! An index that finds the Topic Names matching a filter, used for retained messages.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Range;
@@ -83,8 +83,8 @@ impl<V> TopicIndex<V> {
         Matches { names: &self.names, filter: text, range, seek: seek.to_owned() }
     }
 
-    /// Like [`TopicIndex::matches`], for a search that goes on at the name it was [cut](Step::Cut) at, whether that
-    /// name is still there or not.
+    /// Like [`TopicIndex::matches`], but resumes at the name where a search was [cut](Step::Cut), even if
+    /// that name has been removed.
     pub fn matches_from<'s>(&'s self, filter: &'s TopicFilter, from: &TopicName) -> Matches<'s, V> {
         let mut matches = self.matches(filter);
         if from.as_str() > matches.seek.as_str() {
@@ -110,16 +110,16 @@ pub struct Matches<'s, V> {
     names: &'s BTreeMap<TopicName, V>,
     filter: &'s str,
     range: Range<'s, TopicName, V>,
-    /// Where to go on when names are jumped over; kept for its memory.
+    /// The key to seek to when skipping names; kept to reuse its allocation.
     seek: String,
 }
 
-/// What a search with bounded work comes to.
+/// The result of one step of a bounded search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'s, V> {
     /// The next name that matches, with its value.
     Match(&'s TopicName, &'s V),
-    /// The work is done up to this name, which was not looked at: [`TopicIndex::matches_from`] goes on with it.
+    /// The budget ran out before this name was visited; resume with [`TopicIndex::matches_from`].
     Cut(&'s TopicName),
     /// There are no more.
     End,
@@ -138,8 +138,8 @@ impl<'s, V> Iterator for Matches<'s, V> {
 }
 
 impl<'s, V> Matches<'s, V> {
-    /// The next match, if it comes within so many names. Every name that is looked at counts and is taken off,
-    /// matching or not; what is jumped over does not count.
+    /// Finds the next match within a budget. Each visited name decrements `visits_left`, matching or not;
+    /// skipped names are free.
     pub fn step(&mut self, visits_left: &mut usize) -> Step<'s, V> {
         loop {
             let Some((name, value)) = self.range.next() else { return Step::End };
@@ -178,7 +178,7 @@ enum Verdict {
 const AFTER_SEPARATOR: char = '0';
 const _: () = assert!(AFTER_SEPARATOR as u32 == '/' as u32 + 1);
 
-/// Matches a name, and if it does not match says where the next one that might can stand.
+/// Matches a name and, if it does not match, determines where the next candidate can be.
 fn judge(filter: &str, name: &str, seek: &mut String) -> Verdict {
     // [MQTT-4.7.2-1] [MQTT5-4.7.2-1]
     if name.starts_with('$') && filter.starts_with(['+', '#']) {
@@ -193,7 +193,7 @@ fn judge(filter: &str, name: &str, seek: &mut String) -> Verdict {
         let Some(filter_text) = filter_rest else {
             return match name_rest {
                 None => Verdict::Match,
-                // Deeper than the filter, as is all that begins like it.
+                // The name is deeper than the filter, as is every name under the same prefix.
                 Some(_) => seek_after(seek, &name[..at - 1]),
             };
         };
@@ -233,7 +233,7 @@ fn seek_to(seek: &mut String, prefix: &str, level: &str) -> Verdict {
     Verdict::Seek
 }
 
-/// Behind everything that begins with `prefix/`.
+/// Seeks past every name that begins with `prefix/`.
 fn seek_after(seek: &mut String, prefix: &str) -> Verdict {
     seek.clear();
     seek.push_str(prefix);
@@ -286,7 +286,7 @@ mod tests {
         check_match(&names, "$SYS/+", &["$SYS/up"]);
     }
 
-    /// What is jumped over is not visited: the verdicts on the way are as many as the ranges.
+    /// Skipped names are not visited: the search needs one verdict per range.
     #[test]
     fn a_search_jumps_over_what_cannot_match() {
         let mut seek = String::new();
@@ -308,7 +308,7 @@ mod tests {
     proptest! {
         /// However often it is interrupted, a search finds the same, and each name is looked at once.
         #[test]
-        fn a_search_that_is_cut_goes_on_where_it_was(
+        fn interrupted_search_resumes_where_it_stopped(
             stored in prop::collection::btree_set(names(), 0..60),
             filter in filters(),
             visits in 1_usize..5,
@@ -343,7 +343,7 @@ mod tests {
         }
 
         #[test]
-        fn the_index_is_a_list_of_names_only_faster(
+        fn topic_index_agrees_with_a_naive_list(
             stored in prop::collection::btree_set(names(), 0..60),
             removed in prop::collection::vec(any::<prop::sample::Index>(), 0..20),
             filters in prop::collection::vec(filters(), 1..20),

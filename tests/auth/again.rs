@@ -5,7 +5,7 @@ use super::scram::{METHOD, Scram};
 use super::{auth, challenge, connected, node};
 use crate::peer::Peer;
 
-/// The answer to the last message of a new exchange of this user.
+/// Re-authenticates as `user`. Returns the server's reply and the expected SCRAM server-final message.
 #[track_caller]
 fn again(peer: &mut Peer, user: &str, password: &str) -> (String, String) {
     let scram = Scram::new(user, password);
@@ -18,7 +18,7 @@ fn again(peer: &mut Peer, user: &str, password: &str) -> (String, String) {
 /// [MQTT5-4.12.0-5] [MQTT5-4.12.1-1] [MQTT5-3.15.2-1]; and no Reason String or User Property that could be too large
 /// [MQTT5-3.15.2-2] [MQTT5-3.15.2-3].
 #[test]
-fn a_client_may_prove_itself_again_and_again() {
+fn reauthentication_can_be_repeated() {
     let node = node(false);
     let mut peer = connected(&node, "fin", "feather");
     for _ in 0..3 {
@@ -29,7 +29,7 @@ fn a_client_may_prove_itself_again_and_again() {
 }
 
 #[test]
-fn packets_go_on_during_a_new_exchange() {
+fn other_packets_flow_during_reauthentication() {
     let node = node(true);
     let mut peer = connected(&node, "fin", "feather");
     let mut other = node.client(V5, "other");
@@ -48,10 +48,10 @@ fn packets_go_on_during_a_new_exchange() {
 
 /// [MQTT5-4.12.1-2]
 #[test]
-fn who_fails_to_do_it_again_is_disconnected() {
+fn failed_reauthentication_disconnects_the_client() {
     let node = node(true);
     let mut bystander = node.client(V5, "bystander");
-    // Ann proves to be Ann, but the session is not hers.
+    // Ann's password is correct, but the session belongs to another user.
     for (user, password) in [("fin", "Feather"), ("nobody", "feather"), ("ann", "down")] {
         let mut peer = connected(&node, "fin", "feather");
         let (line, _) = again(&mut peer, user, password);
@@ -66,7 +66,7 @@ fn who_fails_to_do_it_again_is_disconnected() {
 
 /// [MQTT5-4.12.0-3] [MQTT5-4.12.0-5] [MQTT5-4.12.1-1]
 #[test]
-fn a_new_exchange_has_its_order_and_one_method() {
+fn reauthentication_enforces_packet_order_and_method() {
     let node = node(true);
     let first = Scram::new("fin", "feather").first();
     let check = |packets: &[Vec<u8>], answer: &str| {
@@ -90,7 +90,7 @@ fn a_new_exchange_has_its_order_and_one_method() {
 
 /// [MQTT5-4.12.0-6] [MQTT5-4.12.0-7]
 #[test]
-fn who_connected_without_a_method_sends_no_auth() {
+fn auth_packet_is_refused_if_connect_had_no_authentication_method() {
     let node = node(true);
     let by_password = Connect::new(V5, "client").user_name("fin").password(b"feather");
     for connect in [Connect::new(V5, "client"), by_password] {

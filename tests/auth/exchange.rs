@@ -1,4 +1,4 @@
-//! The exchange between CONNECT and CONNACK.
+//! Enhanced authentication: the AUTH exchange between CONNECT and CONNACK.
 
 use std::time::Duration;
 
@@ -10,9 +10,10 @@ use super::scram::{METHOD, Scram};
 use super::{auth, challenged, connect_by, connected, field, node};
 use crate::node::TestNode;
 
-/// [MQTT5-4.12.0-2] [MQTT5-4.12.0-5] [MQTT5-3.15.2-1]: and the client is a client like any other then.
+/// [MQTT5-4.12.0-2] [MQTT5-4.12.0-5] [MQTT5-3.15.2-1] Afterwards the client can subscribe and publish as
+/// usual.
 #[test]
-fn a_client_proves_itself_and_the_server_proves_itself_to_the_client() {
+fn scram_authenticates_both_client_and_server() {
     let node = node(false);
     let mut peer = connected(&node, "fin", "feather");
     peer.subscribe("a", 1);
@@ -24,7 +25,7 @@ fn a_client_proves_itself_and_the_server_proves_itself_to_the_client() {
 
 /// [MQTT5-4.12.0-4]
 #[test]
-fn who_proves_nothing_is_refused() {
+fn scram_without_a_valid_proof_is_refused() {
     let node = node(true);
     for (user, password) in [("fin", "Feather"), ("fin", "down"), ("nobody", "feather")] {
         let (mut peer, server_first) = challenged(&node, user);
@@ -37,14 +38,14 @@ fn who_proves_nothing_is_refused() {
     }
     let only_method = Connect::new(V5, "client").property(field(super::AUTH_METHOD, METHOD.as_bytes()));
     node.connecting(&only_method).expect(&["CONNACK 0x87", "closed"]);
-    // With a method, name and password do not count, right or wrong.
+    // With an Authentication Method, User Name and Password are ignored, even if correct.
     let mut peer = node.connecting(&connect_by(METHOD, "").user_name("fin").password(b"feather"));
     peer.expect(&["CONNACK 0x87", "closed"]);
 }
 
 /// [MQTT5-4.12.0-1]
 #[test]
-fn an_unknown_method_is_refused() {
+fn unknown_authentication_method_is_refused() {
     let check = |node: &TestNode, method: &str| {
         let mut peer = node.connecting(&connect_by(method, &Scram::new("fin", "feather").first()));
         assert_eq!(peer.receive(), "CONNACK 0x8c", "{method:?}");
@@ -60,12 +61,12 @@ fn an_unknown_method_is_refused() {
 
 /// [MQTT5-3.1.2-30] [MQTT5-4.12.0-3] [MQTT5-4.12.0-5] [MQTT5-4.13.1-1]
 #[test]
-fn during_the_exchange_only_auth_and_disconnect_are_taken() {
+fn enhanced_authentication_accepts_only_auth_and_disconnect() {
     let node = node(true);
     let last = |server_first: &str| Scram::new("fin", "feather").last(server_first).message;
     let check = |name: &str, answer: &str, packet: &dyn Fn(&str) -> Vec<u8>| {
         let (mut peer, server_first) = challenged(&node, "fin");
-        // A right answer behind it does not help.
+        // A valid AUTH after the offending packet does not help.
         peer.send(&[packet(&server_first), auth(0x18, METHOD, &last(&server_first))].concat());
         assert_eq!(peer.receive(), answer, "{name}");
         if answer != "closed" {
@@ -94,16 +95,16 @@ fn during_the_exchange_only_auth_and_disconnect_are_taken() {
 
 /// [MQTT5-3.1.0-1]
 #[test]
-fn auth_is_no_first_packet() {
+fn auth_as_first_packet_closes_the_connection() {
     let node = node(true);
     let mut peer = node.open(V5);
     peer.send(&auth(0x18, METHOD, &Scram::new("fin", "feather").first()));
     peer.expect_closed();
 }
 
-/// Bytes that dribble in win no time.
+/// Sending bytes slowly does not extend the timeout.
 #[test]
-fn an_exchange_ends_with_the_time_for_the_connect() {
+fn connect_timeout_covers_enhanced_authentication() {
     let node = node(true);
     let (mut peer, _) = challenged(&node, "fin");
     let mut bystander = connected(&node, "ann", "down");
@@ -118,15 +119,15 @@ fn an_exchange_ends_with_the_time_for_the_connect() {
 
 /// [MQTT5-3.1.2-24]
 #[test]
-fn a_client_that_takes_no_packet_of_that_size_is_refused() {
+fn challenge_above_maximum_packet_size_refuses_the_connection() {
     let node = node(true);
     let connect = connect_by(METHOD, &Scram::new("fin", "feather").first());
     node.connecting(&connect.property(four(PACKET_SIZE_MAX, 40))).expect(&["CONNACK 0x95", "closed"]);
 }
 
-/// An unknown name looks like a known one, every time the same.
+/// An unknown user gets a stable salt and iteration count that look like those of a known user.
 #[test]
-fn names_cannot_be_tried_out() {
+fn scram_prevents_user_name_enumeration() {
     let node = node(true);
     let salt_and_rounds = |user: &str| {
         let (_, server_first) = challenged(&node, user);
@@ -139,7 +140,7 @@ fn names_cannot_be_tried_out() {
 
 /// Versions before 5 have no AUTH.
 #[test]
-fn auth_means_nothing_to_older_clients() {
+fn auth_packet_closes_a_v311_connection() {
     let node = node(true);
     let mut peer = node.client(V311, "old");
     peer.send(&auth(0x19, METHOD, ""));

@@ -39,7 +39,7 @@ fn node(allow_anonymous: bool) -> TestNode {
     node_with(allow_anonymous, |_| {})
 }
 
-/// The same with other settings.
+/// Like `node`, with `change` applied to the configuration.
 fn node_with(allow_anonymous: bool, change: impl FnOnce(&mut Config)) -> TestNode {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for (user, password) in USERS {
@@ -47,7 +47,7 @@ fn node_with(allow_anonymous: bool, change: impl FnOnce(&mut Config)) -> TestNod
         let verifier = Verifier::new(&password, &[7; 16], 4_096.try_into().unwrap());
         writeln!(file, "{user}:{}", verifier.text()).unwrap();
     }
-    // Read at the start, so it may go when this returns.
+    // The node reads the file at startup, so the file can be deleted on return.
     TestNode::with(|config| {
         config.auth.allow_anonymous = allow_anonymous;
         config.auth.password_file = Some(file.path().to_owned());
@@ -77,7 +77,7 @@ fn connect_by(method: &str, data: &str) -> Connect {
         .property(field(AUTH_DATA, data.as_bytes()))
 }
 
-/// The data of the AUTH that the server sends next, which asks for more.
+/// Receives the next AUTH (Continue authentication) and returns its Authentication Data.
 #[track_caller]
 fn challenge(peer: &mut Peer) -> String {
     let line = peer.receive();
@@ -85,7 +85,7 @@ fn challenge(peer: &mut Peer) -> String {
     data.unwrap_or_else(|| panic!("{line}")).to_owned()
 }
 
-/// A client whose CONNECT waits for its last message, and the server's first.
+/// Starts a SCRAM exchange. Returns the client and the server-first message.
 #[track_caller]
 fn challenged(node: &TestNode, user: &str) -> (Peer, String) {
     let mut peer = node.connecting(&connect_by(METHOD, &Scram::new(user, "").first()));
@@ -93,7 +93,7 @@ fn challenged(node: &TestNode, user: &str) -> (Peer, String) {
     (peer, server_first)
 }
 
-/// A client that has proven itself by SCRAM, behind its CONNACK.
+/// Returns a client that has authenticated with SCRAM and received its CONNACK.
 #[track_caller]
 fn connected(node: &TestNode, user: &str, password: &str) -> Peer {
     let (mut peer, server_first) = challenged(node, user);

@@ -3,7 +3,7 @@
 use super::node;
 use super::packets::{Connect, Publish, V5, V31, V311, Version, subscribe};
 
-/// User, password, and the answer of each version.
+/// Checks each case: user, password, and the expected CONNACK for MQTT 3 and MQTT 5.
 #[track_caller]
 fn check(allow_anonymous: bool, cases: &[(Option<&str>, Option<&str>, [&str; 2])]) {
     let node = node(allow_anonymous);
@@ -32,7 +32,7 @@ const TAKEN: [&str; 2] = ["CONNACK 0x00"; 2];
 const BAD: [&str; 2] = ["CONNACK 0x04", "CONNACK 0x86"];
 
 #[test]
-fn a_name_needs_its_password() {
+fn user_name_requires_the_matching_password() {
     for allow_anonymous in [true, false] {
         check(
             allow_anonymous,
@@ -53,7 +53,7 @@ fn a_name_needs_its_password() {
 }
 
 #[test]
-fn who_names_nobody_is_taken_where_that_is_allowed() {
+fn anonymous_client_is_accepted_only_with_allow_anonymous() {
     check(true, &[(None, None, TAKEN)]);
     check(false, &[(None, None, ["CONNACK 0x05", "CONNACK 0x87"])]);
 }
@@ -64,7 +64,7 @@ fn by_password(version: Version, client_id: &str, password: &str) -> Connect {
 
 /// [MQTT5-3.1.4-5] [MQTT311-3.1.4-4] A client need not wait for its CONNACK, even while its password is checked.
 #[test]
-fn what_follows_a_connect_waits_for_the_check() {
+fn packets_after_connect_wait_for_the_password_check() {
     let node = node(true);
     for version in [V311, V5] {
         let mut bytes = by_password(version, "client", "feather").bytes();
@@ -84,7 +84,7 @@ fn what_follows_a_connect_waits_for_the_check() {
 
 /// [MQTT5-3.1.4-2] [MQTT5-3.1.4-6] [MQTT311-3.1.4-5]
 #[test]
-fn what_follows_a_refused_connect_is_not_done() {
+fn packets_after_a_refused_connect_are_discarded() {
     let node = node(true);
     let mut bystander = node.client(V5, "bystander");
     bystander.subscribe("#", 0);
@@ -99,9 +99,10 @@ fn what_follows_a_refused_connect_is_not_done() {
     bystander.expect_silence();
 }
 
-/// Checks are slow on purpose: many of them at once must not hold up those who are in, and all are answered.
+/// Password checks are deliberately slow. Many at once must not block connected clients, and each must be
+/// answered.
 #[test]
-fn a_flood_of_passwords_holds_up_nobody() {
+fn many_password_checks_do_not_block_connected_clients() {
     let node = node(true);
     let mut bystander = node.client(V5, "bystander");
     let mut waiting: Vec<_> = (0..100)
@@ -110,7 +111,7 @@ fn a_flood_of_passwords_holds_up_nobody() {
             node.connecting(&by_password(V5, &format!("client{n}"), password))
         })
         .collect();
-    // Some break off in the middle of it.
+    // Some clients disconnect during the check.
     waiting.truncate(80);
     bystander.expect_silence();
     for (n, peer) in waiting.iter_mut().enumerate() {
@@ -122,7 +123,7 @@ fn a_flood_of_passwords_holds_up_nobody() {
 
 /// The node stops although checks are under way and clients wait for them.
 #[test]
-fn a_node_stops_in_the_middle_of_checks() {
+fn shutdown_completes_with_password_checks_pending() {
     let node = node(true);
     let mut waiting: Vec<_> =
         (0..50).map(|n| node.connecting(&by_password(V5, &format!("client{n}"), "guess"))).collect();

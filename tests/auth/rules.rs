@@ -1,4 +1,4 @@
-//! What clients may do, by the rules of a configuration file.
+//! Authorization of clients by the rules in a configuration file.
 
 use std::io::Write as _;
 
@@ -49,7 +49,7 @@ fn node_with_rules() -> TestNode {
 
 /// [MQTT5-3.8.4-6] [MQTT311-3.8.4-5] Each filter has its own answer.
 #[test]
-fn each_filter_is_allowed_or_not() {
+fn subscribe_is_authorized_per_topic_filter() {
     let node = node_with_rules();
     let filters = [("news/today", 1), ("news/+", 0), ("to/c1", 0), ("to/+", 0), ("#", 0), ("from/#", 0)];
     for (version, codes) in [(V5, "SUBACK #7 [01 87 00 87 87 00]"), (V311, "SUBACK #7 [01 80 00 80 80 00]")] {
@@ -63,7 +63,7 @@ fn each_filter_is_allowed_or_not() {
 }
 
 #[test]
-fn a_refused_message_is_answered_by_its_code_where_there_is_one() {
+fn unauthorized_publish_is_dropped_with_a_reason_code_in_v5() {
     let node = node_with_rules();
     let mut admin = node.connect(&Connect::new(V5, "a1").user_name("ann").password(b"down"));
     admin.subscribe("#", 0);
@@ -80,7 +80,7 @@ fn a_refused_message_is_answered_by_its_code_where_there_is_one() {
 }
 
 #[test]
-fn a_refused_will_is_a_refused_connection() {
+fn unauthorized_will_topic_refuses_the_connection() {
     let node = node_with_rules();
     for (version, answer) in [(V5, "CONNACK 0x87"), (V311, "CONNACK 0x05")] {
         let will = |topic: &str| Connect::new(version, "c1").will(Will::new(topic, "gone", 0));
@@ -88,7 +88,7 @@ fn a_refused_will_is_a_refused_connection() {
         assert!(client.receive().starts_with(answer), "{version:?}");
         client.expect_closed();
         node.connect(&will("from/c1")).expect_silence();
-        // A user is known only after its password.
+        // Rules for a user apply only after the password is verified.
         let mut client = node.connecting(&will("news/today").user_name("fin").password(b"feather"));
         assert!(client.receive().starts_with(answer), "{version:?}");
         node.connect(&will("news/today").user_name("ann").password(b"down")).expect_silence();

@@ -1,4 +1,4 @@
-//! The client's side of SCRAM-SHA-256, as messages that a test can bend.
+//! The client side of SCRAM-SHA-256, as messages that a test can modify.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -13,7 +13,7 @@ pub(crate) struct Scram {
     bare: String,
 }
 
-/// The client's last message and what the server must answer.
+/// The client-final message and the expected server-final message.
 pub(crate) struct Last {
     pub(crate) message: String,
     pub(crate) answer: String,
@@ -24,12 +24,12 @@ impl Scram {
         Self { password: password.to_owned(), bare: format!("n={user},r=clientnonce") }
     }
 
-    /// The first message.
+    /// Returns the client-first message.
     pub(crate) fn first(&self) -> String {
         format!("n,,{}", self.bare)
     }
 
-    /// The last message, for the server's first.
+    /// Computes the client-final message from the server-first message.
     #[track_caller]
     pub(crate) fn last(&self, server_first: &str) -> Last {
         let attribute = |name: &str| {

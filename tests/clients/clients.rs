@@ -1,4 +1,4 @@
-//! Clients of one library and one node for one flow: a script of the flow reads as what happens.
+//! The API that test flows are written in: named clients of one library, connected to one node.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use crate::support::mqtt::Version;
 pub(crate) trait Library {
     fn run(&mut self, job: Job) -> Answer;
 
-    /// Where its messages arrive, and `closed NAME` when a connection ends.
+    /// The inbox for received messages, and for the event `closed NAME` when a connection ends.
     fn inbox(&self) -> &Inbox;
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Clients<'a> {
     library: &'a mut dyn Library,
     pub(crate) version: Version,
     node: SocketAddr,
-    /// How many messages the flow has looked at.
+    /// Number of messages that the flow has consumed, per client.
     seen: HashMap<String, usize>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Clients<'a> {
         }
     }
 
-    /// The same with a session that outlives the connection, in the words of the version.
+    /// A CONNECT with a persistent session, requested as the protocol version requires.
     pub(crate) fn lasting(&self, client: &str) -> Connect {
         let session_expiry = (self.version == Version::V5).then_some(3_600);
         Connect { clean: false, session_expiry, ..self.clean(client) }
@@ -93,13 +93,13 @@ impl<'a> Clients<'a> {
         self.library.run(Job::Subscribe(Subscribe { client, ..subscribe }))
     }
 
-    /// Subscribes and expects the QoS that it asks for.
+    /// Subscribes and expects the requested QoS to be granted.
     #[track_caller]
     pub(crate) fn subscribe(&mut self, client: &str, filter: &str, qos: u8) {
         self.subscribe_with(Subscribe::new(client, filter, qos));
     }
 
-    /// The same with options.
+    /// Like `subscribe`, with subscription options.
     #[track_caller]
     pub(crate) fn subscribe_with(&mut self, subscribe: Subscribe) {
         let answer = self.try_subscribe(subscribe.clone());
@@ -119,13 +119,13 @@ impl<'a> Clients<'a> {
         self.library.run(Job::Publish(Publish { client, ..publish }))
     }
 
-    /// Publishes, to the end of the QoS's flow.
+    /// Publishes and waits for the QoS handshake to complete.
     #[track_caller]
     pub(crate) fn publish(&mut self, client: &str, topic: &str, payload: &str, qos: u8) {
         self.publish_with(Publish::new(client, topic, payload, qos));
     }
 
-    /// The same with flags and properties.
+    /// Like `publish`, with flags and properties.
     #[track_caller]
     pub(crate) fn publish_with(&mut self, publish: Publish) -> Answer {
         let topic = publish.topic.clone();
@@ -134,8 +134,9 @@ impl<'a> Clients<'a> {
         answer
     }
 
-    /// Makes two round trips: after the first one the library has acknowledged what it has handed on, as many do only
-    /// afterwards, after the second one the node has heard that. What is not acknowledged would come again in a resumed session.
+    /// Flushes acknowledgements with two round trips. After the first, the library has acknowledged the
+    /// messages it delivered (many acknowledge only after delivery). After the second, the node has received
+    /// the acknowledgements. Unacknowledged messages would be redelivered in a resumed session.
     #[track_caller]
     pub(crate) fn settle(&mut self, client: &str) {
         self.subscribe(client, "settled", 0);
@@ -162,8 +163,8 @@ impl<'a> Clients<'a> {
         self.closed(client);
     }
 
-    /// Waits until the library says that the connection has ended: the reason code of the node's DISCONNECT, if it
-    /// sent one.
+    /// Waits until the library reports that the connection is closed. Returns the reason code of the node's
+    /// DISCONNECT, if any.
     #[track_caller]
     pub(crate) fn closed(&mut self, client: &str) -> Option<u8> {
         let event = format!("closed {}", self.name(client));
@@ -172,7 +173,7 @@ impl<'a> Clients<'a> {
         reason.parse().ok()
     }
 
-    /// The next message of a client, which must come.
+    /// Waits for the client's next message. Panics on timeout.
     #[track_caller]
     pub(crate) fn next(&mut self, client: &str) -> Message {
         let name = self.name(client);
@@ -183,7 +184,7 @@ impl<'a> Clients<'a> {
         message.unwrap_or_else(|| panic!("message {seen} of {client} does not come"))
     }
 
-    /// The next messages: topic, payload, QoS, and `retained` where that flag is set.
+    /// Asserts the next messages, each given as topic, payload, QoS, and `retained` if that flag is set.
     #[track_caller]
     pub(crate) fn expect<const N: usize>(&mut self, client: &str, expected: [&str; N]) {
         for (index, line) in expected.into_iter().enumerate() {

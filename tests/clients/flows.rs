@@ -1,5 +1,5 @@
-//! Flows of 3.1.1 and 5 alike. None waits for nothing to happen: what must not come would come before what is
-//! expected next.
+//! Flows for both MQTT 3.1.1 and 5. No flow sleeps to prove that a message is absent: an unwanted message
+//! would arrive before the next expected one.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ pub(crate) fn only_the_right_password_is_accepted(clients: &mut Clients<'_>) {
     let bad_user_name_or_password = if clients.version == Version::V5 { 0x86 } else { 4 };
     assert!(refused.error.is_some(), "{refused:?}");
     if let Some(code) = refused.code {
-        // paho says the code of version 5 for the one of 3.1.1.
+        // paho translates the MQTT 3.1.1 return code into the MQTT 5 reason code.
         assert!(code == bad_user_name_or_password || code == 0x86, "{refused:?}");
     }
     let connect = login(clients, PASSWORD);
@@ -136,7 +136,7 @@ pub(crate) fn a_resumed_session_gets_what_waited(clients: &mut Clients<'_>) {
     clients.start(["publisher"]);
     clients.connect(clients.lasting("away"));
     clients.subscribe("away", "a/#", 2);
-    // Each QoS for itself: some libraries hand on a QoS 2 message when its PUBREL comes.
+    // Test each QoS separately: some libraries deliver a QoS 2 message only on PUBREL.
     for qos in [1, 2] {
         clients.disconnect("away");
         for number in 0..20 {
@@ -148,7 +148,7 @@ pub(crate) fn a_resumed_session_gets_what_waited(clients: &mut Clients<'_>) {
         for number in 0..20 {
             clients.expect("away", [&format!("a/b {number} q{qos}")]);
         }
-        // The subscription goes on, and everything was acknowledged.
+        // The subscription is still active, and all messages were acknowledged.
         clients.publish("publisher", "a/c", "live", qos);
         clients.expect("away", [&format!("a/c live q{qos}")]);
         clients.settle("away");

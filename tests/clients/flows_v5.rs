@@ -21,7 +21,7 @@ pub(crate) fn properties_pass_unaltered_and_in_order(clients: &mut Clients<'_>) 
         assert_eq!(message.qos, qos);
         assert!(properties.arrived_as(&message.properties), "{:?}", message.properties);
     }
-    // Those of a message that waited, too: its expiry is what is left.
+    // A queued message keeps its properties too. Its Message Expiry Interval is the remaining time.
     clients.settle("client");
     clients.disconnect("client");
     clients.publish_with(Publish::new("publisher", "a", "y", 1).with(properties.clone()));
@@ -36,7 +36,7 @@ pub(crate) fn a_message_that_expired_does_not_come(clients: &mut Clients<'_>) {
     clients.subscribe("client", "a", 1);
     clients.disconnect("client");
     let expiring = |seconds| Properties { message_expiry: Some(seconds), ..Properties::default() };
-    // An interval of 0 has passed at once.
+    // An interval of 0 expires immediately.
     clients.publish_with(Publish::new("publisher", "a", "late", 1).with(expiring(0)));
     clients.publish_with(Publish::new("publisher", "a", "in time", 1).with(expiring(600)));
     clients.connect(clients.lasting("client"));
@@ -86,7 +86,8 @@ pub(crate) fn options_of_a_subscription_are_kept(clients: &mut Clients<'_>) {
     });
     clients.publish_with(Publish::new("client", "state", "own", 1).retained());
     clients.publish_with(Publish::new("publisher", "state", "new", 1).retained());
-    // Neither what was retained (Retain Handling 2) nor its own (No Local); and the flag is as published.
+    // The client gets neither the earlier retained message (Retain Handling 2) nor its own (No Local). The
+    // RETAIN flag is as published.
     clients.expect("client", ["state new q1 retained"]);
 }
 
@@ -127,20 +128,20 @@ pub(crate) fn a_delayed_will_waits(clients: &mut Clients<'_>) {
         will: Some(Will::new("will", client).delay(delay)),
         ..clients.lasting(client)
     };
-    // Until the delay has passed.
+    // The Will is published after the delay.
     let delayed = connect(clients, "delayed", 1);
     clients.connect(delayed);
     clients.cut("delayed");
     clients.publish("watcher", "mark", "cut", 1);
     clients.expect("watcher", ["mark cut q1", "will delayed q1"]);
-    // For ever, when the session goes on before.
+    // The Will is cancelled if the session is resumed in time.
     let returning = connect(clients, "returning", 3_600);
     clients.connect(returning);
     clients.cut("returning");
     let answer = clients.connect(clients.lasting("returning"));
     assert!(answer.session_present);
     clients.disconnect("returning");
-    // Not beyond the end of the session.
+    // The Will is published early if the session ends.
     let ending = connect(clients, "ending", 3_600);
     clients.connect(Connect { session_expiry: None, ..ending });
     clients.cut("ending");
@@ -176,7 +177,7 @@ fn check_codes_of_publishes(clients: &mut Clients<'_>, qos: u8) {
     clients.expect("client", [line.as_str(), &line]);
 }
 
-/// What SUBACK, UNSUBACK and CONNACK say.
+/// Reason codes of SUBACK, UNSUBACK and CONNACK.
 pub(crate) fn codes_of_other_answers_are_seen(clients: &mut Clients<'_>) {
     assert_eq!(clients.version, Version::V5);
     clients.start(["client"]);

@@ -1,5 +1,5 @@
-//! gmqtt, a Python client with a protocol implementation of its own. It tells no codes of publishes and always makes
-//! its own identifier.
+//! gmqtt, a Python client with its own protocol implementation. The library exposes no reason codes for
+//! publishes and generates a Client Identifier itself if none is given.
 
 use crate::support::driver::Driver;
 

@@ -1,4 +1,4 @@
-//! A home as Home Assistant and its devices make it: Home Assistant speaks MQTT 5, the bridges and lamps beside it 3.1.1.
+//! A typical Home Assistant setup: Home Assistant uses MQTT 5, bridges and lamps use MQTT 3.1.1.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use crate::job::{Connect, Publish, Subscribe, Will};
 use crate::support::driver::Driver;
 use crate::support::mqtt::Version::{V5, V311};
 
-/// Entities that a bridge announces; a house with many lamps has as many.
+/// Number of entities that the bridge announces; realistic for a house with many lamps.
 const ENTITIES: usize = 2_000;
 
 #[test]
-fn home_assistant_finds_its_devices_and_hears_when_they_go() {
+fn home_assistant_receives_retained_discovery_and_wills() {
     let mut alone = Standalone::start();
     let node = alone.node.mqtt();
     let (mut paho, mut mqttjs, mut small) = (Driver::paho(), Driver::mqttjs(), Driver::paho());
@@ -20,7 +20,7 @@ fn home_assistant_finds_its_devices_and_hears_when_they_go() {
     let mut bridge = Clients::new(&mut mqttjs, V311, node);
     let mut lamp = Clients::new(&mut small, V311, node);
 
-    // As zigbee2mqtt: its state and what it has found are retained.
+    // Like zigbee2mqtt: the bridge state and discovery messages are retained.
     let gone = Will { retain: true, ..Will::new("zigbee2mqtt/bridge/state", "offline") };
     bridge.connect(Connect { will: Some(gone), ..bridge.clean("zigbee2mqtt") });
     bridge.subscribe("zigbee2mqtt", "homeassistant/status", 0);
@@ -34,14 +34,14 @@ fn home_assistant_finds_its_devices_and_hears_when_they_go() {
         let config = format!(r#"{{"command_topic":"zigbee2mqtt/lamp{number}/set","name":"lamp {number}"}}"#);
         retain(&mut bridge, "zigbee2mqtt", &topic, &config);
     }
-    // As Tasmota and ESPHome: with a Will of its own at a retained topic.
+    // Like Tasmota and ESPHome: the device has its own retained Will.
     let gone = Will { retain: true, ..Will::new("tele/hall/LWT", "Offline") };
     lamp.connect(Connect { will: Some(gone), ..lamp.clean("hall") });
     lamp.subscribe("hall", "homeassistant/status", 0);
     lamp.subscribe("hall", "cmnd/hall/#", 0);
     retain(&mut lamp, "hall", "tele/hall/LWT", "Online");
 
-    // Home Assistant comes last, or again after an update, and finds everything.
+    // Home Assistant connects last, as after an update, and discovers all entities.
     let gone = Will { qos: 0, ..Will::new("homeassistant/status", "offline") };
     home.connect(Connect { will: Some(gone), ..home.clean("home") });
     home.subscribe("home", "homeassistant/+/+/+/config", 0);
@@ -58,12 +58,12 @@ fn home_assistant_finds_its_devices_and_hears_when_they_go() {
     }
     home.expect("home", ["zigbee2mqtt/bridge/state online q0 retained", "tele/hall/LWT Online q0 retained"]);
 
-    // Its birth message has devices say again how they are.
+    // Home Assistant's birth message prompts devices to publish their state again.
     home.publish("home", "homeassistant/status", "online", 0);
     bridge.expect("zigbee2mqtt", ["homeassistant/status online q0"]);
     lamp.expect("hall", ["homeassistant/status online q0"]);
 
-    // A lamp is switched, and says so.
+    // A lamp is switched and reports its new state.
     home.subscribe("home", "stat/hall/POWER", 0);
     home.publish("home", "cmnd/hall/POWER", "ON", 0);
     lamp.expect("hall", ["cmnd/hall/POWER ON q0"]);
@@ -72,7 +72,7 @@ fn home_assistant_finds_its_devices_and_hears_when_they_go() {
     bridge.expect("zigbee2mqtt", ["zigbee2mqtt/lamp7/set OFF q0"]);
     home.expect("home", ["stat/hall/POWER ON q0"]);
 
-    // Whoever goes without a word is told of.
+    // Wills announce clients that drop without a DISCONNECT.
     lamp.cut("hall");
     home.expect("home", ["tele/hall/LWT Offline q0"]);
     home.cut("home");

@@ -1,5 +1,5 @@
-//! What a client is asked to do, and what it answers: for drivers in other languages these are lines of JSON, which
-//! paho_driver.py describes.
+//! Commands for a client library, and their results. Drivers in other languages exchange them as JSON lines,
+//! described in paho_driver.py.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -35,7 +35,7 @@ pub(crate) struct Connect {
     pub(crate) password: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) will: Option<Will>,
-    /// Seconds; version 5 only, like what follows.
+    /// Seconds. This field and the following ones are MQTT 5 only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) session_expiry: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,7 +69,7 @@ pub(crate) struct Subscribe {
     pub(crate) client: String,
     pub(crate) filter: String,
     pub(crate) qos: u8,
-    /// Version 5 only, like what follows.
+    /// This field and the following ones are MQTT 5 only.
     pub(crate) no_local: bool,
     pub(crate) retain_as_published: bool,
     pub(crate) retain_handling: u8,
@@ -108,13 +108,13 @@ impl Publish {
     }
 }
 
-/// What became of a job.
+/// The result of a job.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Answer {
     /// Why the job failed.
     pub(crate) error: Option<String>,
-    /// The reason code of the server's acknowledgement, where the library tells it.
+    /// The reason code of the server's acknowledgement, if the library exposes it.
     pub(crate) code: Option<u8>,
     pub(crate) session_present: bool,
     pub(crate) assigned_client_id: Option<String>,

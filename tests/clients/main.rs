@@ -1,7 +1,7 @@
-//! Real clients against one real node: what their libraries do, see and take.
+//! Interoperability tests of real client libraries against one real node.
 //!
-//! Each module is a family of clients and names the flows that it can do. A flow is written once, for all; what only
-//! one family can do stands in its module. `scripts/setup-tests` installs the clients.
+//! Each module covers a family of clients and lists the flows that the family supports. Flows are shared;
+//! tests specific to one family are in its module. `scripts/setup-tests` installs the clients.
 #![expect(clippy::disallowed_methods, reason = "process tests run in real time against real processes")]
 
 use std::io::Write as _;
@@ -50,10 +50,10 @@ use support::node::{Node, PROGRAM, Spec};
 const USER: &str = "fin";
 const PASSWORD: &str = "feather";
 
-/// The longest keep alive that the node takes, in seconds.
+/// The maximum Keep Alive that the node accepts, in seconds.
 const KEEP_ALIVE_MAX: u16 = 1_200;
 
-/// A node of its own, with [`USER`]; its files live as long as this.
+/// A standalone node that knows [`USER`]. Its files are deleted on drop.
 struct Standalone {
     node: Node,
     _directory: tempfile::TempDir,

@@ -1,5 +1,5 @@
-//! paho-mqtt, the most used Python client. It tells no codes of PUBREC, and leaves topic aliases of the
-//! server to its user.
+//! paho-mqtt, the most used Python client. The library exposes no PUBREC reason codes and does not resolve
+//! the server's Topic Aliases.
 
 use crate::support::driver::Driver;
 

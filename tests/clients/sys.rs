@@ -1,4 +1,4 @@
-//! `$SYS` as monitoring sees it, and what it is closed to.
+//! `$SYS` topics: the values that monitoring tools read, and access restrictions.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::mosquitto::program::Program;
 use crate::support::mqtt::Version::{V5, V311};
 
 #[test]
-fn the_common_names_have_sane_values() {
+fn common_sys_topics_have_plausible_values() {
     let alone = Standalone::start();
     let node = alone.node.mqtt();
     let _other = Program::subscriber(node, V5, &["-t", "a", "-t", "b", "-c", "-i", "other"]);
@@ -57,7 +57,7 @@ fn the_common_names_have_sane_values() {
 
 /// [MQTT5-4.7.2-1] [MQTT311-4.7.2-1]
 #[test]
-fn wildcards_at_the_first_level_do_not_match_it() {
+fn leading_wildcard_does_not_match_sys_topics() {
     let alone = Standalone::start();
     let node = alone.node.mqtt();
     for version in [V311, V5] {
@@ -73,9 +73,9 @@ fn wildcards_at_the_first_level_do_not_match_it() {
     }
 }
 
-/// Refused with 0x87 where that can be said, and delivered nowhere.
+/// The message is not delivered. Acknowledgements that have a reason code carry 0x87.
 #[test]
-fn clients_cannot_publish_there() {
+fn clients_cannot_publish_to_sys_topics() {
     let alone = Standalone::start();
     let node = alone.node.mqtt();
     let mut monitor = Program::subscriber(node, V5, &["-t", "$SYS/mine/#", "-t", "end", "-q", "2"]);

@@ -1,4 +1,4 @@
-//! Topic aliases that the node makes towards clients that take some.
+//! Topic Aliases that the node assigns for clients that accept them.
 
 use crate::node::TestNode;
 use crate::packets::{Connect, Publish, V5};
@@ -10,10 +10,11 @@ fn taking(count: u16) -> Connect {
     Connect::lasting(V5, "client").property(two(TOPIC_ALIAS_MAXIMUM, count))
 }
 
-/// [MQTT5-3.1.2-26] [MQTT5-3.1.2-27] [MQTT5-3.3.2-8] [MQTT5-3.3.2-11]: a topic with its alias at first, the alias alone
-/// from then on, none beyond the client's maximum and none for a client without one.
+/// [MQTT5-3.1.2-26] [MQTT5-3.1.2-27] [MQTT5-3.3.2-8] [MQTT5-3.3.2-11]: the first PUBLISH has topic and alias,
+/// later ones only the alias. The node stays within the client's Topic Alias Maximum, and assigns no alias if
+/// the client sent none.
 #[test]
-fn a_long_topic_goes_over_the_wire_once() {
+fn topic_alias_replaces_a_long_topic_after_first_use() {
     let node = TestNode::start();
     let mut plain = node.client(V5, "plain");
     plain.subscribe("#", 0);
@@ -43,9 +44,9 @@ fn a_long_topic_goes_over_the_wire_once() {
     }
 }
 
-/// [MQTT5-3.3.2-7]: a new connection begins without aliases, also for what is sent again.
+/// [MQTT5-3.3.2-7]: a new connection starts without aliases, also for retransmissions.
 #[test]
-fn aliases_end_with_their_connection() {
+fn topic_aliases_end_with_their_connection() {
     let node = TestNode::start();
     let mut client = node.connect(&taking(5).property(two(RECEIVE_MAXIMUM, 2)));
     client.subscribe_with("#", 2, &varint(SUBSCRIPTION_ID, 9));
@@ -68,10 +69,10 @@ fn aliases_end_with_their_connection() {
     }
 }
 
-/// [MQTT5-3.1.2-24]: an alias that would make its first packet too large is not made, and a packet is not larger for
-/// it; retained messages have aliases as well.
+/// [MQTT5-3.1.2-24]: no alias is assigned if that would make the packet exceed the Maximum Packet Size.
+/// Retained messages get aliases too.
 #[test]
-fn an_alias_makes_no_packet_too_large() {
+fn topic_alias_respects_maximum_packet_size() {
     let node = TestNode::start();
     let topic = "a/long/topic";
     // 2 bytes of header, 14 of topic, 1 of properties.
@@ -86,7 +87,7 @@ fn an_alias_makes_no_packet_too_large() {
     assert_eq!(client.last_len, 100);
     client.subscribe(topic, 0);
     client.expect(&[&format!("PUBLISH {topic} \"kept\" q0 retain alias=1")]);
-    // Without its topic it has room for more.
+    // Without the topic, the packet has room for a longer payload.
     let longer = "x".repeat(100 - 17 + 12 - 3);
     publisher.say(topic, &longer, 0);
     client.expect(&[&format!("PUBLISH  \"{longer}\" q0 alias=1")]);
@@ -97,7 +98,7 @@ fn an_alias_makes_no_packet_too_large() {
 
 /// The node's own limit lowers the client's.
 #[test]
-fn the_node_may_make_fewer_aliases() {
+fn topic_alias_count_is_capped_by_the_node() {
     let node = TestNode::with(|config| config.session.topic_aliases_made_max = 1);
     let mut client = node.connect(&taking(u16::MAX));
     client.subscribe("#", 0);

@@ -1,5 +1,5 @@
-//! What a node does not offer: it says so in the CONNACK, and refuses it by its code. Retained messages are in
-//! `retained`.
+//! Disabled features: the node announces them in CONNACK and refuses their use with the matching reason code.
+//! Retain Available is tested in `retained`.
 
 use flockmq::session::Settings;
 
@@ -41,7 +41,7 @@ fn a_lower_maximum_qos_is_announced_and_kept() {
                 let answer = peer.receive();
                 assert!(answer.starts_with(expected), "{version:?} Will at {qos}: {answer}");
             }
-            // Every QoS may be asked for; the highest there is is granted.
+            // A client may request any QoS; the granted QoS is capped at the maximum.
             let mut peer = node.client(version, "client");
             peer.send(&packets::subscribe(version, 1, &[], &[("a", 0), ("b", 1), ("c", 2)]));
             peer.expect(&[&format!("SUBACK #1 [00 {max:02X} {max:02X}]", max = max.min(1))]);
@@ -99,7 +99,7 @@ fn without_shared_subscriptions_they_are_refused() {
     assert!(!connack(&TestNode::start()).contains("shared-available"));
 }
 
-/// [MQTT5-3.1.2-21] [MQTT5-3.2.2-21]: a keep alive outside of the node's range is replaced by its nearest end.
+/// [MQTT5-3.1.2-21] [MQTT5-3.2.2-21]: a Keep Alive outside the node's range is clamped to the range.
 #[test]
 fn the_keep_alive_has_a_range() {
     let node = node(|settings| {

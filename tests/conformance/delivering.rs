@@ -1,4 +1,4 @@
-//! Messages to a client: QoS, DUP, identifiers, windows, what is sent again.
+//! Delivery to a client: QoS, DUP, Packet Identifiers, in-flight windows and retransmission.
 
 use crate::node::TestNode;
 use crate::packets::{Connect, PUBACK, PUBREC, Publish, V5, V31, V311, acknowledgement_with};
@@ -25,9 +25,9 @@ fn a_delivery_has_the_lower_qos_and_no_dup() {
     }
 }
 
-/// [MQTT5-3.3.1-3] [MQTT311-3.3.1-3]: DUP of the publisher is its own affair.
+/// [MQTT5-3.3.1-3] [MQTT311-3.3.1-3]: the publisher's DUP flag is not propagated to subscribers.
 #[test]
-fn dup_is_not_handed_on() {
+fn dup_flag_is_not_propagated() {
     let node = TestNode::start();
     for version in [V311, V5] {
         let mut client = node.client(version, "client");
@@ -39,12 +39,12 @@ fn dup_is_not_handed_on() {
     }
 }
 
-/// [MQTT5-3.3.1-1] [MQTT5-4.3.2-3] [MQTT5-4.3.3-3] [MQTT5-4.3.3-4] [MQTT5-4.3.3-5] [MQTT5-4.3.3-6] [MQTT5-4.4.0-1]
-/// [MQTT5-2.2.1-5] [MQTT311-3.3.1-1] [MQTT311-2.3.1-4] [MQTT311-4.3.2-1] [MQTT311-4.3.3-1] [MQTT311-4.4.0-1]
-/// [MQTT311-4.6.0-1] [MQTT311-4.6.0-4]: what was not acknowledged comes again on the next connection, in order, and
-/// never on this one.
+/// [MQTT5-3.3.1-1] [MQTT5-4.3.2-3] [MQTT5-4.3.3-3] [MQTT5-4.3.3-4] [MQTT5-4.3.3-5] [MQTT5-4.3.3-6]
+/// [MQTT5-4.4.0-1] [MQTT5-2.2.1-5] [MQTT311-3.3.1-1] [MQTT311-2.3.1-4] [MQTT311-4.3.2-1] [MQTT311-4.3.3-1]
+/// [MQTT311-4.4.0-1] [MQTT311-4.6.0-1] [MQTT311-4.6.0-4]: unacknowledged packets are retransmitted in order
+/// on the next connection, never on the same one.
 #[test]
-fn a_resumed_session_gets_what_it_had_not_acknowledged() {
+fn resumed_session_retransmits_unacknowledged_packets() {
     let node = TestNode::start();
     for version in [V31, V311, V5] {
         let connect = Connect::lasting(version, &format!("{version:?}"));
@@ -94,7 +94,7 @@ fn a_resumed_session_gets_what_it_had_not_acknowledged() {
 
 /// [MQTT5-4.3.3-7] [MQTT5-4.4.0-1]: a delivery that has begun is completed although the message has expired.
 #[test]
-fn what_was_sent_once_does_not_expire() {
+fn message_expiry_does_not_apply_to_messages_in_flight() {
     let node = TestNode::start();
     let connect = Connect::lasting(V5, "client");
     let mut client = node.connect(&connect);
@@ -117,7 +117,7 @@ fn what_was_sent_once_does_not_expire() {
 
 /// [MQTT5-4.4.0-2] [MQTT5-4.3.3-4]: a code of 0x80 or more ends the flow as well.
 #[test]
-fn a_refused_delivery_is_over() {
+fn puback_or_pubrec_with_an_error_code_ends_the_delivery() {
     let node = TestNode::start();
     let connect = Connect::lasting(V5, "client");
     let mut client = node.connect(&connect);
@@ -134,9 +134,10 @@ fn a_refused_delivery_is_over() {
     client.expect_silence();
 }
 
-/// [MQTT5-2.2.1-5] and section 4.3.3: what is not known is told (5.0) or passed over, and changes nothing.
+/// [MQTT5-2.2.1-5] and section 4.3.3: an acknowledgement with an unknown Packet Identifier is reported
+/// (MQTT 5) or ignored, and changes no state.
 #[test]
-fn acknowledgements_for_nothing_do_no_harm() {
+fn acknowledgement_of_an_unknown_packet_identifier_changes_nothing() {
     let node = TestNode::start();
     for (version, pubrel) in [(V31, "PUBREL #9"), (V311, "PUBREL #9"), (V5, "PUBREL #9 0x92")] {
         let mut client = node.client(version, "client");
@@ -150,7 +151,7 @@ fn acknowledgements_for_nothing_do_no_harm() {
         publisher.say("a", "x", 1);
         publisher.say("a", "y", 2);
         client.expect(&["PUBLISH a \"x\" q1 #1", "PUBLISH a \"y\" q2 #2"]);
-        // The wrong kinds.
+        // Acknowledgements of the wrong type.
         client.pubcomp(1);
         client.puback(2);
         client.pubcomp(2);
@@ -165,10 +166,10 @@ fn acknowledgements_for_nothing_do_no_harm() {
     }
 }
 
-/// [MQTT5-3.3.4-9] [MQTT5-3.3.4-10] [MQTT5-4.9.0-1] [MQTT5-4.9.0-2] [MQTT5-4.9.0-3]: no more than the client's Receive
-/// Maximum, QoS 0 and everything else in spite of it.
+/// [MQTT5-3.3.4-9] [MQTT5-3.3.4-10] [MQTT5-4.9.0-1] [MQTT5-4.9.0-2] [MQTT5-4.9.0-3]: messages in flight never
+/// exceed the client's Receive Maximum. QoS 0 messages and other packets are still sent.
 #[test]
-fn the_window_of_the_client_is_kept() {
+fn receive_maximum_of_the_client_is_respected() {
     let node = TestNode::start();
     let mut client = node.connect(&Connect::new(V5, "client").property(two(RECEIVE_MAXIMUM, 2)));
     client.subscribe("a", 2);
@@ -184,9 +185,10 @@ fn the_window_of_the_client_is_kept() {
     client.expect(&["PUBLISH b \"still heard\" q0"]);
 }
 
-/// [MQTT5-4.9.0-2]: PUBREC of a QoS 2 delivery keeps its place; PUBACK, PUBCOMP and a refusal give it back.
+/// [MQTT5-4.9.0-2]: a successful PUBREC keeps the in-flight slot; PUBACK, PUBCOMP and a PUBREC with an error
+/// code free it.
 #[test]
-fn places_in_the_window_are_given_back() {
+fn receive_maximum_slot_is_freed_when_the_flow_completes() {
     let node = TestNode::start();
     let mut client = node.connect(&Connect::new(V5, "client").property(two(RECEIVE_MAXIMUM, 1)));
     client.subscribe("a", 2);
@@ -237,7 +239,7 @@ fn messages_keep_their_order() {
 
 /// [MQTT5-2.2.1-4] [MQTT5-4.3.2-1] [MQTT5-4.3.3-1] [MQTT311-2.3.1-4]: no identifier is used twice at a time, none is 0.
 #[test]
-fn identifiers_in_flight_are_all_different() {
+fn packet_identifiers_in_flight_are_unique() {
     let node = TestNode::with(|config| config.session.inflight_max = 500);
     let mut client = node.client(V5, "client");
     client.subscribe("a", 2);

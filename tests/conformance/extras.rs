@@ -1,4 +1,5 @@
-//! What no standard knows and users of other brokers rely on: `$delayed/{seconds}/{topic}`, `$exclusive/{filter}`.
+//! Non-standard features that users of other brokers rely on: `$delayed/{seconds}/{topic}` and
+//! `$exclusive/{filter}`.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ const ALL: [Version; 3] = [V31, V311, V5];
 const NO_LOCAL: u8 = 0x04;
 const RETAIN_AS_PUBLISHED: u8 = 0x08;
 
-/// Time passes in steps that are shorter than the node's ticks, which are this far apart.
+/// Interval between the node's ticks. Tests advance the clock in shorter steps.
 const TICK: Duration = Duration::from_millis(200);
 
 fn watched(node: &TestNode) -> Peer {
@@ -21,7 +22,8 @@ fn watched(node: &TestNode) -> Peer {
     watcher
 }
 
-/// Publishes with an identifier of 7; the code of the acknowledgement, 0 where the version has none.
+/// Publishes with Packet Identifier 7. Returns the acknowledgement's reason code, or 0 if the version has
+/// none.
 #[track_caller]
 fn code(peer: &mut Peer, version: Version, publish: Publish) -> u8 {
     let name = if publish.qos == 1 { "PUBACK" } else { "PUBREC" };
@@ -31,7 +33,7 @@ fn code(peer: &mut Peer, version: Version, publish: Publish) -> u8 {
     code.trim().strip_prefix("0x").map_or(0, |code| u8::from_str_radix(code, 16).expect("a code"))
 }
 
-/// Subscribes to one filter; the code of the SUBACK.
+/// Subscribes to one filter and returns the SUBACK's reason code.
 #[track_caller]
 fn granted(peer: &mut Peer, version: Version, filter: &str, options: u8) -> String {
     peer.send(&packets::subscribe(version, 9, &[], &[(filter, options)]));
@@ -73,7 +75,7 @@ fn packet_id(line: &str) -> u16 {
     id.and_then(|id| id.parse().ok()).unwrap_or_else(|| panic!("{line} has an identifier"))
 }
 
-/// The acknowledgement says that the message is kept, not who subscribes. A QoS 2 message is kept once.
+/// The acknowledgement confirms storage, regardless of subscribers. A QoS 2 message is stored only once.
 #[test]
 fn a_delayed_message_is_acknowledged_when_it_is_kept() {
     let node = TestNode::start();
@@ -90,7 +92,7 @@ fn a_delayed_message_is_acknowledged_when_it_is_kept() {
 }
 
 #[test]
-fn a_delayed_message_keeps_what_the_publisher_said() {
+fn delayed_message_keeps_its_flags_and_properties() {
     let node = TestNode::start();
     let mut other = node.client(V5, "other");
     other.subscribe_with("a", 2 | NO_LOCAL | RETAIN_AS_PUBLISHED, &varint(SUBSCRIPTION_ID, 3));
@@ -137,7 +139,7 @@ fn delayed_messages_of_one_moment_keep_their_order() {
     watcher.expect_silence();
 }
 
-/// 0x90 for what is no delay; 0x87 for what a client may not publish to, now or later.
+/// An invalid `$delayed` topic gets 0x90; a reserved topic that clients may not publish to gets 0x87.
 #[test]
 fn a_wrong_delay_is_refused_by_its_code() {
     let node = TestNode::with(|config| config.broker.sys_interval = Duration::ZERO);
@@ -217,7 +219,7 @@ fn a_will_may_be_delayed() {
     }
 }
 
-/// 0x97 for whoever comes second; 0x80 before version 5.
+/// A second subscriber gets 0x97, or 0x80 before MQTT 5.
 #[test]
 fn an_exclusive_filter_has_one_subscriber() {
     let node = TestNode::start();
@@ -244,7 +246,7 @@ fn an_exclusive_filter_has_one_subscriber() {
 }
 
 #[test]
-fn a_session_that_is_away_holds_its_filter_until_it_ends() {
+fn offline_session_holds_its_exclusive_filter_until_expiry() {
     let node = TestNode::start();
     let mut holder = node.connect(&Connect::lasting(V5, "holder"));
     assert_eq!(granted(&mut holder, V5, "$exclusive/a", 1), "[01]");
@@ -275,7 +277,7 @@ fn an_exclusive_subscription_is_otherwise_like_a_plain_one() {
     holder.expect_silence();
     publisher.publish(Publish::new("a", "new").retained());
     holder.expect(&["PUBLISH a \"new\" q0 retain id=5"]);
-    // The plain one beside it: two subscriptions, one copy.
+    // Add a plain subscription to the same filter: two subscriptions, one copy.
     holder.subscribe_with("a", 1 | 0x20, &varint(SUBSCRIPTION_ID, 6));
     publisher.say("a", "both", 0);
     let line = holder.receive();
@@ -288,7 +290,7 @@ fn an_exclusive_subscription_is_otherwise_like_a_plain_one() {
 }
 
 #[test]
-fn what_cannot_be_exclusive_is_refused_as_no_filter() {
+fn unsupported_exclusive_filter_is_refused_as_invalid() {
     let check = |node: &TestNode, filter: &str| {
         for (version, refused) in [(V31, "[80]"), (V311, "[80]"), (V5, "[8F]")] {
             let mut peer = node.client(version, "peer");

@@ -1,4 +1,4 @@
-//! Limits of either side: packet sizes, windows, silence.
+//! Limits of client and server: packet sizes, in-flight windows and Keep Alive.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::property::{
     SUBSCRIPTION_ID, byte, four, two, varint,
 };
 
-/// [MQTT5-3.1.2-24] [MQTT5-3.1.2-25]: nothing larger than the client takes; what is too large is as if delivered, and
-/// others get it.
+/// [MQTT5-3.1.2-24] [MQTT5-3.1.2-25]: a message above the client's Maximum Packet Size is discarded as if
+/// delivered. Other subscribers still receive it.
 #[test]
 fn the_clients_maximum_packet_size_is_kept() {
     let node = TestNode::start();
@@ -38,9 +38,9 @@ fn the_clients_maximum_packet_size_is_kept() {
     }
 }
 
-/// [MQTT5-3.1.2-25]: a message that is dropped so gives its place back and does not come after a reconnect.
+/// [MQTT5-3.1.2-25]: an oversized message frees its in-flight slot and is not sent after a reconnect.
 #[test]
-fn a_message_that_is_too_large_leaves_nothing_behind() {
+fn message_above_maximum_packet_size_leaves_no_session_state() {
     let node = TestNode::start();
     let small =
         Connect::lasting(V5, "client").property(four(PACKET_SIZE_MAX, 50)).property(two(RECEIVE_MAXIMUM, 1));
@@ -57,7 +57,7 @@ fn a_message_that_is_too_large_leaves_nothing_behind() {
     let mut client = node.connect(&Connect::lasting(V5, "client"));
     assert!(client.receive().starts_with("PUBLISH a \"small\" q2 #"));
     client.expect_silence();
-    // What waits meanwhile is measured against the connection that it meets.
+    // A message queued offline is checked against the limit of the next connection.
     client.disconnect();
     publisher.say("a", &large, 1);
     let mut client = node.connect(&small);
@@ -70,7 +70,7 @@ fn a_message_that_is_too_large_leaves_nothing_behind() {
 /// [MQTT5-3.14.2-2] [MQTT5-3.14.2-3] [MQTT5-3.14.2-4] [MQTT5-3.1.2-29]: acknowledgements of the node say no more than
 /// their codes, so they fit into a packet size that leaves room for nothing else.
 #[test]
-fn acknowledgements_stay_small() {
+fn acknowledgements_fit_a_small_maximum_packet_size() {
     let node = TestNode::start();
     for request_problem in [0, 1] {
         let connect = Connect::new(V5, "client")
@@ -92,9 +92,10 @@ fn acknowledgements_stay_small() {
     }
 }
 
-/// [MQTT5-3.1.2-24]: a client that takes less than it asks for is let go: the CONNACK and the SUBACK are never larger.
+/// [MQTT5-3.1.2-24]: the node closes the connection rather than send a CONNACK, SUBACK or UNSUBACK above the
+/// client's Maximum Packet Size.
 #[test]
-fn answers_that_the_client_does_not_take_are_not_sent() {
+fn response_above_maximum_packet_size_closes_the_connection() {
     let node = TestNode::start();
     let taking = |bytes| Connect::new(V5, "client").property(four(PACKET_SIZE_MAX, bytes));
     let mut length = 0;
@@ -129,9 +130,9 @@ fn answers_that_the_client_does_not_take_are_not_sent() {
     peer.expect_refusal(0x95);
 }
 
-/// A full queue drops the message that comes, or the one that has waited longest.
+/// A full queue drops the newest or the oldest message, as configured.
 #[test]
-fn a_full_queue_drops_by_its_rule() {
+fn full_queue_drops_newest_or_oldest_as_configured() {
     for (drops_oldest, left) in [(false, ["1", "2", "3"]), (true, ["4", "5", "6"])] {
         let node = TestNode::with(|config| {
             config.session.queue_len_max = 3;
@@ -153,9 +154,9 @@ fn a_full_queue_drops_by_its_rule() {
     }
 }
 
-/// The bytes in the queue are limited too; what is larger than all of it drops nothing else.
+/// The queue also has a byte limit. A message larger than that limit evicts no other message.
 #[test]
-fn a_full_queue_makes_room_for_no_message_that_never_fits() {
+fn message_above_the_queue_byte_limit_evicts_nothing() {
     let node = TestNode::with(|config| {
         config.session.queue_bytes_max = 2_000;
         config.session.queue_drops_oldest = true;
@@ -190,7 +191,7 @@ fn the_nodes_own_limits_are_announced() {
         peer.send(&Publish::new("a", "x").qos(2, id).bytes(V5));
         peer.expect(&[&format!("PUBREC #{id} 0x10")]);
     }
-    // QoS 0 needs no place, and a PUBREL gives one back.
+    // QoS 0 needs no in-flight slot, and PUBREL frees one.
     peer.say("a", "x", 0);
     peer.pubrel(1);
     peer.expect(&["PUBCOMP #1"]);
@@ -203,7 +204,8 @@ fn the_nodes_own_limits_are_announced() {
     let mut peer = node.client(V5, "client");
     peer.send(&Publish::new("a", "x").property(two(crate::property::TOPIC_ALIAS, 1)).bytes(V5));
     peer.expect_refusal(0x94);
-    // 200 bytes pass, one more does not; older versions are not told, but held to it as well.
+    // 200 bytes are accepted, 201 are not. The limit also applies to older versions, which cannot be told
+    // about it.
     for version in [V311, V5] {
         let room = 200 - 3 - 3 - usize::from(version == V5);
         let mut peer = node.client(version, "client");
@@ -213,8 +215,8 @@ fn the_nodes_own_limits_are_announced() {
     }
 }
 
-/// What client libraries take as a Maximum Packet Size ends with the largest Remaining Length. Above that the protocol's own
-/// limit is the only one.
+/// Client libraries reject a Maximum Packet Size above the largest Remaining Length. The node omits such a
+/// value, so only the protocol's own limit applies.
 #[test]
 fn a_maximum_packet_size_beyond_the_protocols_own_is_not_announced() {
     for (bytes, announced) in [(268_435_455, true), (268_435_456, false), (268_435_460, false)] {
@@ -229,7 +231,7 @@ fn a_maximum_packet_size_beyond_the_protocols_own_is_not_announced() {
 /// [MQTT5-3.1.2-22] [MQTT5-3.2.2-22] [MQTT311-3.1.2-24]: one and a half Keep Alives of silence end the connection;
 /// any packet counts.
 #[test]
-fn silence_ends_the_connection() {
+fn keep_alive_timeout_closes_the_connection() {
     let node = TestNode::start();
     for version in [V31, V311, V5] {
         let mut peer = node.connect(&Connect::new(version, "client").keep_alive(10));
@@ -243,7 +245,7 @@ fn silence_ends_the_connection() {
         peer.expect_silence();
         node.advance_secs(17);
         peer.expect_refusal(0x8D);
-        // What the node sends does not count.
+        // Packets from the node do not reset the timer.
         let mut peer = node.connect(&Connect::new(version, "client").keep_alive(10));
         peer.subscribe("a", 0);
         let mut publisher = node.client(V5, "publisher");
@@ -256,9 +258,9 @@ fn silence_ends_the_connection() {
     }
 }
 
-/// [MQTT5-3.1.2-22]: Keep Alive 0 turns it off.
+/// [MQTT5-3.1.2-22]: Keep Alive 0 disables the timeout.
 #[test]
-fn without_keep_alive_silence_is_no_matter() {
+fn keep_alive_zero_disables_the_timeout() {
     let node = TestNode::start();
     for version in [V31, V311, V5] {
         let mut peer = node.client(version, "client");
@@ -267,7 +269,7 @@ fn without_keep_alive_silence_is_no_matter() {
     }
 }
 
-/// [MQTT5-3.1.2-21] [MQTT5-3.2.2-21]: the node's own Keep Alive is told, and then it counts.
+/// [MQTT5-3.1.2-21] [MQTT5-3.2.2-21]: the Server Keep Alive is announced and then enforced.
 #[test]
 fn the_servers_keep_alive_overrides_the_clients() {
     let node = TestNode::with(|config| config.session.keep_alive_max = 20);
@@ -280,7 +282,7 @@ fn the_servers_keep_alive_overrides_the_clients() {
         node.advance_secs(silence + 2);
         peer.expect_refusal(0x8D);
     }
-    // 3.1.1 has no way to tell, so the client's own counts.
+    // MQTT 3.1.1 has no Server Keep Alive, so the client's value applies.
     let mut old = node.connect(&Connect::new(V311, "old").keep_alive(100));
     node.advance_secs(140);
     old.expect_silence();
@@ -298,9 +300,9 @@ fn a_connection_without_connect_is_closed() {
     slow.expect_closed();
 }
 
-/// [MQTT5-3.1.3-8] and section 3.1.2.11.2: the limits on identifiers and sessions are told.
+/// [MQTT5-3.1.3-8] and section 3.1.2.11.2: a capped Session Expiry Interval is announced in CONNACK.
 #[test]
-fn the_limit_on_sessions_is_told() {
+fn session_expiry_cap_is_announced_in_connack() {
     let node = TestNode::with(|config| config.session.session_expiry_max = Some(Duration::from_secs(60)));
     for (asked, told) in [(30, None), (60, None), (61, Some(60)), (u32::MAX, Some(60))] {
         let mut peer = node.connecting(&Connect::new(V5, "client").property(four(SESSION_EXPIRY, asked)));
@@ -311,9 +313,9 @@ fn the_limit_on_sessions_is_told() {
     }
 }
 
-/// Section 3.9.3: a client with too many subscriptions hears 0x97, or 0x80, for the one too many.
+/// Section 3.9.3: each subscription above the limit gets 0x97, or 0x80 before MQTT 5.
 #[test]
-fn the_limit_on_subscriptions_is_told_filter_by_filter() {
+fn subscription_limit_is_reported_per_filter() {
     let node = TestNode::with(|config| config.session.subscriptions_max = 2);
     for (version, code) in [(V31, "80"), (V311, "80"), (V5, "97")] {
         let mut peer = node.client(version, "client");
@@ -326,7 +328,7 @@ fn the_limit_on_subscriptions_is_told_filter_by_filter() {
 
 /// Sections 3.3.4, 3.1.3.3 and 3.9.3: a Topic Name or Topic Filter that is too long or too deep is not valid here.
 #[test]
-fn topics_have_a_length_and_a_depth() {
+fn topic_length_and_level_limits_are_enforced() {
     let limits: [fn(&mut Settings); 2] =
         [|settings| settings.topic_len_max = 7, |settings| settings.topic_levels_max = 4];
     for limit in limits {
@@ -351,7 +353,7 @@ fn topics_have_a_length_and_a_depth() {
             node.connecting(&will(too_long)).expect(&[refused]);
         }
     }
-    // The name of a share counts: it is kept as well.
+    // The Share Name counts towards the length, because it is stored too.
     let node = TestNode::with(|config| config.session.topic_len_max = 11);
     let mut peer = node.client(V5, "client");
     peer.subscribe("$share/ab/c", 0);
@@ -359,9 +361,10 @@ fn topics_have_a_length_and_a_depth() {
     peer.expect(&["SUBACK #1 [8F]"]);
 }
 
-/// [MQTT5-3.1.2-28] and section 3.2.2.3.15: told to clients that ask, and left out where it does not fit.
+/// [MQTT5-3.1.2-28] and section 3.2.2.3.15: Response Information is sent only on request, and omitted if it
+/// would exceed the Maximum Packet Size.
 #[test]
-fn response_information_is_told_to_those_who_ask() {
+fn response_information_is_sent_on_request() {
     let ask = |value| Connect::new(V5, "me").property(byte(REQUEST_RESPONSE, value));
     let silent = TestNode::start();
     assert!(!silent.connecting(&ask(1)).receive().contains("response-information"));
@@ -374,10 +377,10 @@ fn response_information_is_told_to_those_who_ask() {
     assert!(connack.starts_with("CONNACK 0x00") && !connack.contains("response-information"), "{connack}");
 }
 
-/// [MQTT5-4.3.3-9] and section 3.3.2.3.2: where payloads are looked at, one that is not what it says is refused: by its
-/// acknowledgement, by DISCONNECT where there is none, by CONNACK for a Will.
+/// [MQTT5-4.3.3-9] and section 3.3.2.3.2: with the check enabled, a payload that contradicts its Payload
+/// Format Indicator is refused: in the acknowledgement, by DISCONNECT at QoS 0, or in CONNACK for a Will.
 #[test]
-fn a_payload_that_is_not_utf_8_is_refused_where_that_is_looked_at() {
+fn payload_format_check_refuses_invalid_utf_8() {
     let broken = |qos, format| {
         let mut publish = Publish::new("a", "").qos(qos, 5).property(byte(PAYLOAD_FORMAT, format));
         publish.payload = vec![b'a', 0xFF];
@@ -427,9 +430,9 @@ fn the_largest_subscription_identifier_is_taken() {
     }
 }
 
-/// A code of the client's acknowledgement is no reason to close.
+/// No valid reason code in a client's PUBACK closes the connection.
 #[test]
-fn every_code_of_an_acknowledgement_is_taken() {
+fn every_valid_puback_reason_code_is_accepted() {
     let node = TestNode::start();
     let mut client = node.client(V5, "client");
     client.subscribe("a", 1);

@@ -12,7 +12,7 @@ use crate::property::{SUBSCRIPTION_ID, TOPIC_ALIAS, two, varint};
 
 /// The listener with the default limits.
 const WIDE: usize = 0;
-/// The one that a test changes.
+/// The listener whose limits the test changes.
 const NARROW: usize = 1;
 
 fn node(limit: impl FnOnce(&mut Settings)) -> TestNode {
@@ -27,7 +27,7 @@ fn node_behind(change: impl FnOnce(&mut Listener)) -> TestNode {
     })
 }
 
-/// A client that is accepted there, and whether it found its session.
+/// Connects through `listener` and expects success. Returns the client and the Session Present flag.
 #[track_caller]
 fn connect(node: &TestNode, listener: usize, connect: &Connect) -> (Peer, bool) {
     let mut peer = node.connecting_through(listener, connect);
@@ -48,8 +48,8 @@ fn resume(node: &TestNode, listener: usize) -> Peer {
     peer
 }
 
-/// [MQTT5-3.2.2-9] [MQTT5-3.2.2-15] and section 3.2.2.3: what a client hears and what it is held to are those of its
-/// listener.
+/// [MQTT5-3.2.2-9] [MQTT5-3.2.2-15] and section 3.2.2.3: the announced and enforced limits are those of the
+/// client's listener.
 #[test]
 fn each_listener_announces_and_keeps_its_own_limits() {
     let node = node(|limits| {
@@ -113,9 +113,9 @@ fn each_listener_announces_and_keeps_its_own_limits() {
     }
 }
 
-/// Section 3.2.2.3.5: a message of a 3.x client is kept where its listener keeps messages.
+/// Section 3.2.2.3.5: a 3.x client's message is retained only if its listener has Retain Available.
 #[test]
-fn what_is_retained_is_the_publishers_listeners_choice() {
+fn retain_available_follows_the_publishers_listener() {
     let node = node(|limits| limits.retain_available = false);
     for version in [V31, V311] {
         for (listener, is_kept) in [(NARROW, false), (WIDE, true)] {
@@ -132,7 +132,8 @@ fn what_is_retained_is_the_publishers_listeners_choice() {
     }
 }
 
-/// What waits and exceeds the new listener's bound goes by its rule; what is sent at once does not count.
+/// Queued messages above the new listener's limit are dropped by its policy. Messages that go in flight
+/// immediately do not count.
 #[test]
 fn a_resumed_session_has_the_queue_of_its_new_listener() {
     for (drops_oldest, left) in [(false, ["2", "3"]), (true, ["5", "6"])] {
@@ -153,7 +154,7 @@ fn a_resumed_session_has_the_queue_of_its_new_listener() {
             peer.puback(id);
         }
         peer.expect_silence();
-        // A client that is away keeps the limits that it had last.
+        // An offline session keeps the limits of its last listener.
         peer.disconnect();
         say(["1", "2", "3", "4", "5", "6"]);
         let mut peer = resume(&node, WIDE);
@@ -165,7 +166,8 @@ fn a_resumed_session_has_the_queue_of_its_new_listener() {
     }
 }
 
-/// [MQTT5-4.4.0-1]: more than the new window holds is sent again as it opens, in its order.
+/// [MQTT5-4.4.0-1]: unacknowledged messages beyond the new in-flight window are retransmitted in order as
+/// slots become free.
 #[test]
 fn a_resumed_session_has_the_window_of_its_new_listener() {
     let node = node(|limits| limits.inflight_max = 2);
@@ -191,8 +193,8 @@ fn a_resumed_session_has_the_window_of_its_new_listener() {
     peer.expect(&["PUBLISH a \"y\" q1 #6"]);
 }
 
-/// [MQTT5-3.3.4-7] and section 4.9: the client's window is the new connection's; what an earlier one has not released
-/// takes nothing of it.
+/// [MQTT5-3.3.4-7] and section 4.9: Receive Maximum applies per connection. Unreleased QoS 2 messages from an
+/// earlier connection do not count against it.
 #[test]
 fn a_resumed_session_has_the_receive_maximum_of_its_new_listener() {
     let node = node(|limits| limits.receive_maximum = 2);
@@ -218,7 +220,7 @@ fn a_resumed_session_has_the_receive_maximum_of_its_new_listener() {
     peer.expect_refusal(0x93);
 }
 
-/// What was granted stays; what is asked for from then on is measured anew.
+/// Existing subscriptions stay; new requests are checked against the new listener's limits.
 #[test]
 fn a_resumed_session_keeps_its_subscriptions() {
     let node = node(|limits| {
@@ -243,7 +245,7 @@ fn a_resumed_session_keeps_its_subscriptions() {
     resume(&node, WIDE).subscribe("c", 1);
 }
 
-/// A listener that is full takes nobody else until somebody leaves; the other one is not concerned.
+/// A full listener refuses connections until a client leaves. The other listener is not affected.
 #[test]
 fn connections_beyond_the_limit_are_closed_at_once() {
     let node = node_behind(|listener| listener.connections_max = 2);
@@ -254,13 +256,13 @@ fn connections_beyond_the_limit_are_closed_at_once() {
     connect(&node, WIDE, &Connect::new(V5, "third"));
     second.expect_silence();
     first.die();
-    // The node learns of the end in its own time.
+    // The node notices the closed connection asynchronously.
     let mut attempts =
         (0..10_000).map(|_| node.connecting_through(NARROW, &Connect::new(V5, "fourth")).receive());
     assert!(attempts.any(|answer| answer.starts_with("CONNACK 0x00")), "there is a place again");
 }
 
-/// Silent connections fill a listener's places for handshakes, and do not keep them.
+/// Silent connections that fill a listener's handshake slots are evicted for new connections.
 #[test]
 fn silent_connections_do_not_keep_clients_out() {
     let cases: [fn(&mut Listener); 2] =
@@ -269,13 +271,13 @@ fn silent_connections_do_not_keep_clients_out() {
         let node = node_behind(limit);
         let silent = || Peer::open(node.addresses[NARROW], V5);
         let mut all = [silent(), silent(), silent()];
-        // Within its first second nobody is put out; the other listener is not concerned.
+        // No connection is evicted during its first second. The other listener is not affected.
         node.connecting_through(NARROW, &Connect::new(V5, "early")).expect_closed();
         connect(&node, WIDE, &Connect::new(V5, "early"));
         node.advance_secs(1);
         let (mut client, _) = connect(&node, NARROW, &Connect::new(V5, "client"));
         all[0].expect_closed();
-        // The others are still awaited, and become clients when they say so.
+        // The other silent connections stay open and can still send CONNECT.
         all[1].send(&Connect::new(V5, "late").bytes());
         assert!(all[1].receive().starts_with("CONNACK 0x00"));
         client.expect_silence();
@@ -284,9 +286,9 @@ fn silent_connections_do_not_keep_clients_out() {
     }
 }
 
-/// Who is in the middle of its CONNECT is awaited like one that is silent.
+/// A connection with an incomplete CONNECT is treated like a silent one.
 #[test]
-fn a_connect_that_trickles_in_keeps_no_place() {
+fn incomplete_connect_is_evicted_from_its_handshake_slot() {
     let node = node_behind(|listener| listener.handshakes_max = 1);
     let mut slow = Peer::open(node.addresses[NARROW], V5);
     let bytes = Connect::new(V5, "slow").bytes();

@@ -1,8 +1,8 @@
-//! The standards from outside: raw bytes to a real socket, raw bytes back.
+//! Black-box conformance tests: raw bytes to a real socket, raw bytes back.
 //!
-//! Each test has a node of its own, in this process so that its clock can be moved by hand (only `slow` has a process,
-//! whose memory it reads), and clients that know nothing of the broker's codec. What a test proves is named by statement; `scripts/spec-coverage` compares
-//! those names with docs/conformance.toml.
+//! Each test runs its own node in-process, so that the test can advance its clock. Only `slow` starts a
+//! process, to read its memory use. The clients do not use the broker's codec. Each test lists the normative
+//! statements that it proves; `scripts/spec-coverage` compares them with docs/conformance.toml.
 #![expect(clippy::disallowed_methods, reason = "tests drive a node from threads of their own, in real time")]
 
 mod aliases;

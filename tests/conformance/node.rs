@@ -15,7 +15,7 @@ use super::peer::Peer;
 /// Time moves in steps shorter than the node's own ticks, so that everything comes due in order.
 const STEP: Duration = Duration::from_millis(100);
 
-/// How often the node's tasks get their turn after each step.
+/// Number of yields to the node's tasks after each clock step.
 const TURNS: usize = 4;
 
 enum Command {
@@ -26,7 +26,7 @@ enum Command {
 /// A node and the thread it runs on; it stops when this is dropped.
 pub(crate) struct TestNode {
     pub(crate) address: SocketAddr,
-    /// Of every listener, in the order of the configuration.
+    /// The addresses of all listeners, in configuration order.
     pub(crate) addresses: Vec<SocketAddr>,
     commands: mpsc::Sender<Command>,
     done: blocking::Receiver<()>,
@@ -39,7 +39,7 @@ impl TestNode {
         Self::with(|_| {})
     }
 
-    /// The same with other settings.
+    /// Like `start`, with `change` applied to the configuration.
     pub(crate) fn with(change: impl FnOnce(&mut Config)) -> Self {
         let overrides = Overrides::default().with_listeners("listen", ["127.0.0.1:0".to_owned()]).with(
             "http",
@@ -56,7 +56,7 @@ impl TestNode {
         Self { address: addresses[0], addresses, commands, done, thread: Some(thread) }
     }
 
-    /// Lets time pass for the node.
+    /// Advances the node's clock.
     pub(crate) fn advance(&self, by: Duration) {
         self.commands.blocking_send(Command::Advance(by)).expect("the node runs");
         self.done.recv().expect("the node runs");
@@ -71,7 +71,7 @@ impl TestNode {
         Peer::open(self.address, version)
     }
 
-    /// The same client as of [`TestNode::connecting`], through another listener.
+    /// Like [`TestNode::connecting`], through the given listener.
     pub(crate) fn connecting_through(&self, listener: usize, connect: &Connect) -> Peer {
         let mut peer = Peer::open(self.addresses[listener], connect.version);
         peer.send(&connect.bytes());

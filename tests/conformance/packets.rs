@@ -1,4 +1,4 @@
-//! Packets as bytes, made without the broker's codec, right or wrong as a test wants them.
+//! Builds valid and invalid packets as bytes, without the broker's codec.
 
 /// MQTT protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,7 +90,7 @@ impl Will {
     }
 }
 
-/// A CONNECT in the making.
+/// Builder for a CONNECT.
 #[derive(Clone, Debug)]
 pub(crate) struct Connect {
     pub(crate) version: Version,
@@ -118,7 +118,7 @@ impl Connect {
         }
     }
 
-    /// A session that goes on for an hour (5.0) or for ever.
+    /// A persistent session, which expires after an hour in MQTT 5 and never in older versions.
     pub(crate) fn lasting(version: Version, client_id: &str) -> Self {
         let connect = Self { clean: false, ..Self::new(version, client_id) };
         if version == V5 {
@@ -153,7 +153,7 @@ impl Connect {
         Self { password: Some(password.to_vec()), ..self }
     }
 
-    /// The connect flags that belong to the parts.
+    /// The Connect Flags that match the fields.
     pub(crate) fn flags(&self) -> u8 {
         let will = self.will.as_ref().map_or(0, |will| 0x04 | will.qos << 3 | u8::from(will.retain) << 5);
         will | u8::from(self.clean) << 1
@@ -165,7 +165,7 @@ impl Connect {
         self.bytes_with_flags(self.flags())
     }
 
-    /// The packet with other flags than its parts call for.
+    /// Encodes the packet with the given Connect Flags, even if they contradict the fields.
     pub(crate) fn bytes_with_flags(&self, flags: u8) -> Vec<u8> {
         let (name, level) = match self.version {
             V31 => ("MQIsdp", 3),
@@ -197,7 +197,7 @@ impl Connect {
     }
 }
 
-/// A PUBLISH in the making.
+/// Builder for a PUBLISH.
 #[derive(Clone, Debug)]
 pub(crate) struct Publish {
     pub(crate) topic: String,
@@ -255,7 +255,7 @@ pub(crate) fn acknowledgement(first_byte: u8, packet_id: u16) -> Vec<u8> {
     packet(first_byte, &packet_id.to_be_bytes())
 }
 
-/// The same with a reason code: version 5.
+/// Like `acknowledgement`, with an MQTT 5 reason code.
 pub(crate) fn acknowledgement_with(first_byte: u8, packet_id: u16, reason: u8) -> Vec<u8> {
     packet(first_byte, &[&packet_id.to_be_bytes()[..], &[reason]].concat())
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::packets::{self, Publish, V5, Version};
 use super::text;
 
-/// How long the broker may take to answer. Far above what is normal: machines are slow and shared.
+/// Timeout for a response from the broker. Generous, because test machines are slow and shared.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What [`Peer::receive`] returns once the broker has closed.
+/// The line that [`Peer::receive`] returns after the broker has closed the connection.
 pub(crate) const CLOSED: &str = "closed";
 
 /// One connection to the broker.
@@ -19,7 +19,7 @@ pub(crate) struct Peer {
     received: Vec<u8>,
     version: Version,
     packet_id: u16,
-    /// Bytes of the packet that was received last.
+    /// Size in bytes of the last received packet.
     pub(crate) last_len: usize,
 }
 
@@ -31,7 +31,7 @@ impl Peer {
         Self { stream, received: Vec::new(), version, packet_id: 1_000, last_len: 0 }
     }
 
-    /// Sends bytes as they are. That the broker has closed shows at the next [`Peer::receive`].
+    /// Sends raw bytes. A closed connection is reported by the next [`Peer::receive`].
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         _ = self.stream.write_all(bytes);
     }
@@ -66,7 +66,8 @@ impl Peer {
         }
     }
 
-    /// Everything up to the end of the connection, or up to `limit`: then the last line says so.
+    /// Reads all lines until the connection closes. If a read takes longer than `limit`, the last line is
+    /// "still open".
     pub(crate) fn until_closed(&mut self, limit: Duration) -> Vec<String> {
         self.stream.set_read_timeout(Some(limit)).expect("the time is not zero");
         let mut lines = Vec::new();
@@ -80,7 +81,7 @@ impl Peer {
         }
     }
 
-    /// The next packets are these.
+    /// Asserts that the next packets match `lines`.
     #[track_caller]
     pub(crate) fn expect(&mut self, lines: &[&str]) {
         for line in lines {
@@ -88,20 +89,20 @@ impl Peer {
         }
     }
 
-    /// Nothing waits: everything that the broker did before is answered, and nothing more came.
+    /// Asserts that no packet is pending, using a PINGREQ round trip.
     #[track_caller]
     pub(crate) fn expect_silence(&mut self) {
         self.send(&packets::PINGREQ);
         self.expect(&["PINGRESP"]);
     }
 
-    /// The broker closes without a word.
+    /// Asserts that the broker closes the connection without sending another packet.
     #[track_caller]
     pub(crate) fn expect_closed(&mut self) {
         self.expect(&[CLOSED]);
     }
 
-    /// The broker closes with this code, told where the version can tell it.
+    /// Asserts that the broker closes the connection, in MQTT 5 after a DISCONNECT with `reason`.
     #[track_caller]
     pub(crate) fn expect_refusal(&mut self, reason: u8) {
         if self.version == V5 {
@@ -158,7 +159,7 @@ impl Peer {
     fn expect_acknowledged(&mut self, name: &str, id: u16) {
         let line = self.receive();
         let plain = format!("{name} #{id}");
-        // That nobody was there to take it is no failure.
+        // 0x10 (No matching subscribers) is not a failure.
         assert!(line == plain || line == format!("{plain} 0x10"), "{line} instead of {plain}");
     }
 
@@ -178,7 +179,7 @@ impl Peer {
         self.send(&packets::acknowledgement(packets::PUBCOMP, id));
     }
 
-    /// Says goodbye; the broker has closed when this returns.
+    /// Sends DISCONNECT and waits for the broker to close the connection.
     #[track_caller]
     pub(crate) fn disconnect(mut self) {
         self.send(&packets::packet(packets::DISCONNECT, &[]));

@@ -67,9 +67,10 @@ fn properties_are_forwarded_unaltered() {
     }
 }
 
-/// [MQTT5-3.3.2-5] [MQTT5-3.3.2-6]: counted down while it waits; not sent when it is over.
+/// [MQTT5-3.3.2-5] [MQTT5-3.3.2-6]: the Message Expiry Interval counts down in the queue, and an expired
+/// message is not sent.
 #[test]
-fn the_expiry_is_counted_down() {
+fn message_expiry_interval_counts_down_in_the_queue() {
     let node = TestNode::start();
     let lasting = Connect::lasting(V5, "client");
     let mut client = node.connect(&lasting);
@@ -97,9 +98,9 @@ fn the_expiry_is_counted_down() {
     client.expect_silence();
 }
 
-/// Section 4.10: a request finds its way and its answer back.
+/// Section 4.10: request/response with Response Topic and Correlation Data.
 #[test]
-fn a_request_is_answered() {
+fn request_response_uses_response_topic_and_correlation_data() {
     let node = TestNode::start();
     let mut server = node.client(V5, "server");
     server.subscribe("questions", 1);
@@ -119,7 +120,7 @@ fn a_request_is_answered() {
 
 /// [MQTT5-3.3.2-5]: an interval of 0 has passed at once, whatever the QoS.
 #[test]
-fn an_expiry_of_zero_reaches_nobody() {
+fn message_expiry_of_zero_prevents_delivery() {
     let node = TestNode::start();
     let mut client = node.client(V5, "client");
     client.subscribe("a", 2);

@@ -30,7 +30,7 @@ pub(crate) const WILDCARD_AVAILABLE: u8 = 0x28;
 pub(crate) const SUBSCRIPTION_ID_AVAILABLE: u8 = 0x29;
 pub(crate) const SHARED_AVAILABLE: u8 = 0x2A;
 
-/// How the value of a property is laid out.
+/// The wire encoding of a property's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Byte,

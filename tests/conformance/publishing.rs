@@ -1,4 +1,4 @@
-//! Messages from a client: what each QoS is answered with.
+//! PUBLISH from a client: the acknowledgements for each QoS.
 
 use crate::node::TestNode;
 use crate::packets::{Connect, PUBREL, Publish, V5, V31, V311, acknowledgement_with};
@@ -7,7 +7,7 @@ use crate::property::{MESSAGE_EXPIRY, TOPIC_ALIAS, four, two};
 /// [MQTT5-3.3.4-1] [MQTT5-4.3.2-4] [MQTT5-4.3.3-8] [MQTT5-4.3.3-11] [MQTT5-2.2.1-5] [MQTT311-3.3.4-1] [MQTT311-4.3.2-2]
 /// [MQTT311-4.3.3-2] [MQTT311-2.3.1-6]
 #[test]
-fn each_qos_is_answered_in_its_own_way() {
+fn publish_is_acknowledged_according_to_its_qos() {
     let node = TestNode::start();
     let mut watcher = node.client(V5, "watcher");
     watcher.subscribe("a", 0);
@@ -87,9 +87,9 @@ fn an_unknown_pubrel_is_answered() {
     peer.expect(&["PUBCOMP #9 0x92"]);
 }
 
-/// [MQTT5-3.4.2-1] [MQTT5-3.5.2-1]: 0x10 when nobody is there to take it.
+/// [MQTT5-3.4.2-1] [MQTT5-3.5.2-1]: the reason code is 0x10 if there are no matching subscribers.
 #[test]
-fn a_publisher_of_version_5_hears_that_nobody_listens() {
+fn no_matching_subscribers_is_reported_to_a_v5_publisher() {
     let node = TestNode::start();
     let mut peer = node.client(V5, "client");
     peer.send(&Publish::new("a", "x").qos(1, 1).bytes(V5));
@@ -101,10 +101,11 @@ fn a_publisher_of_version_5_hears_that_nobody_listens() {
     old.expect(&["PUBACK #1"]);
 }
 
-/// [MQTT5-4.3.3-9] [MQTT5-4.4.0-2] [MQTT311-3.3.5-2]: what is refused ends with its PUBREC in 5.0, so its identifier
-/// is free; older clients have no code for it and carry on as ever. `$` topics are the node's own.
+/// [MQTT5-4.3.3-9] [MQTT5-4.4.0-2] [MQTT311-3.3.5-2]: in MQTT 5 a PUBREC with an error code ends the flow and
+/// frees the Packet Identifier. Older versions have no reason codes and complete the normal flow. `$` topics
+/// are reserved for the node.
 #[test]
-fn a_refused_message_is_told_where_it_can_be() {
+fn refused_publish_gets_a_reason_code_only_in_v5() {
     let node = TestNode::start();
     let mut watcher = node.client(V5, "watcher");
     watcher.subscribe("$SYS/x", 0);
@@ -175,7 +176,7 @@ fn acknowledgements_keep_the_order() {
 /// [MQTT5-3.3.2-7] [MQTT5-3.3.2-12]: every alias up to the maximum is taken, may be changed, and ends with its
 /// connection.
 #[test]
-fn aliases_of_the_client_stand_for_their_topics() {
+fn topic_aliases_from_the_client_are_resolved() {
     let node = TestNode::start();
     let mut watcher = node.client(V5, "watcher");
     watcher.subscribe("#", 0);

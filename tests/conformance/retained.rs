@@ -18,7 +18,7 @@ fn keep(publisher: &mut Peer, topic: &str, payload: &str, qos: u8) {
 /// [MQTT5-3.3.1-5] [MQTT5-3.3.1-6] [MQTT5-3.3.1-7] [MQTT5-3.3.1-8] [MQTT5-3.3.1-9] [MQTT311-3.3.1-5] [MQTT311-3.3.1-6]
 /// [MQTT311-3.3.1-7] [MQTT311-3.3.1-8] [MQTT311-3.3.1-9] [MQTT311-3.3.1-10] [MQTT311-3.3.1-11] [MQTT311-3.3.1-12]
 #[test]
-fn the_last_message_of_a_topic_is_kept() {
+fn retained_message_is_stored_replaced_and_removed() {
     let node = TestNode::start();
     for version in [V31, V311, V5] {
         let mut publisher = node.client(version, "publisher");
@@ -80,7 +80,7 @@ fn retain_handling_decides_on_the_replay() {
     check(&mut client, IF_NEW, false);
     client.unsubscribe("a");
     check(&mut client, IF_NEW, true);
-    // The subscription is as old as its session.
+    // A subscription in a resumed session does not count as new.
     client.disconnect();
     let mut client = node.connect(&lasting);
     client.expect_silence();
@@ -95,7 +95,7 @@ fn retain_handling_decides_on_the_replay() {
 
 /// Wildcards replay every matching message, each with its identifier, `$` topics only when named.
 #[test]
-fn a_wildcard_replays_all_that_matches() {
+fn wildcard_subscription_replays_all_matching_retained_messages() {
     let node = TestNode::start();
     let mut publisher = node.client(V5, "publisher");
     for topic in ["a", "a/b", "a/b/c", "b", "/", "/a"] {
@@ -123,7 +123,7 @@ fn a_wildcard_replays_all_that_matches() {
 
 /// [MQTT5-3.3.4-9] [MQTT311-3.3.1-6]: a replay keeps to the client's window and loses nothing.
 #[test]
-fn a_replay_keeps_to_the_window() {
+fn retained_replay_respects_receive_maximum() {
     let node = TestNode::start();
     let mut publisher = node.client(V5, "publisher");
     for number in 0..50 {
@@ -147,7 +147,8 @@ fn a_replay_keeps_to_the_window() {
     client.expect_silence();
 }
 
-/// [MQTT5-3.3.2-5] [MQTT5-3.3.2-6]: a retained message ages where it lies, and goes when its time is over.
+/// [MQTT5-3.3.2-5] [MQTT5-3.3.2-6]: the Message Expiry Interval counts down while a message is retained, and
+/// the message is removed on expiry.
 #[test]
 fn a_retained_message_expires() {
     let node = TestNode::start();
@@ -203,7 +204,7 @@ fn a_new_retained_message_has_its_own_expiry() {
 
 /// [MQTT5-3.2.2-13] and section 3.2.2.3.5: a node without retained messages says so and refuses them.
 #[test]
-fn a_node_without_retained_messages_says_so() {
+fn retain_available_0_is_announced_and_enforced() {
     let node = TestNode::with(|config| config.session.retain_available = false);
     let mut peer = node.connecting(&Connect::new(V5, "client"));
     assert!(peer.receive().contains(" retain-available=0"));
@@ -212,7 +213,7 @@ fn a_node_without_retained_messages_says_so() {
     let will = crate::packets::Will::new("a", "x", 0).retained();
     let mut peer = node.connecting(&Connect::new(V5, "client").will(will.clone()));
     peer.expect(&["CONNACK 0x9a", "closed"]);
-    // 3.1.1 cannot be told: the message goes to those who listen and is not kept.
+    // MQTT 3.1.1 has no Retain Available: the message is delivered to current subscribers but not retained.
     let mut old = node.connect(&Connect::new(V311, "old").will(will));
     let mut watcher = node.client(V5, "watcher");
     watcher.subscribe("a", 0);
@@ -222,9 +223,9 @@ fn a_node_without_retained_messages_says_so() {
     watcher.expect_silence();
 }
 
-/// A full store refuses what is new (0x97 where the version has it) and still replaces and removes.
+/// A full store refuses new topics (0x97 in MQTT 5) but still replaces and removes messages.
 #[test]
-fn a_full_store_refuses_what_is_new() {
+fn full_retained_store_refuses_new_topics() {
     let node = TestNode::with(|config| {
         config.broker.retained.messages_max = 1;
         config.broker.retained.payload_max = 10;
@@ -245,7 +246,7 @@ fn a_full_store_refuses_what_is_new() {
     watcher.expect_silence();
 }
 
-/// A node that keeps so many messages that `+/y` does not match, between two that it does.
+/// A node with `hay` retained messages that do not match `+/y`, sorted between two that do.
 fn haystack(hay: usize) -> TestNode {
     let node = TestNode::start();
     let mut publisher = node.client(V5, "publisher");
@@ -258,7 +259,7 @@ fn haystack(hay: usize) -> TestNode {
     node
 }
 
-/// Some clients that wait for nothing but the answer to a PINGREQ get it.
+/// Asserts that other clients can connect and get a PINGRESP.
 #[track_caller]
 fn expect_bystanders_are_served(node: &TestNode) {
     for number in 0..5 {
@@ -266,10 +267,10 @@ fn expect_bystanders_are_served(node: &TestNode) {
     }
 }
 
-/// A replay that waits for an acknowledgement costs nothing, whatever the client sends instead: the thread, which is
-/// the only one here, is there for others.
+/// A replay that waits for an acknowledgement does no work when the client sends other packets, so the node's
+/// only thread stays free for other clients.
 #[test]
-fn replays_that_wait_do_not_hold_up_others() {
+fn blocked_retained_replay_does_not_stall_other_clients() {
     let node = haystack(30_000);
     let attackers = ["one", "two"].map(|name| {
         let connect = Connect::new(V5, name).property(two(RECEIVE_MAXIMUM, 1));
@@ -287,7 +288,7 @@ fn replays_that_wait_do_not_hold_up_others() {
     }
 }
 
-/// A filter that is named again and again is searched for once, and in turns.
+/// A filter repeated in one SUBSCRIBE is looked up once, and the lookup yields to other clients.
 #[test]
 fn many_subscriptions_in_one_packet_do_not_hold_up_others() {
     let node = haystack(20_000);

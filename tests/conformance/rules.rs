@@ -1,5 +1,4 @@
-//! What a node does with every client by its own rules, beyond the standard: rewritten topics, automatic
-//! subscriptions, rates.
+//! Configurable behaviour beyond the standard: topic rewriting, automatic subscriptions and rate limits.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -48,7 +47,7 @@ fn subscribing(subscriptions: &[Automatic<'_>]) -> TestNode {
     node(|config| config.broker.auto_subscribe = settings)
 }
 
-/// A QoS 0 message of a client that may get it itself.
+/// Publishes at QoS 0 without waiting, because the client may receive the message itself.
 fn shout(client: &mut Peer, version: Version, topic: &str) {
     client.send(&Publish::new(topic, "x").bytes(version));
 }
@@ -58,7 +57,7 @@ fn as_fin(version: Version, client_id: &str) -> Connect {
 }
 
 #[test]
-fn a_publish_and_a_subscription_meet_at_the_new_topic() {
+fn topic_rewrite_applies_to_publish_and_subscribe() {
     let node = rewriting(&[(All, "y/+/z/#", "^y/(.+)/z/(?<rest>.+)$", "y/z/${rest}")]);
     for version in ALL_VERSIONS {
         let mut watcher = node.client(version, "watcher");
@@ -74,7 +73,7 @@ fn a_publish_and_a_subscription_meet_at_the_new_topic() {
         }
         publisher.say("y/left/alone", "y", 0);
         client.expect(&["PUBLISH y/left/alone \"y\" q0"]);
-        // By the name it was given or by the one it got.
+        // UNSUBSCRIBE is rewritten too, so any filter with the same result removes the subscription.
         client.unsubscribe("y/other/z/b");
         publisher.say("y/z/b", "x", 0);
         client.expect_silence();
@@ -83,7 +82,7 @@ fn a_publish_and_a_subscription_meet_at_the_new_topic() {
 
 /// [MQTT5-3.3.2-7]: an alias stands for the topic that the client has sent.
 #[test]
-fn a_topic_alias_is_resolved_before_the_rules() {
+fn topic_alias_is_resolved_before_topic_rewrite() {
     let node = rewriting(&[(All, "a/#", "a/(.*)", "b/$1")]);
     let mut watcher = node.client(V5, "watcher");
     watcher.subscribe("b/#", 0);
@@ -94,7 +93,7 @@ fn a_topic_alias_is_resolved_before_the_rules() {
 }
 
 #[test]
-fn a_retained_message_is_kept_and_removed_at_its_new_topic() {
+fn topic_rewrite_applies_to_retained_messages() {
     let node = rewriting(&[(RewriteAction::Publish, "a/#", "a/(.*)", "b/$1")]);
     for version in ALL_VERSIONS {
         let mut publisher = node.client(version, "publisher");
@@ -112,7 +111,7 @@ fn a_retained_message_is_kept_and_removed_at_its_new_topic() {
 }
 
 #[test]
-fn a_will_goes_to_its_new_topic() {
+fn topic_rewrite_applies_to_the_will() {
     let node = rewriting(&[(All, "gone", ".*", "who/${username}/${clientid}/gone")]);
     let mut watcher = node.client(V5, "watcher");
     watcher.subscribe("#", 0);
@@ -122,7 +121,7 @@ fn a_will_goes_to_its_new_topic() {
         watcher.expect(&["PUBLISH who/fin/client/gone \"x\" q0"]);
         node.connect(&as_fin(version, "client").will(Will::new("left", "x", 0))).die();
         watcher.expect(&["PUBLISH left \"x\" q0"]);
-        // Without a user name there is no such topic.
+        // Without a user name the target topic cannot be built.
         let mut refused = node.connecting(&Connect::new(version, "client").will(will));
         if version == V5 {
             refused.expect(&["CONNACK 0x90"]);
@@ -133,7 +132,7 @@ fn a_will_goes_to_its_new_topic() {
 }
 
 #[test]
-fn a_share_keeps_its_name() {
+fn topic_rewrite_keeps_the_share_name_of_a_shared_subscription() {
     let node = rewriting(&[(Subscribe, "a/#", "a/(.*)", "b/$1")]);
     for version in ALL_VERSIONS {
         let mut members = ["$share/g/a/#", "$queue/a/#"].map(|filter| {
@@ -153,9 +152,9 @@ fn a_share_keeps_its_name() {
     }
 }
 
-/// Otherwise a client could choose a name to see what others see, or to speak for them.
+/// Otherwise a client could choose an identifier that lets it read or publish on other clients' topics.
 #[test]
-fn a_name_that_would_widen_a_filter_is_refused() {
+fn topic_rewrite_refuses_a_client_id_with_wildcards_or_slashes() {
     let node = rewriting(&[(All, "mine/#", "mine(/.*)?", "devices/${clientid}$1")]);
     for version in ALL_VERSIONS {
         let mut watcher = node.client(version, "watcher");
@@ -190,7 +189,7 @@ fn a_name_that_would_widen_a_filter_is_refused() {
     }
 }
 
-/// [MQTT5-4.7.2-1]: what the rules make is subject to the rules of the standard and of the node.
+/// [MQTT5-4.7.2-1]: a rewritten topic is subject to the standard's rules and the node's limits.
 #[test]
 fn a_rewritten_topic_has_the_limits_of_others() {
     let node = rewriting(&[(All, "own/#", "own/(.*)", "$1/x"), (All, "deep/#", "deep/(.*)", "$1/$1/$1/$1")]);
@@ -203,7 +202,7 @@ fn a_rewritten_topic_has_the_limits_of_others() {
 }
 
 #[test]
-fn every_client_is_subscribed_when_it_connects() {
+fn auto_subscribe_applies_to_every_client_on_connect() {
     let node = subscribing(&[("to/${clientid}/#", 1, 0), ("user/${username}", 2, 0), ("all", 0, 0)]);
     for version in ALL_VERSIONS {
         let mut anonymous = node.client(version, "anonymous");
@@ -225,7 +224,7 @@ fn every_client_is_subscribed_when_it_connects() {
 
 /// Retain Handling 0, 1 and 2 as in SUBSCRIBE [MQTT5-3.3.1-9] [MQTT5-3.3.1-10] [MQTT5-3.3.1-11].
 #[test]
-fn retained_messages_follow_the_connack() {
+fn auto_subscribe_sends_retained_messages_after_connack() {
     for version in ALL_VERSIONS {
         for (retain_handling, at_first, again) in [(0, true, true), (1, true, false), (2, false, false)] {
             let node = subscribing(&[("news/#", 1, retain_handling)]);
@@ -245,7 +244,7 @@ fn retained_messages_follow_the_connack() {
 }
 
 #[test]
-fn a_client_may_leave_and_has_its_own_way_until_it_connects_again() {
+fn auto_subscribe_is_restored_on_reconnect_unless_replaced() {
     let node = subscribing(&[("news", 0, 2)]);
     for version in ALL_VERSIONS {
         let mut publisher = node.client(version, "publisher");
@@ -259,7 +258,7 @@ fn a_client_may_leave_and_has_its_own_way_until_it_connects_again() {
         let mut client = node.connect(&connect);
         publisher.say("news", "2", 0);
         client.expect(&["PUBLISH news \"2\" q0"]);
-        // What it has asked for by itself stays as it is.
+        // An automatic subscription does not replace the client's own subscription.
         let id = varint(SUBSCRIPTION_ID, 9);
         client.subscribe_with("news", 1, if version == V5 { &id } else { &[] });
         client.die();
@@ -280,7 +279,7 @@ fn an_automatic_subscription_can_be_shared() {
         let mut one = node.connect(&Connect::lasting(version, "one"));
         shout(&mut one, version, "jobs/1");
         one.expect(&["PUBLISH jobs/1 \"x\" q0"]);
-        // What waits for a member that is away goes to the next one that comes.
+        // A message queued for an offline member goes to the next member that connects.
         one.die();
         let mut outsider = node.client(version, "outsider");
         outsider.unsubscribe("$share/workers/jobs/#");
@@ -293,7 +292,7 @@ fn an_automatic_subscription_can_be_shared() {
 }
 
 #[test]
-fn a_client_whose_name_does_not_fit_connects_all_the_same() {
+fn auto_subscribe_skips_a_filter_if_the_client_id_is_unsafe() {
     let node = subscribing(&[("to/${clientid}/#", 0, 0), ("all", 0, 0)]);
     for version in ALL_VERSIONS {
         let mut watcher = node.client(version, "x");
@@ -310,7 +309,7 @@ fn a_client_whose_name_does_not_fit_connects_all_the_same() {
 }
 
 #[test]
-fn automatic_subscriptions_count_and_what_is_not_available_is_left_out() {
+fn auto_subscribe_respects_limits_and_disabled_features() {
     let mut settings = AutoSubscribeSettings::default();
     for filter in ["$share/g/a", "a/+", "b", "c", "d"] {
         settings.add(filter, 2, false, false, 0).unwrap();
@@ -340,7 +339,7 @@ fn automatic_subscriptions_count_and_what_is_not_available_is_left_out() {
     }
 }
 
-/// The messages that came before the next answer to a PINGREQ, which waits for nothing.
+/// Asserts that exactly the messages with these payloads have arrived.
 #[track_caller]
 fn expect_exactly(watcher: &mut Peer, payloads: std::ops::RangeInclusive<u32>) {
     for payload in payloads {
@@ -365,7 +364,7 @@ fn a_client_above_its_message_rate_waits_and_loses_nothing() {
         let acknowledge = |client: &mut Peer, numbers: std::ops::RangeInclusive<u32>| {
             numbers.for_each(|number| client.expect(&[&format!("PUBACK #{number}")]));
         };
-        // A second's worth at once, then one each 200 ms; what is behind it waits with it.
+        // A burst of one second's allowance, then one message every 200 ms. Later packets wait behind them.
         acknowledge(&mut client, 1..=5);
         expect_exactly(&mut watcher, 1..=5);
         node.advance(Duration::from_millis(200));
@@ -375,14 +374,14 @@ fn a_client_above_its_message_rate_waits_and_loses_nothing() {
         acknowledge(&mut client, 7..=12);
         expect_exactly(&mut watcher, 7..=12);
         client.expect(&["PINGRESP"]);
-        // From here on it is silent by itself.
+        // The client is no longer throttled, so Keep Alive applies again.
         node.advance_secs(3);
         client.expect_refusal(0x8D);
     }
 }
 
 #[test]
-fn a_client_above_its_byte_rate_is_not_silent() {
+fn keep_alive_does_not_expire_while_throttled_by_byte_rate() {
     let node = node(|config| config.session.byte_rate_max = 100);
     for version in ALL_VERSIONS {
         let mut watcher = node.client(version, "watcher");
@@ -396,7 +395,7 @@ fn a_client_above_its_byte_rate_is_not_silent() {
         node.advance(Duration::from_millis(1_500));
         client.expect(&["PUBACK #1"]);
         watcher.expect(&[&format!("PUBLISH a \"{payload}\" q0")]);
-        // A client that trickles within its rate is silent as before.
+        // An incomplete packet sent within the rate does not reset the Keep Alive timer.
         client.send(&Publish::new("a", &payload).qos(1, 1).bytes(version)[..1]);
         node.advance_secs(3);
         client.expect_refusal(0x8D);
@@ -404,7 +403,7 @@ fn a_client_above_its_byte_rate_is_not_silent() {
 }
 
 #[test]
-fn a_client_that_waits_hears_others_and_that_the_node_stops() {
+fn rate_limited_client_receives_messages_and_shutdown_disconnect() {
     let node = node(|config| config.session.message_rate_max = 1);
     let mut client = node.client(V5, "client");
     client.subscribe("b", 0);
@@ -416,7 +415,7 @@ fn a_client_that_waits_hears_others_and_that_the_node_stops() {
     other.say("b", "x", 0);
     client.expect(&["PUBLISH b \"x\" q0"]);
     drop(node);
-    // What it had sent is handled before the node goes, whatever its rate.
+    // At shutdown, packets already received are handled regardless of the rate limit.
     client.expect(&["PUBACK #2 0x10"]);
     client.expect_refusal(0x8B);
 }

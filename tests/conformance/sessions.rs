@@ -1,4 +1,4 @@
-//! Sessions: how they begin, go on, change hands and end.
+//! Session lifecycle: creation, resumption, takeover and expiry.
 
 use crate::node::TestNode;
 use crate::packets::{Connect, Publish, V5, V31, V311, Version, disconnect};
@@ -6,7 +6,7 @@ use crate::property::{ASSIGNED_CLIENT_ID, SESSION_EXPIRY, four};
 
 const NEVER: u32 = u32::MAX;
 
-/// Connects, and says whether the node had a session.
+/// Connects and returns the Session Present flag.
 #[track_caller]
 fn is_present(node: &TestNode, connect: &Connect) -> bool {
     let mut peer = node.connecting(connect);
@@ -48,7 +48,7 @@ fn connack_comes_first_and_once() {
 /// [MQTT5-3.1.2-4] [MQTT5-3.1.2-5] [MQTT5-3.1.2-6] [MQTT5-3.1.4-4] [MQTT5-3.2.2-2] [MQTT5-3.2.2-3] [MQTT5-4.1.0-2]
 /// [MQTT311-3.1.2-4] [MQTT311-3.1.2-6] [MQTT311-3.1.4-3] [MQTT311-3.2.2-1] [MQTT311-3.2.2-2] [MQTT311-3.2.2-3]
 #[test]
-fn session_present_tells_what_there_was() {
+fn session_present_reports_a_resumed_session() {
     let node = TestNode::start();
     // In 3.1 the byte is reserved.
     assert!(!is_present(&node, &Connect::lasting(V31, "client")));
@@ -85,7 +85,7 @@ fn a_session_survives_a_change_of_version() {
 
 /// [MQTT5-3.1.2-23] [MQTT5-4.1.0-2] and section 3.1.2.11.2: 0, a time, never.
 #[test]
-fn a_session_expires_after_its_interval() {
+fn session_expiry_interval_ends_an_offline_session() {
     let node = TestNode::start();
     let check = |seconds: u32, wait: u64, kept: bool| {
         assert!(!is_present(&node, &Connect::new(V5, "client")));
@@ -103,9 +103,10 @@ fn a_session_expires_after_its_interval() {
     assert!(!is_present(&node, &Connect::new(V5, "client").clean(false)));
 }
 
-/// Section 3.14.2.2.2: DISCONNECT may change the interval, but not from zero (that is in the tables of malformed).
+/// Section 3.14.2.2.2: DISCONNECT may change the Session Expiry Interval, unless it was zero (tested in
+/// `malformed`).
 #[test]
-fn disconnect_changes_the_expiry_of_the_session() {
+fn session_expiry_interval_can_be_changed_by_disconnect() {
     let node = TestNode::start();
     let check = |connect: u32, goodbye: u32, wait: u64, kept: bool| {
         let mut peer = node.connect(&lasting_v5(connect).clean(true));
@@ -125,7 +126,7 @@ fn disconnect_changes_the_expiry_of_the_session() {
 /// [MQTT5-3.1.2-5] [MQTT5-3.1.3-2] [MQTT5-4.1.0-1] [MQTT5-4.5.0-1] [MQTT311-3.1.2-5] [MQTT311-3.1.3-2] [MQTT311-4.1.0-1]
 /// [MQTT311-4.5.0-1]: subscriptions stay, QoS 1 and 2 wait in order, QoS 0 does not.
 #[test]
-fn messages_wait_for_a_client_that_is_away() {
+fn offline_session_queues_qos_1_and_2_messages() {
     let node = TestNode::start();
     for version in [V31, V311, V5] {
         let name = format!("{version:?}");
@@ -154,7 +155,7 @@ fn messages_wait_for_a_client_that_is_away() {
 
 /// [MQTT5-3.1.4-3] [MQTT5-4.13.2-1] [MQTT5-3.14.4-2] [MQTT311-3.1.4-2]
 #[test]
-fn a_second_connection_of_a_client_displaces_the_first() {
+fn takeover_closes_the_old_connection_and_keeps_the_session() {
     let node = TestNode::start();
     for (old, new) in [(V5, V5), (V5, V311), (V311, V5), (V31, V31)] {
         let mut first = node.connect(&Connect::lasting(old, "client"));
@@ -164,7 +165,7 @@ fn a_second_connection_of_a_client_displaces_the_first() {
         let expected = if new == V31 { "CONNACK 0x00" } else { "CONNACK 0x00 present" };
         assert!(connack.starts_with(expected), "{old:?} {new:?}: {connack}");
         first.expect_refusal(0x8E);
-        // The subscription went over.
+        // The new connection has the subscription.
         second.expect_silence();
         let mut publisher = node.client(V5, "publisher");
         publisher.say("a", "y", 0);
@@ -177,7 +178,7 @@ fn a_second_connection_of_a_client_displaces_the_first() {
 
 /// [MQTT5-3.1.4-3]: with Clean Start the first one's session ends as well.
 #[test]
-fn a_clean_start_displaces_the_session_too() {
+fn takeover_with_clean_start_discards_the_session() {
     let node = TestNode::start();
     let mut first = node.connect(&Connect::lasting(V5, "client"));
     first.subscribe("a", 1);
@@ -187,9 +188,9 @@ fn a_clean_start_displaces_the_session_too() {
     second.expect_silence();
 }
 
-/// [MQTT5-3.1.3-5] [MQTT311-3.1.3-5], and longer ones, and ones of other characters.
+/// [MQTT5-3.1.3-5] [MQTT311-3.1.3-5]: longer identifiers and other characters are accepted too.
 #[test]
-fn identifiers_of_letters_and_digits_are_taken() {
+fn alphanumeric_client_identifiers_are_accepted() {
     let node = TestNode::start();
     let letters = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
     let pieces = letters.as_bytes().chunks(23).map(|piece| std::str::from_utf8(piece).expect("ASCII"));
@@ -203,7 +204,7 @@ fn identifiers_of_letters_and_digits_are_taken() {
 
 /// [MQTT5-3.1.3-6] [MQTT5-3.1.3-7] [MQTT5-3.2.2-16] [MQTT311-3.1.3-6]
 #[test]
-fn a_client_without_identifier_gets_one_of_its_own() {
+fn empty_identifier_gets_an_assigned_client_identifier() {
     let node = TestNode::start();
     let assigned = |connect: &Connect| {
         let mut peer = node.connecting(connect);
@@ -218,12 +219,13 @@ fn a_client_without_identifier_gets_one_of_its_own() {
     first_peer.subscribe("a", 0);
     first_peer.disconnect();
     assert!(is_present(&node, &Connect::lasting(V5, &first)), "the assigned name is the session's");
-    // 3.1.1 has no way to tell; two of them do not displace each other.
+    // MQTT 3.1.1 cannot report an assigned identifier. Two clients with empty identifiers do not take each
+    // other over.
     let mut one = node.client(V311, "");
     let mut two = node.client(V311, "");
     one.expect_silence();
     two.expect_silence();
-    // A client with a name is not told one.
+    // A client that sends an identifier gets no Assigned Client Identifier.
     let mut named = node.connecting(&Connect::new(V5, "named"));
     assert!(!named.receive().contains("assigned"));
 }
@@ -243,7 +245,7 @@ fn retained_messages_survive_the_session_that_published_them() {
 
 /// [MQTT5-3.12.4-1] [MQTT311-3.12.4-1] [MQTT5-2.2.2-1]
 #[test]
-fn pings_are_answered() {
+fn pingreq_is_answered_with_pingresp() {
     let node = TestNode::start();
     for version in [V31, V311, V5] {
         let mut peer = node.client(version, "client");
@@ -253,8 +255,8 @@ fn pings_are_answered() {
     }
 }
 
-/// [MQTT5-3.14.4-1] [MQTT5-3.14.4-2] [MQTT311-4.1.0-2]: after DISCONNECT nothing is heard and the broker closes, in
-/// every form of the packet.
+/// [MQTT5-3.14.4-1] [MQTT5-3.14.4-2] [MQTT311-4.1.0-2]: after any form of DISCONNECT the broker ignores
+/// further packets and closes the connection.
 #[test]
 fn nothing_is_processed_after_disconnect() {
     let node = TestNode::start();

@@ -8,7 +8,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
 use crate::support::wire;
 
-/// Of the outbox, and of the queue.
+/// Byte limit of the outbox, and also of the queue.
 const BOUND: usize = 1 << 20;
 
 /// Messages that wait for their acknowledgement are bounded by number.
@@ -19,12 +19,12 @@ const PAYLOAD: usize = 64 << 10;
 /// 200 MiB.
 const MESSAGES: usize = 3_200;
 
-/// Messages that are under way to the healthy subscriber at a time: fewer than its own outbox takes, so that it never
-/// loses one of QoS 0.
+/// Messages outstanding to the healthy subscriber at a time. Fewer than its outbox holds, so that no QoS 0
+/// message is dropped.
 const BATCH: usize = 8;
 
-/// What memory may grow by beyond the bounds, for buffers of four connections and for pages that the allocator keeps.
-/// A twelfth of what is published.
+/// Allowed memory growth beyond the limits, for the buffers of four connections and pages that the allocator
+/// keeps. A twelfth of the published volume.
 const SLACK: usize = 16 << 20;
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -53,12 +53,12 @@ fn a_subscriber_that_acknowledges_nothing_loses_qos_1_beyond_its_queue() {
 }
 
 #[test]
-fn a_session_that_is_away_loses_all_of_qos_0() {
+fn offline_session_drops_all_qos_0_messages() {
     check(Fault::IsAway, 0, "offline");
 }
 
 #[test]
-fn a_session_that_is_away_loses_qos_1_beyond_its_queue() {
+fn offline_session_drops_qos_1_beyond_its_queue_limit() {
     check(Fault::IsAway, 1, "queue_full");
 }
 
@@ -91,7 +91,7 @@ fn check(fault: Fault, qos: u8, reason: &str) {
             read_unacknowledged(slow.as_mut().expect("it is connected"));
         }
     }
-    // The peak, whenever it was.
+    // Peak resident memory over the whole run.
     let grown = node.memory("VmHWM:").saturating_sub(resident);
     let bounds = 2 * BOUND + INFLIGHT_MAX * PAYLOAD;
     assert!(grown <= (bounds + SLACK) as u64, "{fault:?}: the node has grown by {} KiB", grown / 1_024);
@@ -103,7 +103,7 @@ fn check(fault: Fault, qos: u8, reason: &str) {
     let queued = 2 * MESSAGES - counts.dropped - counts.delivered;
     assert!(queued * PAYLOAD <= BOUND, "{queued} messages wait: {counts:?}");
 
-    // What was neither dropped nor delivered comes now, and nothing else.
+    // Exactly the messages that were not dropped must arrive now.
     let mut slow = slow.unwrap_or_else(|| Client::connect(node.mqtt(), &slow_options));
     if fault == Fault::AcknowledgesNothing {
         for packet_id in 1..=INFLIGHT_MAX as u16 {
@@ -164,18 +164,18 @@ fn number(payload: &[u8]) -> usize {
     usize::try_from(u64::from_be_bytes(bytes)).expect("a small number")
 }
 
-/// Reads all that the window allows, and acknowledges nothing of it.
+/// Reads a full in-flight window without acknowledging.
 #[track_caller]
 fn read_unacknowledged(slow: &mut Client) {
     for expected in 1..=INFLIGHT_MAX {
         let packet = slow.next_packet(PATIENCE).expect("what the window allows");
         assert_eq!(packet.kind(), wire::PUBLISH, "message {expected}: {:#04x}", packet.first_byte);
     }
-    // The answer comes next: the window is full.
+    // PINGRESP is the next packet, because the window is full.
     slow.ping();
 }
 
-/// What the node has counted, of all its clients together.
+/// The node's message counters, summed over all clients.
 #[derive(Debug)]
 struct Counts {
     received: usize,

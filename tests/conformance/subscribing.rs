@@ -58,7 +58,7 @@ fn unsuback_answers_every_filter() {
     }
 }
 
-/// [MQTT5-3.10.4-3] [MQTT311-3.10.4-3]: what has begun is completed.
+/// [MQTT5-3.10.4-3] [MQTT311-3.10.4-3]: deliveries already in flight are completed.
 #[test]
 fn deliveries_under_way_are_completed_after_unsubscribe() {
     let node = TestNode::start();
@@ -79,8 +79,8 @@ fn deliveries_under_way_are_completed_after_unsubscribe() {
     }
 }
 
-/// [MQTT5-3.8.4-3] [MQTT5-3.8.4-4] [MQTT311-3.8.4-3]: the same filter again replaces the subscription; what waited for
-/// the old one is not lost.
+/// [MQTT5-3.8.4-3] [MQTT5-3.8.4-4] [MQTT311-3.8.4-3]: subscribing to the same filter replaces the
+/// subscription. Messages queued for the old subscription are kept.
 #[test]
 fn the_same_filter_again_replaces_the_subscription() {
     let node = TestNode::start();
@@ -154,7 +154,7 @@ fn no_local_keeps_a_clients_own_messages_from_it() {
     client.send(&Publish::new("a", "again").bytes(V5));
     client.expect(&["PUBLISH a \"again\" q0"]);
     client.expect_silence();
-    // It goes with the session, not with the connection.
+    // No Local belongs to the session, not to the connection.
     let lasting = Connect::lasting(V5, "lasting");
     let mut client = node.connect(&lasting);
     client.subscribe("b", 1 | NO_LOCAL);
@@ -164,8 +164,8 @@ fn no_local_keeps_a_clients_own_messages_from_it() {
     client.expect_silence();
 }
 
-/// [MQTT5-3.8.3-3]: when every matching subscription is No Local with an identifier, only those without count for
-/// the copy that one of them brings.
+/// [MQTT5-3.8.3-3]: for a client's own message, a matching No Local subscription contributes neither its QoS
+/// nor its Subscription Identifier to the copy.
 #[test]
 fn a_no_local_subscription_adds_nothing_to_the_copy_of_another() {
     let node = TestNode::start();
@@ -176,7 +176,7 @@ fn a_no_local_subscription_adds_nothing_to_the_copy_of_another() {
     client.expect(&["PUBLISH a/b \"mine\" q0 id=2", "PUBREC #5"]);
 }
 
-/// [MQTT5-3.3.1-12] [MQTT5-3.3.1-13] [MQTT311-3.3.1-9]: RETAIN on what is forwarded.
+/// [MQTT5-3.3.1-12] [MQTT5-3.3.1-13] [MQTT311-3.3.1-9]: the RETAIN flag on live deliveries.
 #[test]
 fn retain_as_published_keeps_the_flag() {
     let node = TestNode::start();
@@ -232,7 +232,7 @@ fn filters_match_as_the_standard_says() {
     check("\u{FEFF}a", &["\u{FEFF}a"], &["a"]);
 }
 
-/// [MQTT5-4.7.2-1] [MQTT311-4.7.2-1], and clients publish to none of them.
+/// [MQTT5-4.7.2-1] [MQTT311-4.7.2-1]: clients also cannot publish to these topics.
 #[test]
 fn wildcards_at_the_first_level_do_not_match_dollar_topics() {
     let node = TestNode::start();

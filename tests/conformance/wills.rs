@@ -1,4 +1,4 @@
-//! Wills: when they are published, when not, and as what.
+//! Wills: the conditions for publication, and the published flags and properties.
 
 use crate::node::TestNode;
 use crate::packets::{Connect, DISCONNECT, V5, V31, V311, Version, Will, disconnect, packet};
@@ -28,7 +28,7 @@ const GONE: &str = "PUBLISH will \"gone\" q0";
 /// [MQTT5-3.1.2-7] [MQTT5-3.1.2-8] [MQTT5-3.1.2-10] [MQTT5-3.14.4-3] [MQTT311-3.1.2-8] [MQTT311-3.1.2-10]
 /// [MQTT311-3.1.2-12] [MQTT311-3.14.4-3]: every end but the normal DISCONNECT.
 #[test]
-fn every_end_but_a_normal_goodbye_publishes_the_will() {
+fn will_is_published_on_every_close_except_normal_disconnect() {
     let (node, mut watcher) = watched();
     for version in [V31, V311, V5] {
         let connect = with_will(version);
@@ -36,7 +36,7 @@ fn every_end_but_a_normal_goodbye_publishes_the_will() {
         watcher.expect_silence();
         node.connect(&connect).die();
         watcher.expect(&[GONE]);
-        // Errors of the client, in DISCONNECT too.
+        // Protocol errors by the client, including a malformed DISCONNECT.
         let flagged: &[u8] = if version == V31 { &[0x40, 0] } else { &[0xE1, 0] }; // 3.1 uses no flags there.
         for bytes in [&[0xC0, 1, 0][..], &[0x20, 2, 0, 0], flagged, &packet(DISCONNECT, &[0, 0, 0, 0])] {
             let mut peer = node.connect(&connect);
@@ -44,12 +44,12 @@ fn every_end_but_a_normal_goodbye_publishes_the_will() {
             peer.until_closed(std::time::Duration::from_secs(5));
             watcher.expect(&[GONE]);
         }
-        // Silence.
+        // Keep Alive timeout.
         let mut peer = node.connect(&connect.clone().keep_alive(2));
         node.advance_secs(5);
         peer.expect_refusal(0x8D);
         watcher.expect(&[GONE]);
-        // Without a Will there is none.
+        // A client without a Will causes no message.
         node.client(version, "client").die();
         watcher.expect_silence();
     }
@@ -76,7 +76,7 @@ fn only_a_normal_disconnect_discards_the_will() {
 
 /// [MQTT5-3.1.2-14] [MQTT5-3.1.2-15] [MQTT311-3.1.2-16] [MQTT311-3.1.2-17]
 #[test]
-fn a_will_is_retained_when_it_says_so() {
+fn will_retain_flag_stores_a_retained_message() {
     for version in [V31, V311, V5] {
         let (node, mut watcher) = watched();
         node.connect(&Connect::new(version, "client").will(Will::new("will/a", "1", 1))).die();
@@ -85,7 +85,7 @@ fn a_will_is_retained_when_it_says_so() {
         let mut late = node.client(version, "late");
         late.subscribe("will/#", 2);
         late.expect(&["PUBLISH will/b \"2\" q2 #1 retain"]);
-        // An empty one removes.
+        // An empty retained Will removes the retained message.
         node.connect(&Connect::new(version, "client").will(Will::new("will/b", "", 0).retained())).die();
         late.expect(&["PUBLISH will/b \"\" q0"]);
         late.unsubscribe("will/#");
@@ -94,10 +94,10 @@ fn a_will_is_retained_when_it_says_so() {
     }
 }
 
-/// [MQTT5-3.1.2-8] [MQTT5-3.1.3-9] and section 3.1.3.2.2: the delay, the end of the session, or the client back in
-/// time.
+/// [MQTT5-3.1.2-8] [MQTT5-3.1.3-9] and section 3.1.3.2.2: the Will is published when the delay or the session
+/// ends, unless the client reconnects first.
 #[test]
-fn a_delayed_will_waits_for_the_client() {
+fn will_delay_lets_a_reconnect_cancel_the_will() {
     let (node, mut watcher) = watched();
     // The delay.
     node.connect(&delayed(10, 100)).die();
@@ -116,7 +116,7 @@ fn a_delayed_will_waits_for_the_client() {
     watcher.expect(&[GONE]);
     node.connect(&delayed(100, 0)).die();
     watcher.expect(&[GONE]);
-    // Back in time, and then gone for good.
+    // The client reconnects in time, then disconnects normally.
     node.connect(&delayed(10, 100)).die();
     node.advance_secs(5);
     let peer = node.connect(&delayed(10, 100).clean(false));
@@ -134,7 +134,7 @@ fn a_delayed_will_waits_for_the_client() {
 
 /// Section 3.1.3.2.2: the delay of a session that lasts for ever, and a Clean Start, which ends the old session.
 #[test]
-fn a_clean_start_ends_the_wait_of_a_will() {
+fn will_delay_ends_on_clean_start() {
     let (node, mut watcher) = watched();
     node.connect(&delayed(10, 100)).die();
     watcher.expect_silence();
@@ -149,9 +149,9 @@ fn a_clean_start_ends_the_wait_of_a_will() {
     watcher.expect(&[GONE]);
 }
 
-/// Section 3.14.2.2.2: a session expiry of the DISCONNECT counts for the delay.
+/// Section 3.14.2.2.2: a Session Expiry Interval in DISCONNECT caps the Will Delay.
 #[test]
-fn disconnect_with_will_and_a_shorter_session() {
+fn will_delay_is_capped_by_session_expiry_in_disconnect() {
     let (node, mut watcher) = watched();
     let mut peer = node.connect(&delayed(50, 100));
     peer.send(&disconnect(0x04, &four(SESSION_EXPIRY, 10)));
@@ -165,7 +165,7 @@ fn disconnect_with_will_and_a_shorter_session() {
 /// [MQTT5-3.1.4-3] [MQTT5-3.1.2-8] [MQTT5-3.1.3-9] [MQTT311-3.1.2-8]: a takeover is the end of the old connection; a
 /// delayed Will is not published when its session goes on.
 #[test]
-fn a_takeover_publishes_a_will_that_does_not_wait() {
+fn takeover_publishes_the_will_unless_will_delay_applies() {
     let (node, mut watcher) = watched();
     let check = |watcher: &mut Peer, old: &Connect, new: &Connect, is_published: bool| {
         let mut first = node.connect(old);
@@ -205,7 +205,7 @@ fn a_will_keeps_its_properties() {
 
 /// Section 3.1.3.2.4: the expiry of a Will runs from its publication.
 #[test]
-fn the_expiry_of_a_will_begins_when_it_is_published() {
+fn will_message_expiry_starts_at_publication() {
     let (node, mut watcher) = watched();
     let lasting = Connect::lasting(V5, "late");
     let mut late = node.connect(&lasting);
@@ -224,7 +224,7 @@ fn the_expiry_of_a_will_begins_when_it_is_published() {
     assert!(["expiry=5", "expiry=6"].iter().any(|left| line.ends_with(left)), "{line}");
 }
 
-/// `$` topics are the node's own, also for a Will.
+/// `$` topics are reserved for the node; Wills cannot use them either.
 #[test]
 fn a_will_for_a_dollar_topic_goes_nowhere() {
     let (node, mut watcher) = watched();

@@ -1,5 +1,5 @@
-//! What crosses nodes is limited by nobody's buffer: messages of any size arrive, and who sends faster than a link carries it is
-//! slowed down.
+//! Backpressure between nodes: messages larger than any buffer still arrive, and a publisher that is faster
+//! than a link is throttled.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -52,7 +52,7 @@ fn a_flood_at_qos_0_arrives_whole_at_another_node_in_both_directions() {
         .collect();
     let floods: Vec<_> = (0..2)
         .map(|node| {
-            // Silence for as long as a pause lasts would be too much for it.
+            // Keep Alive is short enough to expire if throttled time were counted as silence.
             let options = Options::new(Version::V5, &format!("publisher{node}")).keep_alive(1);
             let mut publisher = Client::connect(flock.nodes[node].mqtt(), &options);
             thread::spawn(move || {
@@ -74,7 +74,7 @@ fn a_flood_at_qos_0_arrives_whole_at_another_node_in_both_directions() {
     }
 }
 
-/// Its messages are kept until the member's node has seen to them, as far as there is room for that.
+/// Messages for a remote member are kept, within a limit, until the member's node has handled them.
 #[test]
 fn a_flood_at_qos_0_arrives_whole_at_a_member_of_a_shared_subscription_elsewhere() {
     const MESSAGES: u32 = 10_000;
@@ -95,7 +95,7 @@ fn a_flood_at_qos_0_arrives_whole_at_a_member_of_a_shared_subscription_elsewhere
 }
 
 #[test]
-fn a_publisher_waits_for_the_link_that_it_fills_and_nobody_else_does() {
+fn backpressure_throttles_only_the_publisher_that_fills_the_link() {
     let flock = start("dead_after = \"20s\"\n", "");
     let mut subscriber = client(&flock, 1, "subscriber");
     subscriber.subscribe("far", 0);
@@ -117,7 +117,7 @@ fn a_publisher_waits_for_the_link_that_it_fills_and_nobody_else_does() {
 }
 
 #[test]
-fn a_peer_that_takes_nothing_holds_up_no_publisher_for_long() {
+fn backpressure_from_a_stalled_peer_times_out() {
     let flock = start("dead_after = \"1s\"\nforward_timeout = \"100ms\"\n", "");
     let mut subscriber = client(&flock, 1, "subscriber");
     subscriber.subscribe("far", 0);
@@ -128,7 +128,7 @@ fn a_peer_that_takes_nothing_holds_up_no_publisher_for_long() {
     flock.nodes[1].resume();
 }
 
-/// Also of one whose session is on its way to another node with them.
+/// Includes a subscriber whose session moves to another node with the messages in its queue.
 #[test]
 fn messages_that_are_larger_than_every_buffer_reach_all_kinds_of_subscribers_elsewhere() {
     let flock = start("", "");
@@ -194,7 +194,8 @@ fn check_retained(flock: &Flock) {
     assert!(payloads == [vec![1; LARGE], vec![2; LARGE]]);
 }
 
-/// The member takes one after the other, and so many large ones are more than its node is given at a time.
+/// The member consumes one message at a time, and the total exceeds the amount that may be outstanding to its
+/// node.
 #[test]
 fn large_messages_in_a_row_for_a_member_of_a_shared_subscription_elsewhere_all_arrive() {
     const MESSAGES: u8 = 12;

@@ -14,7 +14,7 @@ fn check_refused(config: &str, words: &[&str]) {
     check_one_line(&run(config, &["serve", "--config"]), words);
 }
 
-/// The same for a fault that can be seen without starting.
+/// Like `check_refused`, for an error that `check-config` detects too.
 #[track_caller]
 fn check_refused_unstarted(config: &str, words: &[&str]) {
     check_refused(config, words);
@@ -80,7 +80,7 @@ fn a_value_of_the_wrong_type_is_refused() {
 }
 
 #[test]
-fn a_value_that_makes_no_sense_is_refused() {
+fn invalid_listen_address_is_refused() {
     let text = config(|text| text.replace("listen = \"127.0.0.1:", "listen = \"127.0.0.1:x"));
     check_refused_unstarted(&text, &["listen", &place(&text, "listen = ")]);
 }
@@ -121,8 +121,8 @@ fn a_port_in_use_is_named() {
     let directory = Flock::empty();
     let text = spec.config(&directory.directory().join("data"));
     for port in [spec.mqtt_port, spec.mesh_port, spec.http_port] {
-        // Another test may be starting a process, which holds all sockets of this one for a moment: also those with which
-        // a free port was looked for.
+        // A process that another test is spawning briefly inherits all sockets of this process, including
+        // those used to probe for a free port.
         let taken = wait_for("the port is free", PATIENCE, || TcpListener::bind(("127.0.0.1", port)).ok());
         check_refused(&text, &[&format!("127.0.0.1:{port}"), "in use"]);
         drop(taken);

@@ -1,4 +1,5 @@
-//! A load balancer in front: who its clients are, and HAProxy with `config/haproxy.cfg` before three nodes.
+//! Nodes behind a load balancer: the PROXY protocol, and HAProxy with `config/haproxy.cfg` in front of three
+//! nodes.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -31,7 +32,7 @@ fn node_behind(flock: &mut Flock, name: &str, networks: &str) -> usize {
     at
 }
 
-/// What the node answers until it closes, or so many bytes.
+/// Sends `sent`, then reads until the node closes the connection or `wanted` bytes have arrived.
 fn answer(node: &Node, sent: &[u8], wanted: usize) -> Vec<u8> {
     let mut stream = TcpStream::connect(node.mqtt()).expect("the port is open");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
@@ -50,7 +51,7 @@ fn answer(node: &Node, sent: &[u8], wanted: usize) -> Vec<u8> {
 }
 
 #[test]
-fn what_a_balancer_says_is_believed_from_its_network_only() {
+fn proxy_protocol_header_is_trusted_only_from_configured_networks() {
     let mut flock = Flock::empty();
     let trusting = node_behind(&mut flock, "trusting", "[\"127.0.0.0/8\"]");
     let node = &flock.nodes[trusting];
@@ -72,7 +73,7 @@ fn what_a_balancer_says_is_believed_from_its_network_only() {
 struct Balancer {
     _process: Process,
     port: u16,
-    /// Answers questions about its state.
+    /// Path of HAProxy's stats socket.
     statistics: PathBuf,
 }
 
@@ -98,7 +99,7 @@ impl Balancer {
         balancer
     }
 
-    /// Of each node: whether it gets new connections, and how many it has.
+    /// Returns, for each node, whether it is up and its number of connections.
     fn nodes(&self) -> Vec<(bool, usize)> {
         let mut table = String::new();
         let mut stream = UnixStream::connect(&self.statistics).expect("haproxy runs");
@@ -152,7 +153,7 @@ fn clients_behind_haproxy_are_served_while_nodes_die_and_return() {
     let directory = flock.directory().to_owned();
     let balancer = Balancer::start(&flock);
     let (lines, heard) = mpsc::channel();
-    // Each goes to the node that has none yet, when nobody else connects between them: each waits for the one before.
+    // Subscribers connect one at a time, so that each goes to a node that has no connection yet.
     let subscribers = ["one", "two", "three"].map(|name| {
         let mut command = balancer.client("mosquitto_sub", &directory);
         let mut child = command.args(["-i", name, "-d", "-F", "got %p"]).spawn().expect("mosquitto_sub");
@@ -173,7 +174,7 @@ fn clients_behind_haproxy_are_served_while_nodes_die_and_return() {
         Process(child)
     });
     let everybody_hears = |what: &str| {
-        // A subscriber may be about to connect again, so what it missed is said again.
+        // A subscriber may be reconnecting, so publish repeatedly until all have received the message.
         let mut missing = vec!["one", "two", "three"];
         wait_for(what, PATIENCE, || {
             let mut publish = balancer.client("mosquitto_pub", &directory);
@@ -200,7 +201,8 @@ fn clients_behind_haproxy_are_served_while_nodes_die_and_return() {
     drop(subscribers);
 }
 
-/// A `mosquitto_sub` behind the balancer that has its SUBACK, and what it says.
+/// Starts a `mosquitto_sub` through the balancer and waits for its SUBACK. Returns the process and its
+/// output.
 fn subscriber(balancer: &Balancer, directory: &Path, name: &str) -> (Process, BufReader<ChildStdout>) {
     let mut command = balancer.client("mosquitto_sub", directory);
     command.args(["-V", "mqttv5", "-k", "600", "-i", name, "-d"]);
@@ -214,10 +216,10 @@ fn subscriber(balancer: &Balancer, directory: &Path, name: &str) -> (Process, Bu
     (Process(child), output)
 }
 
-/// Connections live for days. A node that comes back gets the new ones, one that is drained says goodbye to each client itself,
-/// an idle client stays, and a connection that never begins TLS does not.
+/// MQTT connections last for days. A restarted node gets the new connections, and a draining node disconnects
+/// its clients itself. An idle client stays connected, but a connection that never starts TLS is closed.
 #[test]
-fn haproxy_fills_an_empty_node_leaves_a_draining_one_its_clients_and_closes_who_says_nothing() {
+fn haproxy_prefers_empty_nodes_allows_drain_and_closes_silent_connections() {
     const CLIENTS: usize = 5;
     let mut flock = Flock::start_with(3, |_, spec| {
         spec.listener_lines = "proxy_protocol_from = [\"127.0.0.0/8\"]\n".to_owned();

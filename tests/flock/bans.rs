@@ -1,4 +1,4 @@
-//! Clients that are banned at one node stay away from all, as long as the ban lasts.
+//! A ban added at one node applies at all nodes until it ends.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn a_ban_holds_at_every_node_and_outlives_them() {
         assert!(bans(node, &[]).contains("floods the line"));
     }
 
-    // One that was away hears of it, and one that is restarted remembers it.
+    // A restarted node remembers earlier bans and learns those added while it was down.
     flock.nodes[2].kill();
     bans(&flock.nodes[0], &["add", "user:gone"]);
     flock.nodes[2].restart();

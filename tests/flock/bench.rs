@@ -1,11 +1,11 @@
-//! `flockmq bench` against real nodes: what it counts is what was sent. How fast it was is not looked at.
+//! `flockmq bench` against real nodes. Checks the message counts, not the speed.
 
 use serde_json::Value;
 
 use crate::support::flock::Flock;
 use crate::support::node::flockmq;
 
-/// Runs a bench and returns what it says as JSON.
+/// Runs a benchmark and returns its JSON output.
 #[track_caller]
 fn bench(arguments: &[&str]) -> Value {
     let output = flockmq(&[&["bench"], arguments, &["--json"]].concat());

@@ -1,4 +1,4 @@
-//! A node whose clock is wrong by years spoils nothing at the others.
+//! A node whose clock is wrong by years does not corrupt the state of other nodes.
 
 use crate::support::clock::Clock;
 use crate::support::flock::Flock;
@@ -6,7 +6,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::{PATIENCE, wait_until};
 
 #[test]
-fn a_clock_that_is_years_ahead_wins_nothing_and_is_named() {
+fn clock_skew_of_years_wins_no_conflict_and_raises_an_alarm() {
     let clock = Clock::new();
     clock.set("+2y");
     let mut flock = Flock::start_with(3, |at, spec| {
@@ -42,7 +42,7 @@ fn a_clock_that_is_years_ahead_wins_nothing_and_is_named() {
     let lamp = Client::connect(second, &options);
     assert!(lamp.session_present);
     lamp.disconnect();
-    // With its clock set the node is one of them again, whatever its data directory has.
+    // With its clock corrected the node works normally, despite the timestamps in its data directory.
     flock.nodes[2].kill();
     clock.set("+0");
     flock.nodes[2].restart();

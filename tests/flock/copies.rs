@@ -11,7 +11,7 @@ fn client(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V5, name))
 }
 
-/// Puts a copy of a stopped node's data directory in the place of another one.
+/// Replaces the data directory `to` with a copy of `from`, whose node must be stopped.
 #[track_caller]
 fn copy_data(flock: &Flock, from: &str, to: &str) {
     let script = format!("rm -rf '{to}' && cp -r '{from}' '{to}'");
@@ -19,9 +19,10 @@ fn copy_data(flock: &Flock, from: &str, to: &str) {
     assert!(copied.expect("a shell").success(), "{script}");
 }
 
-/// Somebody tries out a backup, or clones a machine: the copy becomes a node of its own, and the original is not disturbed.
+/// An operator tests a backup or clones a machine. The copy takes a new identity, and the original is not
+/// disturbed.
 #[test]
-fn a_copy_that_runs_beside_a_node_becomes_another_one() {
+fn cloned_data_directory_gets_a_new_node_id() {
     let mut flock = Flock::start(3);
     let options = Options::new(Version::V5, "persistent").persistent();
     let mut owner = Client::connect(flock.nodes[1].mqtt(), &options);
@@ -68,7 +69,7 @@ fn a_copy_that_runs_beside_a_node_becomes_another_one() {
 
 /// A node gets an earlier copy of its data directory back, as after a damaged disk.
 #[test]
-fn a_node_with_an_earlier_copy_of_its_data_directory_repeats_nothing() {
+fn restored_backup_does_not_revive_delayed_or_retained_messages() {
     let mut flock = Flock::start(3);
     let mut watcher = client(&flock.nodes[0], "watcher");
     watcher.subscribe("later", 1);
@@ -92,7 +93,8 @@ fn a_node_with_an_earlier_copy_of_its_data_directory_repeats_nothing() {
     let mut reader = client(&flock.nodes[2], "reader");
     reader.subscribe("kept", 1);
     assert_eq!(reader.expect_message().payload, b"after");
-    // What is due is published once the node is ready, so before this.
+    // Overdue delayed messages are published once the node is ready, so a duplicate would arrive before this
+    // message.
     reader.publish("$delayed/1/later", b"the next", 1);
     assert_eq!(watcher.expect_message().payload, b"the next");
     let log = flock.nodes[2].log();

@@ -1,4 +1,5 @@
-//! Two nodes have a session of one client, and then one has it: what came for both arrives once, in order.
+//! Two nodes each hold a session of the same client, and the sessions are merged. Messages sent to both
+//! arrive once, in order.
 
 use std::time::Duration;
 
@@ -7,10 +8,11 @@ use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::{PATIENCE, wait_until};
 
-/// Messages of each source that the client takes from its second session: more than a session remembers in calm.
+/// Messages per source that the client receives through its second session. More than the dedup window holds
+/// unless widened.
 const EARLY: u32 = 100;
 
-/// Nobody is given up while it stands still, and nobody waits for it for long.
+/// Three nodes that do not declare a paused peer down, but wait only briefly for its replies.
 fn patient_nodes() -> Flock {
     Flock::start_with(3, |_, spec| {
         spec.cluster_lines
@@ -51,8 +53,8 @@ fn take(client: &mut Client, messages: usize) -> Vec<Message> {
     (0..messages).map(|_| client.expect_message()).collect()
 }
 
-/// The client's node stands still, and goes on when the client has a session elsewhere. `is_away`: the client had left
-/// in time; else its connection was open, and its node does not know yet that it is gone.
+/// Pauses the client's node and resumes it once the client has a session elsewhere. With `is_away` the client
+/// disconnects before the pause; otherwise the paused node still considers it connected.
 #[track_caller]
 fn check_a_pause(is_away: bool) {
     let flock = patient_nodes();
@@ -71,16 +73,16 @@ fn check_a_pause(is_away: bool) {
     };
 
     flock.nodes[0].pause();
-    // On their way to the node that stands still, and nowhere else.
+    // These messages are forwarded only to the paused node.
     sources.iter_mut().for_each(|it| it.publish(20));
     open.into_iter().for_each(Client::die);
     let mut client = Client::connect(flock.nodes[1].mqtt(), &options);
     assert!(!client.session_present, "its session cannot be had");
     client.subscribe("from/+", 2);
-    // The SUBACK came without waiting for all.
+    // The SUBACK did not wait for all peers.
     let routes = || flock.nodes[2].nodes_of_route("from/+");
     wait_until("the route is known", PATIENCE, routes, |nodes| *nodes == ["node1", "node2"]);
-    // For both sessions: some are taken here, others wait.
+    // These messages go to both sessions. The client receives the first batch; the second is queued.
     sources.iter_mut().for_each(|it| it.publish(EARLY));
     let early = take(&mut client, 2 * EARLY as usize);
     client.disconnect();
@@ -89,7 +91,8 @@ fn check_a_pause(is_away: bool) {
     flock.nodes[0].resume();
     let sessions = || flock.nodes[0].metric("flockmq_sessions");
     wait_until("its old session has gone from there", PATIENCE, sessions, |count| *count == 0.0);
-    // The last messages follow the session. A client that does not wait for them gets them behind newer ones.
+    // Wait for the late messages to reach the session. A client that connected earlier would get them after
+    // newer ones.
     let due: f64 = sources.iter().map(|it| f64::from(it.count - EARLY)).sum();
     let queued = || flock.nodes[1].metric("flockmq_queued_messages");
     wait_until("everything has joined the new one", PATIENCE, queued, |count| *count == due);
@@ -113,11 +116,11 @@ fn check_a_pause(is_away: bool) {
 }
 
 #[test]
-fn what_came_for_both_sessions_of_a_client_that_was_away_arrives_once_and_in_order() {
+fn session_merge_for_an_offline_client_delivers_once_and_in_order() {
     check_a_pause(true);
 }
 
 #[test]
-fn what_came_for_both_sessions_of_a_client_that_was_connected_arrives_once_and_in_order() {
+fn session_merge_for_a_connected_client_delivers_once_and_in_order() {
     check_a_pause(false);
 }

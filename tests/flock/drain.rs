@@ -1,4 +1,4 @@
-//! A node is drained: its clients go elsewhere, and nothing that only it had is lost.
+//! Draining a node: its clients move to other nodes, and none of its state is lost.
 
 use std::process::Output;
 
@@ -11,7 +11,7 @@ use crate::support::{PATIENCE, http, wait_until};
 const USE_ANOTHER_SERVER: u8 = 0x9C;
 const SERVER_REFERENCE: u8 = 0x1C;
 
-/// Each node says where its clients reach it.
+/// Starts a flock in which each node advertises its MQTT address as Server Reference.
 pub(crate) fn flock_with(count: usize, lines: &str) -> Flock {
     Flock::start_with(count, |_, spec: &mut Spec| {
         let at = format!("{}:{}", spec.host, spec.mqtt_port);
@@ -27,7 +27,7 @@ fn at(node: &Node, options: &Options) -> Client {
     Client::connect(node.mqtt(), options)
 }
 
-/// Reads the DISCONNECT that comes next: its reason, and where the client is to go.
+/// Reads a DISCONNECT and returns its reason code and Server Reference.
 #[track_caller]
 fn sent_away(client: &mut Client) -> (u8, String) {
     let packet = client.next_packet(PATIENCE).expect("DISCONNECT");
@@ -39,10 +39,10 @@ fn sent_away(client: &mut Client) -> (u8, String) {
     (reason, fields.string())
 }
 
-/// Connected and absent clients of all versions, queues, retained and delayed messages: everything is elsewhere when
-/// the command ends, and the node has left.
+/// When the command returns, the node has left and its state is on other nodes: connected and offline
+/// sessions of all versions, queues, retained and delayed messages.
 #[test]
-fn what_a_drained_node_had_is_elsewhere_and_the_node_has_left() {
+fn drain_moves_all_state_to_peers_and_stops_the_node() {
     const MESSAGES: u8 = 20;
     let mut flock = flock_with(3, "");
     let mut absent = Vec::new();
@@ -92,7 +92,7 @@ fn what_a_drained_node_had_is_elsewhere_and_the_node_has_left() {
     assert_eq!(reader.expect_message().payload, b"kept");
 }
 
-/// Nobody is left to take the sessions: the command says so, and the node goes on as before.
+/// No peer can take the sessions, so the command fails and the node keeps running.
 #[test]
 fn the_last_node_is_not_drained() {
     let flock = flock_with(1, "");
@@ -104,9 +104,9 @@ fn the_last_node_is_not_drained() {
     assert_eq!(http::get(flock.nodes[0].http(), "/health/ready").map(|it| it.status).ok(), Some(200));
 }
 
-/// SIGTERM drains when that is configured, and whoever connects meanwhile is not taken.
+/// SIGTERM drains the node if `drain_timeout` is set. New connections are refused meanwhile.
 #[test]
-fn sigterm_drains_a_node_that_is_told_to() {
+fn sigterm_drains_the_node_if_drain_timeout_is_set() {
     let mut flock = flock_with(2, "drain_timeout = \"30s\"\ndrain_rate = 1\n");
     let options = Options::new(Version::V5, "absent").persistent();
     at(&flock.nodes[0], &options).disconnect();
@@ -123,9 +123,9 @@ fn sigterm_drains_a_node_that_is_told_to() {
     assert!(at(&flock.nodes[1], &options).session_present);
 }
 
-/// What the last node has when it is told to stop is lost with its memory, and its exit code says so.
+/// The last node cannot hand its sessions to a peer when it stops, and reports that in its exit code.
 #[test]
-fn sigterm_without_a_peer_fails_when_something_is_left() {
+fn sigterm_drain_fails_if_no_peer_can_take_the_sessions() {
     // Longer than a test waits.
     let mut flock = flock_with(1, "drain_timeout = \"10m\"\n");
     at(&flock.nodes[0], &Options::new(Version::V5, "absent").persistent()).disconnect();

@@ -15,15 +15,15 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Spec;
 use crate::support::{PATIENCE, http, wait_for, wait_until};
 
-/// Kills of one node, and how many messages are acknowledged before each.
+/// Number of times the node is killed.
 const KILLS: u32 = 8;
 
 fn alone(name: &str) -> Spec {
     Spec { in_cluster: false, ..Spec::new(name) }
 }
 
-/// FAULTS.md P1 and N7: SIGKILL in the middle of a stream of QoS 1 and QoS 2, again and again, for one who is connected
-/// and one who is away.
+/// FAULTS.md P1 and N7: repeated SIGKILL during a stream of QoS 1 and QoS 2 messages, with one connected and
+/// one offline subscriber.
 #[test]
 fn sessions_outlive_a_node_that_is_killed_under_load() {
     let mut flock = Flock::empty();
@@ -43,7 +43,7 @@ fn sessions_outlive_a_node_that_is_killed_under_load() {
         let counted = Arc::clone(&count);
         let publisher = std::thread::spawn(move || {
             let mut publisher = Client::connect(mqtt, &Options::new(Version::V5, "publisher"));
-            // It ends with the node, in whatever step of a message.
+            // The loop panics when the node dies, at any step of a QoS flow.
             let _ = std::panic::catch_unwind(AssertUnwindSafe(|| {
                 for number in 0_u32.. {
                     let qos = if number % 2 == 0 { 1 } else { 2 };
@@ -71,7 +71,7 @@ fn sessions_outlive_a_node_that_is_killed_under_load() {
     check_received("away", &sleeper.messages_before(&format!("load/end/{}", KILLS - 1)), &acknowledged);
 }
 
-/// Everything that was acknowledged is there, QoS 2 once, in the publisher's order.
+/// Asserts that all acknowledged messages arrived in publish order, and QoS 2 messages only once.
 #[track_caller]
 fn check_received(who: &str, messages: &[Message], acknowledged: &[u32]) {
     let loads = messages.iter().filter(|message| message.topic == "load/x");
@@ -147,7 +147,7 @@ fn a_delayed_message_comes_in_time_when_the_clock_was_behind_at_the_start() {
     assert!(DELAY <= sent.elapsed(), "{:?}", sent.elapsed());
 }
 
-/// A small file system in memory, which is taken away in the end.
+/// A small tmpfs, unmounted on drop.
 struct SmallDisk<'a>(&'a Path);
 
 impl<'a> SmallDisk<'a> {
@@ -166,7 +166,7 @@ impl Drop for SmallDisk<'_> {
     }
 }
 
-/// By default a node takes fewer messages than would fill its disk.
+/// Raises the queue limits. The defaults would stop the node before its disk is full.
 fn with_long_queues(spec: Spec) -> Spec {
     let limits = "\n[mqtt]\nmax_queue_bytes = \"1GiB\"\n\n[sessions]\nmax_queued_bytes = \"1GiB\"\n";
     Spec { auth_lines: limits.to_owned(), ..spec }
@@ -194,7 +194,7 @@ fn a_node_with_a_full_disk_says_so_and_recovers_by_itself() {
     let filler = directory.join("filler");
     let mut file = std::fs::File::create(&filler).expect("there is room for a file");
     while std::io::Write::write_all(&mut file, &[1; 4096]).is_ok() {}
-    // The first ones may find room in blocks that the store has already.
+    // The first messages may fit into blocks that the store has already allocated.
     let refused = std::panic::catch_unwind(AssertUnwindSafe(|| {
         for _ in 0..1_000 {
             publisher.publish("q/during", &[0; 10_000], 1);
@@ -240,10 +240,10 @@ fn a_node_with_a_full_disk_says_so_and_recovers_by_itself() {
     drop(disk);
 }
 
-/// The node's own messages fill the disk, and then somebody else takes all that was left.
+/// Queued messages nearly fill the disk, then another file takes the remaining space.
 #[test]
 #[expect(clippy::print_stderr, reason = "a test that could not run must not pass in silence")]
-fn a_disk_full_of_messages_is_given_back_when_their_clients_have_taken_them() {
+fn full_disk_recovers_when_clients_consume_their_queues() {
     static PAYLOAD: [u8; 100_000] = [7; 100_000];
     let mut flock = Flock::empty();
     let directory = flock.directory().join("small");
@@ -262,7 +262,7 @@ fn a_disk_full_of_messages_is_given_back_when_their_clients_have_taken_them() {
     }
     let mut counts = [0; 3];
     let mut turn = 0;
-    // The node makes room for a while by tidying up, so the first refusal need not be the last word.
+    // The node can reclaim space for a while, so the first refusal may be temporary.
     let ready = wait_for("the disk is full", PATIENCE, || {
         let filled = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let mut publisher = Client::connect(mqtt, &Options::new(Version::V5, "publisher"));

@@ -1,4 +1,4 @@
-//! `flockmq explain` on real nodes: who gets a message, and why the others do not, is what then happens.
+//! `flockmq explain` on real nodes: the predicted receivers and drop reasons match the actual delivery.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, http, wait_until};
 
-/// The lines that the command prints, asking this node.
+/// Runs `explain` against `node` and returns the output lines.
 #[track_caller]
 fn explain(node: &Node, arguments: &[&str]) -> Vec<String> {
     let address = node.http().to_string();
@@ -16,7 +16,7 @@ fn explain(node: &Node, arguments: &[&str]) -> Vec<String> {
     String::from_utf8(output.stdout).expect("the output is text").lines().map(str::to_owned).collect()
 }
 
-/// The words of the first line that begins with these, spaces made one.
+/// The first line that starts with `begins`, with whitespace collapsed.
 #[track_caller]
 fn line(lines: &[String], begins: &str) -> String {
     let words = |line: &String| line.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -30,7 +30,7 @@ fn connect(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V5, name))
 }
 
-/// Nodes that know where the others answer questions.
+/// Starts a flock and waits until every node knows the HTTP addresses of all peers.
 #[track_caller]
 fn start(count: usize) -> Flock {
     let flock = Flock::start(count);
@@ -46,7 +46,7 @@ fn start(count: usize) -> Flock {
 }
 
 #[test]
-fn the_subscribers_of_every_node_are_in_one_table() {
+fn explain_lists_the_subscribers_of_all_nodes() {
     let flock = start(3);
     let mut here = connect(&flock.nodes[0], "here");
     let mut there = connect(&flock.nodes[1], "there");
@@ -77,7 +77,7 @@ fn the_subscribers_of_every_node_are_in_one_table() {
     assert_eq!(line(&lines, "node2 live"), "node2 live news/# yes forwarded");
     assert_eq!(line(&lines, "node3 live"), "node3 live news/sport (durable) yes forwarded");
 
-    // And so it happens.
+    // The actual delivery matches the prediction.
     here.publish("news/sport", b"goal", 1);
     assert_eq!(here.expect_message().payload, b"goal");
     assert_eq!(there.expect_message().payload, b"goal");
@@ -94,7 +94,7 @@ fn the_subscribers_of_every_node_are_in_one_table() {
 }
 
 #[test]
-fn a_receiver_is_told_why_its_subscriptions_do_not_match() {
+fn explain_shows_why_a_clients_subscriptions_do_not_match() {
     let flock = start(2);
     let mut fin = connect(&flock.nodes[1], "fin");
     for filter in ["a/b/c", "a/+", "x/#"] {
@@ -143,7 +143,7 @@ fn a_killed_node_is_named_and_its_routes_are_not_used() {
 }
 
 #[test]
-fn a_group_shows_who_is_next_and_keeps_its_turn() {
+fn explain_predicts_the_shared_subscription_member_without_side_effects() {
     let mut flock = Flock::empty();
     let at = flock.spawn(Spec { in_cluster: false, ..Spec::new("node1") });
     flock.nodes[at].wait_ready();
@@ -167,7 +167,7 @@ fn a_group_shows_who_is_next_and_keeps_its_turn() {
 }
 
 #[test]
-fn questions_that_make_no_sense_are_refused_in_one_line() {
+fn explain_rejects_invalid_arguments_in_one_line() {
     let mut flock = Flock::empty();
     let at = flock.spawn(Spec { in_cluster: false, ..Spec::new("node1") });
     flock.nodes[at].wait_ready();
@@ -185,7 +185,7 @@ fn questions_that_make_no_sense_are_refused_in_one_line() {
     check(&[&"x".repeat(65_535)], "a node takes");
     check(&[&"/".repeat(65_535)], "a node takes");
     check(&["a", "--qos", "3"], "3");
-    // Hostile texts are text, in the question and in the answer.
+    // Special characters are escaped in both the query and the output.
     let mut hostile = connect(&flock.nodes[at], "\u{9b}31m&client=x");
     let topic = "a b&c=d?e#f%g".replace('#', "é");
     hostile.subscribe(&topic, 0);

@@ -6,7 +6,7 @@ use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::wire;
 
-/// The node that took a message keeps it, and publishes it to all.
+/// The accepting node stores a delayed message and later publishes it to all nodes.
 #[test]
 fn a_delayed_message_reaches_subscribers_of_every_node() {
     let flock = Flock::start(2);
@@ -25,7 +25,8 @@ fn a_delayed_message_reaches_subscribers_of_every_node() {
     }
 }
 
-/// A node without a data directory says what it loses when it stops; one that has one keeps it.
+/// A node without a data directory logs the number of delayed messages lost at shutdown. With a data
+/// directory they persist.
 #[test]
 fn a_node_that_stops_says_how_many_delayed_messages_it_loses() {
     for in_memory in [true, false] {
@@ -48,7 +49,7 @@ fn a_node_that_stops_says_how_many_delayed_messages_it_loses() {
     }
 }
 
-/// Nodes do not know each other's exclusive subscriptions, so they take none. 0x8F.
+/// Nodes do not know each other's exclusive subscriptions, so a clustered node refuses them with 0x8F.
 #[test]
 fn exclusive_subscriptions_are_refused_in_a_flock() {
     let flock = Flock::start(2);

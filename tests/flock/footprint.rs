@@ -1,4 +1,4 @@
-//! What an idle node costs.
+//! Memory footprint of a node.
 #![expect(clippy::print_stderr, reason = "the figure is what one wants to see")]
 
 use crate::support::flock::Flock;
@@ -7,7 +7,7 @@ use crate::support::node::{Node, Spec};
 
 const MIB: u64 = 1_024 * 1_024;
 
-/// The promise holds for optimised builds; an unoptimised one is only looked at for something absurd.
+/// The documented limit applies to optimised builds. Debug builds get only a sanity check.
 const RESIDENT_BYTES_MAX: u64 = if cfg!(debug_assertions) { 80 * MIB } else { 20 * MIB };
 
 #[test]
@@ -27,8 +27,8 @@ fn start_with(flock: &mut Flock, limits: &str) -> usize {
     at
 }
 
-/// Everybody who subscribes gets the pictures, and memory has one of sixty of them: while they come, after a start, and under a
-/// limit that is lower than what is there.
+/// Every subscriber gets all pictures although only one in sixty fits in memory. Checked after publishing,
+/// after a restart, and with `max_bytes` below the stored size.
 #[test]
 fn retained_messages_far_larger_than_memory_are_kept_whole_while_it_stays_small() {
     const PICTURES: usize = 600;
@@ -65,7 +65,7 @@ fn retained_messages_far_larger_than_memory_are_kept_whole_while_it_stays_small(
     }
 }
 
-/// Thirty clients that do not read, and a message of 5 MiB for each: it is in memory once.
+/// A 5 MiB message for thirty stalled clients is held in memory only once.
 #[test]
 fn a_large_message_for_many_clients_that_do_not_read_is_in_memory_once() {
     const CLIENTS: usize = 30;

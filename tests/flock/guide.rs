@@ -1,4 +1,4 @@
-//! The operator's guide says what a node really shows.
+//! The operator's guide documents every metric that a node exposes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,8 @@ fn every_metric_and_every_reason_of_a_drop_is_explained() {
     let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md");
     let guide = fs::read_to_string(guide).expect("the guide is there");
 
-    // Counters stand in the guide as in a sample, with `_total`. What was never counted is not on the page yet.
+    // The guide names counters as samples do, with `_total`. Metrics without any sample are not on the page
+    // yet.
     let shown: BTreeSet<String> = page
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))

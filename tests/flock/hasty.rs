@@ -1,4 +1,5 @@
-//! Clients that wait for nothing: they say goodbye and are back at once, or say all that they have to say with their CONNECT.
+//! Clients that do not wait for the server: they reconnect immediately after DISCONNECT, or pipeline all
+//! packets behind CONNECT.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -29,7 +30,7 @@ fn numbers(messages: &[Message]) -> Vec<usize> {
     messages.iter().map(|it| String::from_utf8_lossy(&it.payload).parse().expect("no Will")).collect()
 }
 
-/// A client of each kind: its session ends with the connection, or does not.
+/// Clients of all versions, with clean and persistent sessions.
 fn kinds() -> impl Iterator<Item = Options> {
     Version::ALL.into_iter().flat_map(|version| {
         let options = Options::new(version, &format!("hasty {}", version.name()));
@@ -37,7 +38,8 @@ fn kinds() -> impl Iterator<Item = Options> {
     })
 }
 
-/// [MQTT5-3.1.4-3] [MQTT5-3.14.4-3]: the older connection is heard before the next one is let in, at the same node or another.
+/// [MQTT5-3.1.4-3] [MQTT5-3.14.4-3]: packets of the old connection are handled before the new connection is
+/// accepted, at the same node or another.
 #[test]
 fn takeover_loses_nothing_of_a_client_that_left_in_order() {
     let flock = Flock::start(2);
@@ -63,7 +65,7 @@ fn takeover_loses_nothing_of_a_client_that_left_in_order() {
 
 /// Section 3.1.4: a client need not wait for the CONNACK, and may have closed its side when its session has been found.
 #[test]
-fn what_follows_a_connect_at_once_is_handled() {
+fn packets_pipelined_after_connect_are_handled() {
     for nodes in [1, 3] {
         let flock = Flock::start(nodes);
         let mut watcher = watcher(flock.nodes[nodes - 1].mqtt());
@@ -93,7 +95,7 @@ fn what_follows_a_connect_at_once_is_handled() {
     }
 }
 
-/// Whoever is accepted last is not served first, however many of its connections wait at the same time.
+/// Connections of one client are served in accept order, however many are pending.
 #[test]
 fn connections_of_a_client_that_waits_for_no_connack_are_served_in_their_order() {
     let flock = Flock::start(1);
@@ -110,7 +112,7 @@ fn connections_of_a_client_that_waits_for_no_connack_are_served_in_their_order()
     expect_nothing_more(&flock, vec![watcher]);
 }
 
-/// Nodes that wait for one that stands still.
+/// Two nodes with timeouts long enough to wait for a paused peer.
 fn patient_flock() -> Flock {
     Flock::start_with(2, |_, spec| {
         spec.cluster_lines.push_str("dead_after = \"60s\"\nsession_timeout = \"60s\"\n");
@@ -118,9 +120,10 @@ fn patient_flock() -> Flock {
     })
 }
 
-/// [MQTT5-3.1.4-3]: the older connection's node has read nothing of that when another node asks for the session, or it is to stop.
+/// [MQTT5-3.1.4-3]: the old connection's last packets are still unread when another node claims the session,
+/// or when the node receives SIGTERM.
 #[test]
-fn what_had_arrived_at_a_node_that_stood_still_is_handled_before_its_client_goes_on() {
+fn unread_packets_at_a_paused_node_are_handled_before_takeover_or_shutdown() {
     let mut flock = patient_flock();
     for (number, options) in kinds().enumerate() {
         let mut watcher = watcher(flock.nodes[1].mqtt());
@@ -153,7 +156,7 @@ fn what_had_arrived_at_a_node_that_stood_still_is_handled_before_its_client_goes
     }
 }
 
-/// Nothing came twice, and no Will.
+/// Asserts that no duplicate and no Will arrived.
 #[track_caller]
 fn expect_nothing_more(flock: &Flock, watchers: Vec<Client>) {
     let mut publisher = Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V5, "publisher"));

@@ -1,4 +1,4 @@
-//! Many clients that connect now here, now there, while messages come all the time.
+//! Many clients reconnect to different nodes under a continuous stream of messages.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,7 +18,8 @@ use crate::support::mqtt::{Client, Options, Version};
 
 const NODES: usize = 3;
 
-/// On a busy machine a node may take long for its answer. These wait for it: who does not gives the client a new session.
+/// Nodes with long timeouts. On a busy machine a takeover reply can be slow, and a timeout would give the
+/// client a new session.
 fn patient_nodes() -> Flock {
     Flock::start_with(NODES, |_, spec| {
         spec.cluster_lines.push_str("dead_after = \"60s\"\nsession_timeout = \"60s\"\n");
@@ -26,12 +27,12 @@ fn patient_nodes() -> Flock {
     })
 }
 
-/// What a publisher sends to a topic: numbers in a row, those that are odd at QoS 2.
+/// The QoS of a numbered message: 1 for even numbers, 2 for odd ones.
 fn qos(number: usize) -> u8 {
     1 + (number % 2) as u8
 }
 
-/// Every message came, those of QoS 2 once, and each topic's in their order but for repetitions.
+/// Asserts that every message arrived, QoS 2 exactly once, and in order per topic apart from duplicates.
 #[track_caller]
 fn check_received(who: &str, received: &[Message], topics: impl IntoIterator<Item = (String, usize)>) {
     let mut total = 0;
@@ -52,7 +53,7 @@ fn check_received(who: &str, received: &[Message], topics: impl IntoIterator<Ite
     assert_eq!(total, received.len(), "{who} got nothing else");
 }
 
-/// How many different messages these are.
+/// Number of distinct messages.
 fn distinct(messages: &[Message]) -> usize {
     messages.iter().map(|it| (&it.topic, &it.payload)).collect::<BTreeSet<_>>().len()
 }
@@ -91,7 +92,7 @@ impl Hopper {
 /// message of QoS 1 at least once, every one of QoS 2 exactly once, in order, and each CONNACK says that there is a
 /// session.
 #[test]
-fn a_thousand_clients_hop_and_each_gets_every_message_in_order() {
+fn takeovers_of_a_thousand_clients_deliver_every_message_in_order() {
     const WORKERS: usize = 8;
     const HOPPERS: usize = 1_000 / WORKERS;
     const GROUPS: usize = 100;
@@ -117,7 +118,7 @@ fn a_thousand_clients_hop_and_each_gets_every_message_in_order() {
                     let options = Options::new(Version::V5, &format!("publisher {node}"));
                     let mut publisher = Client::connect(flock.nodes[node].mqtt(), &options);
                     let mut counts = vec![0; GROUPS];
-                    // As many as there are hops, so that the messages last as long as those.
+                    // Pace the publisher by the hop count, so that messages keep coming until the last hop.
                     for turn in 0.. {
                         while hops.load(Ordering::Relaxed) + 20 < 2 * turn && !is_over.load(Ordering::Relaxed)
                         {
@@ -156,7 +157,7 @@ fn a_thousand_clients_hop_and_each_gets_every_message_in_order() {
             })
             .collect();
         let hopped: Vec<_> = hopping.into_iter().map(|it| it.join()).collect();
-        // Also when one has failed, or the publishers would go on for ever.
+        // Set even if a worker failed; otherwise the publishers would never stop.
         is_over.store(true, Ordering::Relaxed);
         let hoppers: Vec<Hopper> = hopped.into_iter().flat_map(|it| it.expect("they hop")).collect();
         let counts: Vec<Vec<usize>> =
@@ -184,9 +185,9 @@ fn a_thousand_clients_hop_and_each_gets_every_message_in_order() {
     assert_eq!(dropped, 0.0);
 }
 
-/// The same in small with a library that people use, which keeps its own part of the session.
+/// A smaller version of the previous test with a real client library, which keeps its own session state.
 #[test]
-fn paho_clients_that_hop_get_every_message_in_order() {
+fn takeovers_of_paho_clients_deliver_every_message_in_order() {
     const CLIENTS: usize = 5;
     const HOPS: usize = 6;
     let flock = patient_nodes();
@@ -243,7 +244,8 @@ fn paho_clients_that_hop_get_every_message_in_order() {
     }
 }
 
-/// Nodes and QoS. One topic has one QoS: paho hands a message of QoS 2 on when it is released, after younger ones of QoS 1.
+/// Pairs of node and QoS. Each topic uses one QoS, because paho delivers a QoS 2 message on PUBREL, after
+/// newer QoS 1 messages.
 fn topics() -> impl Iterator<Item = (usize, u8)> {
     (0..NODES).flat_map(|node| [1, 2].map(|qos| (node, qos)))
 }

@@ -1,4 +1,5 @@
-//! Bytes that no client should send, at the MQTT port: the node lives, closes, forgets, and serves the others.
+//! Invalid bytes at the MQTT port: the node survives, closes the connection, frees its state and keeps
+//! serving other clients.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -15,7 +16,7 @@ use crate::support::{PATIENCE, wait_until};
 const STRINGS: usize = 10_000;
 const THREADS: usize = 4;
 
-/// What the process may grow by between the first strings and the last.
+/// Allowed memory growth after the warm-up.
 const GROWTH_BYTES_MAX: u64 = 32 * 1_024 * 1_024;
 
 #[test]
@@ -26,7 +27,7 @@ fn ten_thousand_hostile_strings_leave_the_node_and_its_other_clients_unharmed() 
     let over = AtomicBool::new(false);
     let (exchanged, warm_bytes) = thread::scope(|scope| {
         let bystanders = scope.spawn(|| exchange_until(&over, target, neighbour));
-        // The first strings also grow what stays: buffers, arenas, threads.
+        // Warm-up: the first inputs also grow long-lived buffers, arenas and threads.
         throw(target, 0, STRINGS / 5);
         let warm_bytes = flock.nodes[0].resident_bytes();
         throw(target, STRINGS / 5, STRINGS);
@@ -46,7 +47,8 @@ fn ten_thousand_hostile_strings_leave_the_node_and_its_other_clients_unharmed() 
     assert!(bytes < warm_bytes + GROWTH_BYTES_MAX, "grew from {warm_bytes} to {bytes} bytes");
 }
 
-/// Two clients of the node under fire and one of its neighbour pass numbers around, until it is over.
+/// A client of the target node and a client of its neighbour exchange messages until `over` is set. Returns
+/// the number of rounds.
 fn exchange_until(over: &AtomicBool, target: SocketAddr, neighbour: SocketAddr) -> usize {
     let options = |name: &str| Options::new(Version::V311, name);
     let mut here = Client::connect(target, &options("a bystander with a long name, here"));
@@ -197,7 +199,7 @@ const BAD_BEGINNINGS: [(&str, &[u8]); 9] = [
 ];
 
 #[test]
-fn a_connection_that_begins_wrongly_is_closed() {
+fn invalid_first_packet_closes_the_connection() {
     let flock = Flock::start(1);
     for (fault, bytes) in BAD_BEGINNINGS {
         let mut stream = TcpStream::connect(flock.nodes[0].mqtt()).expect("the node accepts");
@@ -266,7 +268,7 @@ fn an_mqtt_5_client_that_breaks_the_protocol_is_told_why() {
     }
 }
 
-/// A large announced length costs the sender, not the node.
+/// The node allocates no memory for a length that is only announced.
 #[test]
 fn announced_lengths_are_not_allocated() {
     const CONNECTIONS: usize = 200;
@@ -281,7 +283,7 @@ fn announced_lengths_are_not_allocated() {
             stream
         })
         .collect();
-    // A client that comes after them is served after them: their bytes were looked at.
+    // A later client is served after these connections, so the node has read their bytes by then.
     let mut client = Client::connect(node.mqtt(), &Options::new(Version::V5, "after them"));
     client.ping();
     let grown = node.resident_bytes().saturating_sub(before);
@@ -289,7 +291,7 @@ fn announced_lengths_are_not_allocated() {
     drop(streams);
 }
 
-/// Half a CONNECT and then nothing: the door closes on its own timer.
+/// A connection with an incomplete CONNECT is closed by the connect timeout.
 #[test]
 fn a_connection_without_connect_is_closed() {
     let flock = Flock::start(1);
@@ -303,9 +305,9 @@ fn a_connection_without_connect_is_closed() {
     assert!(closed, "the connection stays open");
 }
 
-/// [MQTT5-3.1.2-22]: a packet counts, not a byte.
+/// [MQTT5-3.1.2-22]: only a complete packet resets the timer.
 #[test]
-fn bytes_that_trickle_in_keep_no_connection_open() {
+fn partial_packets_reset_neither_keep_alive_nor_connect_timeout() {
     let flock = Flock::start_with(1, |_, spec| spec.listener_lines = "connect_timeout = \"1s\"\n".to_owned());
     let target = flock.nodes[0].mqtt();
     let options = Options::new(Version::V5, "a client that takes its time").keep_alive(1);
@@ -316,7 +318,7 @@ fn bytes_that_trickle_in_keep_no_connection_open() {
     check_trickle_ends(&mut after_connect, &packet(wire::PUBLISH, &[0; 120]));
 }
 
-/// Sends a byte at a time, and not the last one.
+/// Sends all but the last byte, one at a time, and asserts that the node closes the connection.
 fn check_trickle_ends(stream: &mut TcpStream, bytes: &[u8]) {
     stream.set_read_timeout(Some(Duration::from_millis(100))).expect("the time is not zero");
     let is_over = bytes[..bytes.len() - 1].iter().any(|byte| {

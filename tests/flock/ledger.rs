@@ -1,4 +1,4 @@
-//! Whatever happens to nodes and clients, every message copy is accounted for at every node.
+//! Every node accounts for every message copy, through failures of nodes and clients.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, wait_until};
 
-/// What waits for one client at most.
+/// Maximum queue length per client.
 const QUEUE: usize = 50;
 
 fn ledger(node: &Node) -> Value {
@@ -24,7 +24,7 @@ fn sum(counts: &Value) -> i64 {
     counts.as_object().expect("counts by way").values().filter_map(Value::as_i64).sum()
 }
 
-/// In every place is what came and did not leave.
+/// Whether every ledger account holds exactly its inflow minus its outflow.
 fn balances(ledger: &Value) -> bool {
     let places = ledger["places"].as_array().expect("places");
     places.iter().all(|it| Some(sum(&it["came"]) - sum(&it["left"])) == it["held"].as_i64())
@@ -44,7 +44,7 @@ fn every_copy_is_accounted_for_after_kills_moves_expiry_and_full_queues() {
         client
     };
     subscribe(0, &away).die();
-    // It reads nothing, so it acknowledges nothing.
+    // This client never reads, so it acknowledges nothing.
     let slow = subscribe(0, &options("slow"));
     let mut roamer = subscribe(1, &mover);
     let _gone = subscribe(2, &options("gone"));
@@ -71,7 +71,7 @@ fn every_copy_is_accounted_for_after_kills_moves_expiry_and_full_queues() {
     std::thread::sleep(Duration::from_secs(1)); // Until the brief ones have expired.
     let mut away = Client::connect(mqtt(&flock, 1), &away);
     for client in [&mut roamer, &mut away] {
-        // What follows may find the queue full, so there is no last one to wait for.
+        // An end marker could be dropped by the full queue, so read until no more messages arrive.
         while client.message(Duration::from_millis(300)).is_some() {}
         client.ping();
     }

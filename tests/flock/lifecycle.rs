@@ -32,7 +32,7 @@ fn failed(output: &Output, words: &[&str]) {
 }
 
 #[test]
-fn a_dead_node_is_forgotten_by_all_and_returns_in_a_new_life() {
+fn dead_node_is_forgotten_by_all_and_rejoins_as_a_new_incarnation() {
     let mut flock = Flock::start(3);
     let mut client = Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "lost"));
     client.subscribe("lost/#", 1);
@@ -84,7 +84,7 @@ fn a_node_that_is_asked_to_leave_does_so_as_on_sigterm() {
     succeeded(&cluster(&flock.nodes[1], &["forget", "node3"]), &["is forgotten"]);
 }
 
-/// A node that has left owes nothing, hides nothing and is no gap in any answer.
+/// Asserts that a node that has left causes no route lag and makes no query result incomplete.
 #[track_caller]
 fn check_left(node: &Node) {
     let look = || node.metric("flockmq_cluster_route_lag");
@@ -100,8 +100,8 @@ fn check_left(node: &Node) {
     }
 }
 
-/// It is cut off, given up for dead and forgotten; then it is among the others again. Its sessions are only in its memory, so it
-/// is not started anew without being asked.
+/// The node is paused, declared down and forgotten, then resumes. Its sessions exist only in memory, so it
+/// does not restart itself.
 #[test]
 fn a_live_node_that_was_forgotten_says_so_wherever_it_is_asked() {
     let mut flock = Flock::start_with(3, |n, spec| spec.in_memory = n == 2);
@@ -136,7 +136,7 @@ fn a_live_node_that_was_forgotten_says_so_wherever_it_is_asked() {
     flock.wait_converged(3);
 }
 
-/// With a data directory nothing is lost by a new life, so it begins by itself.
+/// With a data directory a new incarnation loses nothing, so the node restarts itself.
 #[test]
 fn a_forgotten_node_with_a_data_directory_returns_by_itself_with_its_sessions() {
     let flock = Flock::start(3);
@@ -165,7 +165,7 @@ fn a_dead_node_is_named_and_hides_no_retained_message() {
             spec.label = Some("node1".to_owned());
         }
     });
-    // Two have one name, which is told.
+    // Two nodes have the same name, which is reported.
     succeeded(&cluster(&flock.nodes[2], &["status"]), &["several nodes are called node1"]);
     let said = |node: &Node| node.log().contains("several nodes have this name");
     wait_until("the log says so", PATIENCE, || said(&flock.nodes[2]), |said| *said);
@@ -194,7 +194,7 @@ fn a_node_without_seeds_joins_at_run_time() {
     }
     let addresses: Vec<String> = flock.nodes.iter().map(|node| node.spec.mesh_address()).collect();
     succeeded(&cluster(&flock.nodes[1], &["join", &addresses[0]]), &["joined by node1"]);
-    // By the one that joined last, and by a name.
+    // Join through the node that joined last, using a host name.
     let by = addresses[1].replace("127.0.0.1", "localhost");
     succeeded(&cluster(&flock.nodes[2], &["join", &by]), &["joined by node2"]);
     flock.wait_converged(3);
@@ -244,7 +244,7 @@ fn client(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V5, name))
 }
 
-/// What is published at each node arrives at the next one.
+/// Asserts that a message published at each node reaches a subscriber at a neighbouring node.
 #[track_caller]
 pub(crate) fn check_all_reach_each_other(flock: &Flock) {
     let mut clients: Vec<Client> =
@@ -284,7 +284,7 @@ fn any_of_the_nodes_may_restart_together() {
     succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 3 nodes agree"]);
 }
 
-/// `cluster.advertise` names a port that a router forwards; nothing gets to the one that the node listens on.
+/// `cluster.advertise` names a port that a router forwards. The listening port is not directly reachable.
 #[test]
 fn a_node_behind_forwarded_ports_is_reached_at_the_address_that_it_advertises() {
     const INSIDE: u16 = 17_946;
@@ -313,7 +313,8 @@ fn a_node_behind_forwarded_ports_is_reached_at_the_address_that_it_advertises() 
     }
 }
 
-/// Its name leads nowhere at first, then to where it is, and then to where it went.
+/// The seed's host name resolves first to an unused address, then to the seed, and finally to the seed's new
+/// address.
 #[test]
 fn a_seed_is_looked_up_again_and_found_where_it_moved_to_under_another_name() {
     let Some(network) = Network::new(3) else { return };
@@ -334,7 +335,7 @@ fn a_seed_is_looked_up_again_and_found_where_it_moved_to_under_another_name() {
     check_all_reach_each_other(&flock);
     let before = flock.nodes[1].status();
 
-    // The same node, as its data directory says, at another address; it has no seeds and knows nobody.
+    // Restart the node with the same data directory at another address, without seeds or known peers.
     flock.nodes[0].kill();
     flock.wait_state(1, "node1", &["down"]);
     network.place(2, &mut seed);
@@ -350,9 +351,9 @@ fn a_seed_is_looked_up_again_and_found_where_it_moved_to_under_another_name() {
     check_all_reach_each_other(&flock);
 }
 
-/// Clients come back to a node in the moment in which it listens. What it takes from them is to reach everybody.
+/// Clients reconnect as soon as a node listens. Messages accepted from them must already reach all nodes.
 #[test]
-fn what_is_published_at_a_node_as_soon_as_it_lets_clients_in_arrives_elsewhere() {
+fn publish_immediately_after_restart_is_forwarded_to_peers() {
     let mut flock = Flock::start(2);
     let mut subscriber = Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V5, "subscriber"));
     subscriber.subscribe("t", 1);

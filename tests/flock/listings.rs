@@ -1,4 +1,4 @@
-//! Listings of the whole flock, asked of any node: merged, filtered, in pages, and with whoever does not answer named.
+//! Cluster-wide listings from any node: merged, filtered and paginated, with unreachable nodes reported.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, http, wait_until};
 
-/// Nodes that know where the others answer questions.
+/// Starts a flock and waits until every node knows the HTTP addresses of all peers.
 #[track_caller]
 fn start(count: usize) -> Flock {
     let flock = Flock::start(count);
@@ -29,7 +29,7 @@ fn json(node: &Node, path: &str) -> Value {
     serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
 }
 
-/// A command asked of a node: whether it succeeded, its lines with spaces made one, its complaint.
+/// Runs a command against `node`. Returns success, the stdout lines with whitespace collapsed, and stderr.
 #[track_caller]
 fn ask(node: &Node, arguments: &[&str]) -> (bool, Vec<String>, String) {
     let address = node.http().to_string();
@@ -104,7 +104,7 @@ fn every_node_lists_the_clients_and_subscriptions_of_all() {
     assert_eq!(names(&json(node, "/api/v1/clients"), "clients", "client"), ["meter-a", "meter-b"]);
 }
 
-/// A third of the clients stays, the rest comes and goes between the pages.
+/// Some clients stay connected while others connect and disconnect between pages.
 #[test]
 fn pages_have_no_holes_and_no_repeats_while_clients_come_and_go() {
     let flock = start(3);
@@ -133,7 +133,7 @@ fn pages_have_no_holes_and_no_repeats_while_clients_come_and_go() {
 }
 
 #[test]
-fn a_client_is_sent_away_from_any_node() {
+fn kick_disconnects_a_client_of_another_node() {
     let flock = start(3);
     let mut far = persistent(&flock.nodes[2], "far");
     far.subscribe("t", 1);
@@ -155,12 +155,12 @@ fn a_client_is_sent_away_from_any_node() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_named() {
+fn listing_reports_unreachable_nodes() {
     let mut flock = start(3);
     let _near = connect(&flock.nodes[0], "near");
     let _far = connect(&flock.nodes[1], "far");
     flock.nodes[2].kill();
-    // At once, while the others still count it in; and when they know better.
+    // Check both before and after the node is declared down.
     for state in [None, Some("down")] {
         if let Some(state) = state {
             flock.wait_state(0, "node3", &[state]);

@@ -1,7 +1,7 @@
-//! Proof from outside: real `flockmq serve` processes, real clients, real signals.
+//! End-to-end tests with real `flockmq serve` processes, clients and signals.
 //!
-//! Nothing here uses the library; what these tests rely on is the outside contract: config keys, MQTT, HTTP,
-//! metrics, the command line. `scripts/setup-tests` installs the clients.
+//! The tests do not use the library. They rely only on the public interface: config keys, MQTT, HTTP, metrics
+//! and the command line. `scripts/setup-tests` installs the clients.
 #![expect(clippy::disallowed_methods, reason = "process tests run in real time against real processes")]
 
 #[path = "../support/mod.rs"]

@@ -14,7 +14,7 @@ use crate::support::mqtt::Version;
 
 const QOS_ALL: [u8; 3] = [0, 1, 2];
 
-/// Ends each conversation: what had to come has come before it.
+/// The last payload on each topic. Any duplicate of the first message would arrive before it.
 const SENTINEL: &str = "the end";
 
 #[test]

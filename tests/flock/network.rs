@@ -1,7 +1,8 @@
-//! A network of its own for one test: each node in a namespace, all at one bridge that can be cut between any two.
+//! A private network for one test. Each node has a namespace, attached to a bridge that can drop traffic
+//! between any two nodes.
 //!
-//! The test's thread moves into the bridge's namespace, so it reaches every node whatever is cut between them. It needs
-//! root, `ip` and `nft`.
+//! The test's thread moves into the bridge's namespace, so partitions do not affect its access to the nodes.
+//! Requires root, `ip` and `nft`.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::support::node::Spec;
 
-/// What is cut.
+/// The kind of traffic to block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
     All,
@@ -48,8 +49,8 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// A network for so many nodes; the calling thread is in it afterwards. `None`, said aloud, where namespaces
-    /// cannot be made.
+    /// Creates a network for `nodes` nodes and moves the calling thread into it. Prints SKIPPED and returns
+    /// `None` if namespaces are unavailable.
     #[expect(clippy::print_stderr, reason = "a test that could not run must not pass in silence")]
     pub(crate) fn new(nodes: usize) -> Option<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -117,13 +118,13 @@ impl Network {
         (spec.mqtt_port, spec.mesh_port, spec.http_port) = (1883, 7946, 8080);
     }
 
-    /// What this node's names stand for from now on: the lines of its `/etc/hosts`.
+    /// Sets the contents of the node's `/etc/hosts`.
     #[track_caller]
     pub(crate) fn set_hosts(&self, node: usize, lines: &str) {
         self.write_etc(node, "hosts", lines);
     }
 
-    /// Whom the node asks for the names that are not in its `/etc/hosts`, with the longest patience that there is.
+    /// Sets the node's DNS server, with the resolver's maximum timeout and attempts.
     #[track_caller]
     pub(crate) fn set_name_server(&self, node: usize, address: &str) {
         let lines = format!("nameserver {address}\noptions timeout:30 attempts:5\n");
@@ -132,8 +133,8 @@ impl Network {
 
     #[track_caller]
     fn write_etc(&self, node: usize, file: &str, text: &str) {
-        // `ip netns exec` puts what is in this folder in the place of what is in /etc. Written in place, so that a
-        // node that runs sees the new text.
+        // `ip netns exec` bind-mounts the files of this folder over those in /etc. Write in place, so that a
+        // running node sees the new text.
         let folder = self.etc_folder(node);
         std::fs::create_dir_all(&folder).expect("/etc/netns can be written");
         std::fs::write(folder.join(file), text).expect("a file of /etc/netns can be written");
@@ -143,8 +144,8 @@ impl Network {
         Path::new("/etc/netns").join(self.namespace(node))
     }
 
-    /// What arrives for a node at one port goes to another one, and nothing from outside gets to that otherwise: as a
-    /// router with forwarded ports does.
+    /// Forwards the node's port `outside` to `inside` and blocks direct access to `inside`, like a NAT
+    /// router.
     #[track_caller]
     pub(crate) fn forward_port(&self, node: usize, outside: u16, inside: u16) {
         let namespace = self.namespace(node);
@@ -161,14 +162,14 @@ impl Network {
         }
     }
 
-    /// From now on nothing of this kind that `from` sends reaches `to`.
+    /// Blocks `traffic` from node `from` to node `to`.
     #[track_caller]
     pub(crate) fn cut_one_way(&self, traffic: Traffic, from: usize, to: usize) {
         let element = format!("{} . {}", port(from), port(to));
         self.nft(&format!("add element bridge flock {} {{ {element} }}", traffic.set())).expect("nft works");
     }
 
-    /// Nothing of this kind passes between these two sides.
+    /// Blocks `traffic` between two groups of nodes, in both directions.
     #[track_caller]
     pub(crate) fn cut(&self, traffic: Traffic, one: &[usize], other: &[usize]) {
         for (from, to) in one.iter().flat_map(|from| other.iter().map(move |to| (*from, *to))) {
@@ -177,7 +178,7 @@ impl Network {
         }
     }
 
-    /// Everything passes again.
+    /// Removes all blocks.
     #[track_caller]
     pub(crate) fn heal(&self) {
         for traffic in Traffic::ALL {
@@ -188,7 +189,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Some of them may never have been made.
+        // Some namespaces may never have been created.
         for namespace in (0..self.nodes).map(|node| self.namespace(node)).chain([self.name.clone()]) {
             let _ = run("ip", &["netns", "del", &namespace]);
         }

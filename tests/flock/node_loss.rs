@@ -91,7 +91,7 @@ fn a_flock_that_lost_two_of_three_still_serves() {
 
 /// Reason code 0x8B is "Server shutting down"; a will is published on a shut-down too [MQTT5-3.1.2-8].
 #[test]
-fn sigterm_says_goodbye_publishes_wills_and_exits_with_zero() {
+fn sigterm_sends_disconnect_publishes_wills_and_exits_with_zero() {
     const SERVER_SHUTTING_DOWN: u8 = 0x8B;
     let mut flock = Flock::start(3);
     let leaving = flock.nodes[2].mqtt();
@@ -139,8 +139,8 @@ fn a_client_that_dies_has_its_will_published_at_another_node() {
 /// Rounds of subscribing at one node and publishing at another, while a third one dies and returns.
 const ROUNDS: usize = 10_000;
 
-/// What a SUBACK says of the publisher's node holds whatever befalls a third one: while that is dying, SUBACKs wait for
-/// it as long as they may, and say so.
+/// The SUBACK barrier covers the publisher's node regardless of a third node. While the third node is
+/// failing, SUBACKs wait until the timeout and report that.
 #[test]
 fn every_publish_after_a_suback_arrives_while_a_third_node_dies_again_and_again() {
     let mut flock = Flock::start(3);
@@ -153,7 +153,8 @@ fn every_publish_after_a_suback_arrives_while_a_third_node_dies_again_and_again(
             let mut chance = Chance::new(0x0DD);
             let mut deaths = 0;
             while !is_over.load(Ordering::Relaxed) {
-                // Long enough to join, or in the middle of it; long enough to be missed, or not.
+                // Random delays: the kill may come during or after the join, and the restart before or after
+                // failure detection.
                 thread::sleep(Duration::from_millis(chance.below(1_500) as u64));
                 mortal.kill();
                 deaths += 1;

@@ -1,4 +1,4 @@
-//! Messages of one client over its connections at different nodes, before the eyes of subscribers at all of them.
+//! Order of one client's messages across connections to different nodes, as seen by subscribers at all nodes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
@@ -26,7 +26,7 @@ fn watchers(flock: &Flock, filter: &str, persistent: bool) -> Vec<Client> {
     flock.nodes.iter().map(connect).collect()
 }
 
-/// Everybody gets these numbers next, in their order and each once.
+/// Asserts that every watcher receives the numbers `0..count` next, in order and once each.
 #[track_caller]
 fn check_numbers(watchers: &mut [Client], count: usize, what: &str) {
     for (number, watcher) in watchers.iter_mut().enumerate() {
@@ -40,7 +40,8 @@ fn check_numbers(watchers: &mut [Client], count: usize, what: &str) {
     }
 }
 
-/// The last node hears each of the others with another delay, and clients go to and fro between those.
+/// A flock in which the links to the last node have different delays. Clients alternate between the other
+/// nodes.
 struct Lagging {
     flock: Flock,
     _relay: Relay,
@@ -66,7 +67,7 @@ impl Lagging {
     }
 }
 
-/// Clients of all versions whose sessions end with their connections, or do not.
+/// Clients of all versions, with clean and persistent sessions.
 fn kinds() -> impl Iterator<Item = Options> {
     Version::ALL.into_iter().flat_map(|version| {
         let clean = Options::new(version, &format!("{} clean", version.name()));
@@ -75,9 +76,10 @@ fn kinds() -> impl Iterator<Item = Options> {
     })
 }
 
-/// A device with a status topic loses its connection without a word, and is back at another node before the old one has noticed.
+/// A device with a status topic silently loses its connection and reconnects at another node before the old
+/// node notices.
 #[test]
-fn will_of_an_old_connection_comes_before_what_the_client_says_at_another_node() {
+fn takeover_orders_the_old_will_before_publishes_at_the_new_node() {
     const HOPS: usize = 4;
     let lagging = Lagging::start("");
     let mut watchers = [false, true].map(|it| watchers(&lagging.flock, "status/#", it));
@@ -105,9 +107,9 @@ fn will_of_an_old_connection_comes_before_what_the_client_says_at_another_node()
 #[test]
 fn messages_of_a_publisher_come_in_order_when_it_changes_nodes_after_each_acknowledgement() {
     const MESSAGES: usize = 4;
-    // As in a large flock: the last node is asked only if the directory has the client there.
+    // As in a large flock: the last node is asked only if the session registry lists the client there.
     let lagging = Lagging::start("directory_min_nodes = 3\n");
-    // A PUBACK waits for nodes that have to keep the message, not for others.
+    // Use clean sessions: PUBACK waits only for nodes that must persist the message.
     let mut watchers = watchers(&lagging.flock, "count/#", false);
     for options in kinds() {
         let topic = format!("count/{}", options.client_id);
@@ -126,7 +128,7 @@ fn messages_of_a_publisher_come_in_order_when_it_changes_nodes_after_each_acknow
 
 /// A node that stops publishes the Wills of its clients, which go on elsewhere at once.
 #[test]
-fn will_of_a_client_whose_node_stops_comes_before_what_it_says_at_another_node() {
+fn shutdown_orders_the_will_before_publishes_at_the_new_node() {
     let mut lagging = Lagging::start("");
     let mut watchers = watchers(&lagging.flock, "status", false);
     let options = Options::new(Version::V5, "device").retained_will("status", b"1", 1);
@@ -139,10 +141,10 @@ fn will_of_a_client_whose_node_stops_comes_before_what_it_says_at_another_node()
     assert!(lagging.flock.nodes[0].wait_exit().success());
 }
 
-/// Each device says that it is there, is sent away, and says so at another node: nobody who watches believes in the end that
-/// it is gone.
+/// Each device publishes its online status, is disconnected by the drain, and publishes again at another
+/// node. No watcher may receive the Will last.
 #[test]
-fn devices_of_a_drained_node_are_seen_to_go_before_they_are_seen_to_come_back() {
+fn drain_orders_wills_before_publishes_at_the_new_node() {
     const DEVICES: usize = 200;
     let flock = flock_with(NODES, "");
     let mut watchers = watchers(&flock, "device/#", false);
@@ -174,7 +176,7 @@ fn devices_of_a_drained_node_are_seen_to_go_before_they_are_seen_to_come_back() 
         assert!(output.status.success(), "{output:?}");
         coming_back.into_iter().map(|it| it.join().expect("it comes back")).collect()
     });
-    // The one at the drained node has gone with it.
+    // Skip the watcher at the drained node, which was disconnected.
     for watcher in &mut watchers[1..] {
         let mut last = vec![None; DEVICES];
         for _ in 0..3 * DEVICES {

@@ -1,4 +1,4 @@
-//! A session belongs to the user as whom its client has proven itself, at whatever node others ask for it.
+//! A session belongs to the user that its client authenticated as. Every node enforces this.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -24,12 +24,12 @@ fn start(lines: &str) -> Flock {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("passwords");
     write_passwords(&file);
-    // It is read at the start only.
+    // The nodes read the file at startup, so it can be deleted on return.
     Flock::start_with(2, |_, spec| spec.auth_lines = format!("password_file = {file:?}\n{lines}"))
 }
 
 #[test]
-fn nobody_else_gets_ends_or_disturbs_the_session_of_a_user() {
+fn takeover_by_another_user_is_refused_and_leaves_the_session_intact() {
     let flock = start("");
     let [home, other] = [0, 1].map(|n| flock.nodes[n].mqtt());
     for version in [Version::V311, Version::V5] {
@@ -59,7 +59,7 @@ fn nobody_else_gets_ends_or_disturbs_the_session_of_a_user() {
         lamp.disconnect();
         watcher.publish(&name, b"2", 1);
         check_strangers("the client is away");
-        // Its user has it, at any node.
+        // The owner can resume the session at any node.
         let mut lamp = Client::connect(other, &mine);
         assert!(lamp.session_present);
         assert_eq!(lamp.expect_message().payload, b"2");
@@ -67,7 +67,7 @@ fn nobody_else_gets_ends_or_disturbs_the_session_of_a_user() {
 }
 
 #[test]
-fn sessions_can_be_for_whoever_names_their_client() {
+fn takeover_by_another_user_is_allowed_without_bind_sessions() {
     let flock = start("bind_sessions = false\n");
     let options = Options::new(Version::V5, "lamp").persistent();
     Client::connect(flock.nodes[0].mqtt(), &options.clone().user("fin", "feather")).disconnect();
@@ -79,7 +79,7 @@ fn sessions_can_be_for_whoever_names_their_client() {
 }
 
 #[test]
-fn a_session_of_nobody_is_for_everybody() {
+fn takeover_of_an_anonymous_session_binds_it_to_the_user() {
     let flock = start("");
     let options = Options::new(Version::V5, "lamp").persistent();
     Client::connect(flock.nodes[0].mqtt(), &options).disconnect();
@@ -88,9 +88,9 @@ fn a_session_of_nobody_is_for_everybody() {
     assert_eq!(Client::refusal(flock.nodes[0].mqtt(), &options), Some(0x87), "and is fin's from now on");
 }
 
-/// The node may not be through with the first connection when it reads the second one.
+/// The node may still be handling the first connection when it reads the second.
 #[test]
-fn who_is_refused_and_comes_back_at_once_with_a_password_is_heard() {
+fn authenticated_connect_right_after_a_refusal_is_accepted() {
     let flock = start("");
     let options = Options::new(Version::V311, "lamp");
     let (mine, at) = (options.clone().user("fin", "feather"), flock.nodes[0].mqtt());

@@ -18,7 +18,7 @@ use crate::support::{PATIENCE, wait_for, wait_until};
 /// By default the others must report a lost node within this time. Part of the outside contract.
 const REPORTED_DOWN_WITHIN: Duration = Duration::from_secs(5);
 
-/// Three nodes, each in a namespace; `None` where there can be none.
+/// Three nodes, each in a namespace. `None` if namespaces are unavailable.
 fn three_nodes() -> Option<(Network, Flock)> {
     let network = Network::new(3)?;
     let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
@@ -37,8 +37,8 @@ fn check_flow(publisher: &mut Client, subscriber: &mut Client, topic: &str, payl
     assert_eq!((message.topic.as_str(), message.payload.as_slice()), (topic, payload.as_bytes()));
 }
 
-/// The client is connected on both sides. When they are joined the later connection stays, and what the other one has
-/// not acknowledged comes there.
+/// The client is connected on both sides. After healing, the newer connection stays and receives the older
+/// one's unacknowledged messages.
 #[test]
 fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
     const SESSION_TAKEN_OVER: u8 = 0x8E;
@@ -69,9 +69,10 @@ fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
     assert_eq!(sessions, 2.0, "one of the client, one of the publisher");
 }
 
-/// Two nodes do not hear each other, and a third one hears both: what is published there comes for both sessions.
+/// Two nodes are cut off from each other, and a third reaches both. Messages published at the third go to
+/// both sessions.
 #[test]
-fn what_came_for_two_sessions_through_a_third_node_arrives_once_when_the_cut_heals() {
+fn session_merge_after_a_partial_partition_delivers_each_message_once() {
     let Some((network, flock)) = three_nodes() else { return };
     let options = Options::new(Version::V5, "twofold").persistent();
     let mut client = Client::connect(flock.nodes[2].mqtt(), &options);
@@ -119,7 +120,7 @@ fn both_sides_of_a_partition_serve_and_join_without_a_restart() {
     for (node, lost) in [(0, "node3"), (1, "node3"), (2, "node1"), (2, "node2")] {
         flock.wait_state(node, lost, &["down"]);
     }
-    // Each side serves itself, and its clients change their minds meanwhile.
+    // Both sides keep serving, and their clients change subscriptions meanwhile.
     clients[0].subscribe("majority/#", 1);
     let [first, second, third] = &mut clients;
     third.subscribe("minority/#", 1);
@@ -127,7 +128,8 @@ fn both_sides_of_a_partition_serve_and_join_without_a_restart() {
     third.publish("minority/1", b"one node is left", 1);
     assert_eq!(third.expect_message().payload, b"one node is left");
     third.unsubscribe("from/#");
-    // For this side alone: the other has no routes here, so there is nothing to count, and nothing crosses later.
+    // This side has no route for the topic, so no drop is counted and the message is not forwarded after
+    // healing.
     let dropped = |flock: &Flock| flock.nodes[2].metric("flockmq_messages_dropped_total");
     let dropped_before = dropped(&flock);
     third.publish("majority/lost", b"for nobody here", 1);
@@ -156,7 +158,7 @@ fn ready(node: &Node) -> Value {
     body
 }
 
-/// What `flockmq cluster status` prints.
+/// The output of `flockmq cluster status`.
 #[track_caller]
 fn printed_status(node: &Node) -> String {
     let output = flockmq(&["cluster", "status", "--node", &node.http().to_string()]);
@@ -213,7 +215,7 @@ fn expect_value(reader: &mut Client, value: &[u8]) {
     while reader.expect_message().payload != value {}
 }
 
-/// What a node complains of about another one, and its metric of that kind.
+/// Waits for `node` to raise an alarm about a peer. Checks status, metric, readiness and log.
 #[track_caller]
 fn wait_alarm(node: &Node, about: &str, kind: &str, words: &str) {
     let name = &node.spec.name;
@@ -241,12 +243,12 @@ fn wait_no_alarm(flock: &Flock) {
 }
 
 #[test]
-fn a_cut_in_one_direction_is_named_and_heals() {
+fn asymmetric_partition_is_detected_and_heals() {
     let Some((network, flock)) = three_nodes() else { return };
     let mut subscriber = client(&flock, 1, "subscriber");
     let mut publisher = client(&flock, 0, "publisher");
     network.cut_one_way(Traffic::All, 0, 1);
-    // Nothing that needs an answer works between the two, while node3 still hears of both.
+    // No round trip works between the two nodes, but node3 still reaches both.
     for (node, other) in [(0, "node2"), (1, "node1")] {
         flock.wait_state(node, other, &["suspect", "down"]);
     }
@@ -268,7 +270,7 @@ fn without_gossip_the_links_carry_on() {
     let mut subscriber = client(&flock, 1, "subscriber");
     let mut publisher = client(&flock, 0, "publisher");
     let mut round = 0;
-    // Much longer than a silent node is believed in: until it is an alarm.
+    // Continue until the alarm is raised, which takes much longer than failure detection.
     let is_alarmed = |node: &Node| node.metric("flockmq_cluster_disagreements") == 2.0;
     while !flock.nodes.iter().all(is_alarmed) {
         assert!(round < 100_000, "nobody complains");
@@ -298,7 +300,7 @@ fn without_links_gossip_tells_that_a_peer_lives() {
     network.cut(Traffic::Tcp, &[0], &[1]);
     flock.wait_state(0, "node2", &["suspect"]);
     flock.wait_state(1, "node1", &["suspect"]);
-    // What is published meanwhile is kept for the peer and comes when a link is there again.
+    // A message published meanwhile is queued for the peer and delivered when the link returns.
     publisher.publish("kept/1", b"kept", 1);
     wait_alarm(&flock.nodes[0], "node2", "no_link", "let TCP through");
     wait_alarm(&flock.nodes[1], "node1", "no_link", "let TCP through");
@@ -309,10 +311,10 @@ fn without_links_gossip_tells_that_a_peer_lives() {
     wait_no_alarm(&flock);
 }
 
-/// The routes of node3 cannot be asked for from here; the others agree, and that is not enough.
-/// The HTTP interface of the third node is on the loopback address of its own namespace. Only the links lead there.
+/// The third node's HTTP interface is on loopback in its own namespace, so only remote queries over the links
+/// can reach it.
 #[test]
-fn one_node_answers_for_another_whose_http_address_cannot_be_reached() {
+fn remote_query_reaches_a_node_with_an_unreachable_http_address() {
     let Some(network) = Network::new(3) else { return };
     let mut flock = Flock::empty();
     let mut specs: Vec<Spec> = (1..=3).map(|n| Spec::new(&format!("node{n}"))).collect();
@@ -338,7 +340,8 @@ fn one_node_answers_for_another_whose_http_address_cannot_be_reached() {
     assert_eq!(ask(&["cluster", "verify"]).trim(), "all 3 nodes agree");
     assert!(ask(&["sessions", "--on", "node3", "--json"]).contains("\"unreachable\": []"));
     assert!(!ask(&["explain", "a/b"]).contains("not known"));
-    // What may not be seen at the near node may not be seen by way of it, although the hidden one allows it to its own.
+    // The near node's access restrictions also apply to remote queries, even though the hidden node allows
+    // more to local callers.
     let status: Value = serde_json::from_str(&http::get(near, "/api/v1/cluster").unwrap().body).unwrap();
     let nodes = status["nodes"].as_array().unwrap();
     let id = nodes.iter().find(|node| node["name"] == "node3").and_then(|node| node["id"].as_str()).unwrap();
@@ -349,7 +352,7 @@ fn one_node_answers_for_another_whose_http_address_cannot_be_reached() {
     assert!(refused.status == 403 && !refused.body.contains("secret"), "{refused:?}");
     assert_eq!(at(&format!("at/{id}/cluster")).status, 400);
     assert_eq!(http::get(near, "/api/v1/at/ab/cluster").unwrap().status, 404);
-    // A node that is gone is named as before.
+    // A dead node is still reported as unreachable.
     drop(hidden);
     let output = flockmq(&["cluster", "verify", "--node", &near.to_string()]);
     let said = String::from_utf8_lossy(&output.stderr);

@@ -1,4 +1,4 @@
-//! A node that stands still for a while (SIGSTOP): dead for the others, and then it goes on as if nothing had been.
+//! A node paused with SIGSTOP is declared down by its peers and rejoins when it resumes.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use crate::support::{wait_until, wire};
 const REPORTED_DOWN_WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
-fn a_stopped_node_is_down_for_the_others_and_joins_again_when_it_goes_on() {
+fn paused_node_is_declared_down_and_rejoins_on_resume() {
     let mut flock = Flock::start(3);
     let connect = |flock: &Flock, node: usize, name: &str| {
         Client::connect(flock.nodes[node].mqtt(), &Options::new(Version::V5, name))
@@ -37,7 +37,7 @@ fn a_stopped_node_is_down_for_the_others_and_joins_again_when_it_goes_on() {
         let what = format!("{} reports node2 down", node.spec.name);
         wait_until(&what, REPORTED_DOWN_WITHIN, || node.status(), is_down);
     }
-    // The others serve, and what they change meanwhile node2 will have to learn.
+    // The other nodes keep serving. node2 must learn their route changes later.
     publisher.publish("awake/1", b"without node2", 1);
     assert_eq!(awake.expect_message().payload, b"without node2");
     awake.unsubscribe("given up");
@@ -50,7 +50,7 @@ fn a_stopped_node_is_down_for_the_others_and_joins_again_when_it_goes_on() {
     flock.wait_route("new", &["node3"]);
     flock.wait_route("answers", &["node1"]);
     flock.wait_route("asleep/#", &["node2"]);
-    // Its client was connected all the time, and what is accepted from now on arrives, both ways.
+    // node2's client stayed connected. New messages arrive in both directions.
     publisher.publish("asleep/1", b"good morning", 1);
     assert_eq!(asleep.messages_before("asleep/1"), [], "nothing else was published for it");
     asleep.publish("answers", b"good morning to you", 1);
@@ -62,7 +62,7 @@ fn a_stopped_node_is_down_for_the_others_and_joins_again_when_it_goes_on() {
         assert_eq!((&before.id, before.incarnation), (&after.id, after.incarnation), "{name} was restarted");
     }
     assert!(!after.partition_suspected);
-    // The silence was its own, not that of the others; and no table was ever wrong.
+    // node2 did not mistake its own pause for a failure of its peers, and no route table needed repair.
     assert!(!flock.nodes[1].log().contains("peer down"), "{}", flock.nodes[1].log());
     for node in &mut flock.nodes {
         assert_eq!(node.metric_of("flockmq_cluster_repairs_total", "reason=\"digest\""), 0.0);
@@ -70,16 +70,16 @@ fn a_stopped_node_is_down_for_the_others_and_joins_again_when_it_goes_on() {
     }
 }
 
-/// What a client sent to a node that stood still is read when it goes on, and the client has given up on it by then.
+/// A paused node reads a queued CONNECT when it resumes. By then the client is connected to another node.
 #[test]
-fn a_connect_that_is_read_late_takes_nothing_from_a_client_that_went_elsewhere() {
+fn stale_connect_after_a_pause_causes_no_takeover() {
     let flock = Flock::start(3);
     for (name, rest) in [("impatient", vec![]), ("hasty", wire::packet(wire::PINGREQ, &[]))] {
         check_read_late(&flock, name, &rest);
     }
 }
 
-/// `rest` is what the client sends behind its CONNECT.
+/// `rest` holds the bytes that the client pipelines after its CONNECT.
 fn check_read_late(flock: &Flock, name: &str, rest: &[u8]) {
     let options = Options::new(Version::V5, name).persistent();
     let mut client = Client::connect(flock.nodes[0].mqtt(), &options);
@@ -95,7 +95,7 @@ fn check_read_late(flock: &Flock, name: &str, rest: &[u8]) {
     flock.nodes[1].resume();
     flock.wait_converged(3);
 
-    // It has read that CONNECT before it takes a later one.
+    // The node reads the stale CONNECT before it accepts this one.
     let mut publisher = Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "publisher"));
     for _ in 0..3 {
         publisher.publish("news", b"still there", 1);

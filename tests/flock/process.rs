@@ -1,13 +1,13 @@
-//! Processes beside the nodes.
+//! Helper processes other than nodes.
 
 use std::process::Child;
 
-/// Ends with the test, whatever becomes of it.
+/// A child process that is killed on drop, even if the test fails.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nothing to do about an error here.
+        // The process may have exited already, so errors are ignored.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

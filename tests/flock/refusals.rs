@@ -1,4 +1,4 @@
-//! Whoever asks why a device does not connect finds the answer in the log, and by `flockmq clients ID`.
+//! The log and `flockmq clients ID` explain why a device cannot connect.
 
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
@@ -23,7 +23,7 @@ pub(crate) fn line(node: &Node, parts: &[&str]) -> String {
 }
 
 #[test]
-fn a_refused_client_is_a_line_with_the_reason_and_the_remedy() {
+fn refused_client_is_logged_with_reason_and_remedy() {
     let flock = start(
         "[[auth.rule]]\npermission = 'deny'\ntopic = ['closed']\n[[auth.rule]]\npermission = 'allow'\n",
     );
@@ -39,7 +39,7 @@ fn a_refused_client_is_a_line_with_the_reason_and_the_remedy() {
         "it has no session, but a last trouble: {shown}"
     );
 
-    // The same again and again is a few lines, then a number.
+    // Repeated refusals are rate-limited: a few log lines, then only a count.
     for _ in 0..30 {
         Client::refusal(node.mqtt(), &with_will);
     }
@@ -48,7 +48,7 @@ fn a_refused_client_is_a_line_with_the_reason_and_the_remedy() {
 }
 
 #[test]
-fn a_name_writes_no_lines_of_its_own() {
+fn client_identifier_cannot_inject_log_lines() {
     let flock = start("[log]\nconnections = true\n");
     let node = &flock.nodes[0];
     let name = "a\n2026-01-01T00:00:00Z  INFO forged\u{1b}[31m\u{202e}";
@@ -64,7 +64,7 @@ fn a_name_writes_no_lines_of_its_own() {
 }
 
 #[test]
-fn two_devices_of_one_name_are_named() {
+fn repeated_takeover_is_logged_as_a_duplicate_client_identifier() {
     let flock = start("");
     let node = &flock.nodes[0];
     let twin = Options::new(Version::V311, "twin");

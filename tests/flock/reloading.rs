@@ -55,7 +55,7 @@ fn a_new_user_gets_in_after_a_reload_and_others_stay_connected() {
     assert!(may_connect(node, "first"));
     first.ping();
 
-    // Whoever got in with a password that is not the right one any more has to come again.
+    // A client whose password is no longer valid is disconnected.
     fs::remove_file(&passwords).expect("the file can be removed");
     for (user, password) in [("first", "quill"), ("second", "feather")] {
         set_password(&passwords, user, password);
@@ -66,7 +66,7 @@ fn a_new_user_gets_in_after_a_reload_and_others_stay_connected() {
 }
 
 #[test]
-fn whoever_has_the_token_may_change_a_node_from_elsewhere() {
+fn http_token_authorizes_changes_and_is_reloaded() {
     let directory = tempfile::tempdir().expect("a directory");
     let [right, wrong] = ["right", "wrong"].map(|name| directory.path().join(name));
     fs::write(&right, format!("{TOKEN}\n")).expect("the file can be written");
@@ -86,7 +86,7 @@ fn whoever_has_the_token_may_change_a_node_from_elsewhere() {
     assert!(!ban(&["--token-file", wrong.to_str().expect("text")]).status.success());
     let done = ban(&["--token-file", right.to_str().expect("text")]);
     assert!(done.status.success(), "{done:?}");
-    // It is read again with everything else.
+    // A reload also rereads the token file.
     let old = directory.path().join("old");
     fs::copy(&right, &old).expect("the file can be copied");
     fs::write(&right, "the-next-token-of-this-node\n").expect("the file can be written");

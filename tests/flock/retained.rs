@@ -1,4 +1,5 @@
-//! Retained messages in a flock: whoever subscribes anywhere gets what was retained last, wherever that was.
+//! Retained messages in a flock: a subscriber at any node gets the latest retained message, whichever node
+//! accepted it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +21,7 @@ fn client(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V5, name))
 }
 
-/// What a new subscriber is sent at once.
+/// The retained messages that a new subscriber receives immediately.
 fn fresh(node: &Node, filter: &str) -> Values {
     let mut subscriber = client(node, "fresh");
     subscriber.subscribe(filter, 1);
@@ -38,7 +39,7 @@ fn fresh(node: &Node, filter: &str) -> Values {
     values
 }
 
-/// A new subscriber at each node gets exactly this, soon.
+/// Waits until a new subscriber at each node receives exactly `entries`.
 #[track_caller]
 fn check_everywhere(nodes: &[Node], filter: &str, entries: &[(&str, &str)]) {
     let expected = values(entries);
@@ -49,7 +50,7 @@ fn check_everywhere(nodes: &[Node], filter: &str, entries: &[(&str, &str)]) {
 }
 
 #[test]
-fn what_is_retained_replaced_or_removed_at_one_node_is_so_for_new_subscribers_of_all() {
+fn retained_updates_and_removals_replicate_to_all_nodes() {
     let flock = Flock::start(3);
     let mut publishers = [0, 1, 2].map(|n| client(&flock.nodes[n], &format!("publisher{n}")));
     publishers[0].retain("room/1", b"20");
@@ -65,7 +66,7 @@ fn what_is_retained_replaced_or_removed_at_one_node_is_so_for_new_subscribers_of
     }
 }
 
-/// [MQTT5-3.3.1-12]: who is subscribed already gets it as a message like any other, once.
+/// [MQTT5-3.3.1-12]: an existing subscriber receives the message once, with RETAIN cleared.
 #[test]
 fn an_established_subscriber_elsewhere_gets_each_retained_message_once_as_it_is_published() {
     let flock = Flock::start(2);
@@ -84,7 +85,7 @@ fn an_established_subscriber_elsewhere_gets_each_retained_message_once_as_it_is_
 }
 
 #[test]
-fn both_sides_of_a_partition_change_what_is_retained_and_the_newest_counts_after_it() {
+fn retained_conflicts_after_a_partition_resolve_to_the_last_write() {
     let Some(network) = Network::new(3) else { return };
     let mut flock = Flock::start_with(3, |node, spec| network.place(node, spec));
     let mut publishers = [0, 2].map(|n| client(&flock.nodes[n], &format!("publisher{n}")));
@@ -114,7 +115,7 @@ fn both_sides_of_a_partition_change_what_is_retained_and_the_newest_counts_after
     let after =
         [("both", "minority"), ("deleted then set", "again"), ("minority", "new"), ("untouched", "before")];
     check_everywhere(&flock.nodes, "+", &after);
-    // It stays so.
+    // The result is stable.
     std::thread::sleep(Duration::from_secs(3));
     for node in &flock.nodes {
         assert_eq!(fresh(node, "+"), values(&after), "{}", node.spec.name);
@@ -123,7 +124,7 @@ fn both_sides_of_a_partition_change_what_is_retained_and_the_newest_counts_after
 }
 
 #[test]
-fn a_node_that_joins_or_starts_anew_has_everything_when_it_is_ready() {
+fn joining_or_restarted_node_has_all_retained_messages_when_ready() {
     const MESSAGES: usize = 100;
     let mut flock = Flock::start(2);
     let mut publisher = client(&flock.nodes[0], "publisher");
@@ -141,7 +142,7 @@ fn a_node_that_joins_or_starts_anew_has_everything_when_it_is_ready() {
     let repaired = flock.nodes[at].metric("flockmq_retained_repaired_total");
     assert!((MESSAGES - 2) as f64 <= repaired, "{repaired}");
 
-    // What it had is on its disk, so it lacks only what has changed since.
+    // The node has its earlier messages on disk, so only later changes need repair.
     for round in 0..2 {
         flock.nodes[at].kill();
         publisher.retain("many/1", format!("round {round}").as_bytes());
@@ -168,7 +169,7 @@ fn a_retained_will_and_a_delayed_message_are_kept_by_all_nodes() {
 }
 
 #[test]
-fn what_expires_vanishes_everywhere_and_does_not_come_back() {
+fn retained_message_expiry_is_permanent_on_all_nodes() {
     let flock = Flock::start(2);
     let mut publisher = client(&flock.nodes[0], "publisher");
     let short = Properties { message_expiry: Some(2), ..Properties::default() };
@@ -181,7 +182,7 @@ fn what_expires_vanishes_everywhere_and_does_not_come_back() {
 }
 
 #[test]
-fn a_node_without_room_keeps_what_it_can_says_so_and_is_no_burden() {
+fn full_retained_replica_counts_refusals_and_limits_repair_traffic() {
     const ROOM: usize = 5;
     let flock = Flock::start_with(2, |node, spec| {
         if node == 1 {
@@ -205,7 +206,7 @@ fn a_node_without_room_keeps_what_it_can_says_so_and_is_no_burden() {
     }
 }
 
-/// Nodes that keep their own retained messages alone.
+/// Starts a flock in fetch mode: each node stores only the retained messages published to it.
 #[track_caller]
 fn fetching(count: usize) -> Flock {
     Flock::start_with(count, |_, spec| {
@@ -213,7 +214,7 @@ fn fetching(count: usize) -> Flock {
     })
 }
 
-/// What a new subscriber gets until nothing has come for so long.
+/// The retained messages that a new subscriber receives, until none arrives for `quiet`.
 #[track_caller]
 fn fetched(node: &Node, filter: &str, quiet: Duration) -> Values {
     let mut subscriber = client(node, "fetching");
@@ -231,7 +232,7 @@ fn fetched(node: &Node, filter: &str, quiet: Duration) -> Values {
 }
 
 #[test]
-fn the_newest_of_each_topic_is_fetched_from_the_node_that_keeps_it() {
+fn retained_fetch_mode_returns_the_newest_message_per_topic() {
     let flock = fetching(3);
     let mut publishers = [0, 1, 2].map(|n| client(&flock.nodes[n], &format!("publisher{n}")));
     let mut established = client(&flock.nodes[2], "established");
@@ -255,7 +256,7 @@ fn the_newest_of_each_topic_is_fetched_from_the_node_that_keeps_it() {
     publishers[0].retain("room/1", b"");
     publishers[2].retain("room/3", b"");
     check(&[], [0.0, 0.0, 0.0]);
-    // Whoever was there has got all of it as it was published, once.
+    // The existing subscriber received every message live, once.
     publishers[2].publish("room/end", b"", 1);
     let mut payloads: Vec<String> = Vec::new();
     for message in established.messages_before("room/end") {
@@ -267,9 +268,9 @@ fn the_newest_of_each_topic_is_fetched_from_the_node_that_keeps_it() {
     assert_eq!(payloads, expected);
 }
 
-/// It stands still with the older message of one topic and the only one of another; meanwhile one is removed.
+/// The paused node holds three retained topics. Meanwhile one is replaced and one is removed at another node.
 #[test]
-fn a_node_that_does_not_answer_costs_a_new_subscriber_the_window() {
+fn retained_fetch_skips_an_unresponsive_node_after_the_window() {
     let flock = fetching(3);
     let mut publishers = [0, 1].map(|n| client(&flock.nodes[n], &format!("publisher{n}")));
     publishers[0].retain("here", b"1");
@@ -281,7 +282,7 @@ fn a_node_that_does_not_answer_costs_a_new_subscriber_the_window() {
     flock.nodes[1].pause();
     let mut subscriber = client(&flock.nodes[2], "subscriber");
     subscriber.subscribe("+", 1);
-    // Within its window: live, and what is older than that is not to follow.
+    // A publish within the fetch window is delivered live, and no older retained message may follow it.
     let mut publisher = client(&flock.nodes[0], "publisher2");
     publisher.retain("newer", b"new");
     let mut found = Vec::new();

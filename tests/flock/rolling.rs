@@ -16,30 +16,30 @@ use crate::support::mqtt::{Options, Version};
 use crate::support::wire::{self, Fields, Packet};
 
 const PUBLISHERS: usize = 12;
-/// Between two messages of one publisher.
+/// Pause between two messages of one publisher.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(4);
-/// Between two attempts to connect.
+/// Pause between two connection attempts.
 const CONNECT_PAUSE: Duration = Duration::from_millis(20);
 const READ_MAX: Duration = Duration::from_millis(50);
 const SERVER_REFERENCE: u8 = 0x1C;
 
-/// A persistent client that comes back whenever its connection ends, where it is told to or at the next node, and takes
-/// up where it was.
+/// A persistent client that always reconnects, to the Server Reference or else the next node, and resumes its
+/// unfinished flows.
 struct Rover<'a> {
     options: Options,
     nodes: &'a [SocketAddr],
     at: usize,
-    /// Where the node has sent it.
+    /// The Server Reference from the last DISCONNECT.
     sent_to: Option<SocketAddr>,
     stream: Option<TcpStream>,
     received: Vec<u8>,
     has_session: bool,
-    /// QoS 2 messages that it has taken and that are not released [MQTT5-4.3.3-9].
+    /// Received QoS 2 messages that await PUBREL [MQTT5-4.3.3-9].
     unreleased: BTreeSet<u16>,
     packet_id: u16,
-    /// What it has published and is not done with: its packet identifier, and what to say.
+    /// The unfinished outgoing flow: its Packet Identifier and the packet to retransmit.
     open: Option<(u16, Vec<u8>)>,
-    /// QoS, topic and number of all that it got.
+    /// QoS, topic and number of every received message.
     got: Vec<(u8, String, u32)>,
     interruptions: Vec<Duration>,
 }
@@ -62,7 +62,7 @@ impl<'a> Rover<'a> {
         }
     }
 
-    /// Connects unless it is connected, and says again what was not answered.
+    /// Reconnects if necessary and retransmits the unacknowledged packet.
     fn be_connected(&mut self) {
         let (began, is_back) = (Instant::now(), self.has_session);
         let was_connected = self.stream.is_some();
@@ -109,10 +109,10 @@ impl<'a> Rover<'a> {
         Ok(())
     }
 
-    /// Whatever goes wrong shows as the end of the connection.
+    /// Sends bytes. Any error is treated as a closed connection.
     fn say(&mut self, bytes: &[u8]) {
         if self.stream.as_mut().is_some_and(|stream| stream.write_all(bytes).is_err()) {
-            // What the node has said before it closed may name another one.
+            // The node may have sent a Server Reference before closing.
             while self.read_packet().is_some_and(|packet| !self.note_reference(&packet)) {}
             self.stream = None;
         }
@@ -146,7 +146,8 @@ impl<'a> Rover<'a> {
         true
     }
 
-    /// Takes what comes until nothing has come for a moment. True when its own message was taken over.
+    /// Handles one incoming packet, waiting briefly for it. Returns true if the packet completed the client's
+    /// outgoing flow.
     fn listen(&mut self) -> bool {
         self.be_connected();
         let Some(packet) = self.read_packet() else { return false };
@@ -186,7 +187,7 @@ impl<'a> Rover<'a> {
         self.say(&wire::packet(answer, &id.to_be_bytes()));
     }
 
-    /// Says it until it is answered, wherever it is by then.
+    /// Sends a packet and completes its flow, reconnecting and retransmitting as needed.
     fn exchange(&mut self, id: u16, packet: Vec<u8>) {
         self.be_connected();
         self.open = Some((id, packet.clone()));
@@ -222,7 +223,7 @@ impl<'a> Rover<'a> {
     }
 }
 
-/// How many messages each topic got.
+/// Number of messages published per topic.
 type Published = BTreeMap<String, u32>;
 
 fn publish_all(
@@ -246,7 +247,7 @@ fn publish_all(
     (published, rover.interruptions)
 }
 
-/// At QoS 1 everything, in order but for repeats; at QoS 2 everything once and in order.
+/// Asserts that all messages arrived: at least once at QoS 1, exactly once and in order at QoS 2.
 #[track_caller]
 fn check(topic: &str, count: u32, mut got: Vec<u32>) {
     if topic.ends_with("/1") {
@@ -347,7 +348,7 @@ fn a_rolling_restart_with_drain_loses_no_message_and_doubles_none() {
     );
 }
 
-/// Takes everything until nothing has come for two seconds after `is_complete`.
+/// Receives messages until `is_complete` is set and none has arrived for two seconds.
 fn listen_until(
     mut rover: Rover<'_>,
     listening: &AtomicUsize,
@@ -365,10 +366,10 @@ fn listen_until(
     rover.got
 }
 
-/// FAULTS.md P1 and P2: the power of the whole house fails, again and again. The publishers go on with their sessions at a node
-/// that may have heard of a message whose copy for the other node is gone.
+/// FAULTS.md P1 and P2: all nodes are killed at once, repeatedly. Publishers resume their sessions at a node
+/// that may have recorded a message whose copy for the other node was lost.
 #[test]
-fn what_was_acknowledged_outlives_a_flock_that_is_killed_as_a_whole() {
+fn acknowledged_messages_survive_a_crash_of_all_nodes() {
     const KILLS: u32 = 6;
     let mut flock = flock_with(2, "");
     let nodes: Vec<SocketAddr> = flock.nodes.iter().map(|node| node.mqtt()).collect();

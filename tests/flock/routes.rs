@@ -1,5 +1,5 @@
-//! Subscriptions as the cluster sees them: SUBACK means reachable, one copy per node, routes end with their
-//! last subscription; and what travels arrives unaltered.
+//! Routing between nodes: the SUBACK barrier, one copy per node, removal of a route with its last
+//! subscription, and unaltered forwarding.
 
 use crate::support::flock::Flock;
 use crate::support::inbox::Properties;

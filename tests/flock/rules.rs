@@ -1,4 +1,4 @@
-//! A node's own rules in a cluster: subscriptions that it makes and topics that it rewrites reach every node.
+//! Automatic subscriptions, topic rewriting and authorization rules of one node, in a cluster.
 
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
@@ -16,7 +16,7 @@ target = 'to/$1'
 
 #[test]
 fn automatic_subscriptions_and_rewritten_topics_work_across_nodes() {
-    // The listener's section is the last one before others that stand by themselves.
+    // Top-level sections can be appended to `listener_lines`, because a new section header follows them.
     let flock = Flock::start_with(3, |at, spec| {
         if at == 0 {
             RULES.clone_into(&mut spec.listener_lines);
@@ -31,7 +31,7 @@ fn automatic_subscriptions_and_rewritten_topics_work_across_nodes() {
         let message = subscriber.expect_message();
         assert_eq!((message.topic.as_str(), message.qos), ("to/subscriber/1", 1));
 
-        // Rewritten where it is published, not where it arrives.
+        // Only the publisher's node rewrites the topic.
         let mut listener = Client::connect(plain.mqtt(), &Options::new(version, "listener"));
         listener.subscribe("to/listener", 1);
         listener.subscribe("old/#", 1);
@@ -56,9 +56,10 @@ topic = ['closed/#']
 permission = 'allow'
 ";
 
-/// Each node holds a session to its own rules, wherever its subscriptions were made.
+/// Each node applies its own authorization rules to a session, regardless of where the subscriptions were
+/// made.
 #[test]
-fn a_session_that_moves_is_looked_at_by_the_rules_of_its_new_node() {
+fn takeover_applies_the_authorization_rules_of_the_new_node() {
     let flock = Flock::start_with(2, |at, spec| {
         if at == 1 {
             spec.auth_lines.push_str(RIGHTS);

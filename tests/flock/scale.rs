@@ -10,7 +10,7 @@ use crate::support::flock::Flock;
 use crate::support::node::{Node, PROGRAM, Spec, Status, flockmq};
 use crate::support::{PATIENCE, http, wait_for, wait_until};
 
-/// Subscribes to so many filters at one node and waits until these nodes know them.
+/// Subscribes to `routes` filters at `node` and waits until the nodes in `known_to` have them.
 #[track_caller]
 fn subscribe(node: &Node, known_to: &[&Node], routes: u64, name: &str) -> Process {
     let http: Vec<String> = known_to.iter().map(|node| node.http().to_string()).collect();
@@ -36,9 +36,9 @@ fn verify(node: &Node, words: &str) {
     assert!(output.status.success() && said.contains(words), "{words:?} is not in {said}: {output:?}");
 }
 
-/// More than the log of changes keeps, so that the other side needs everything anew.
+/// The changes exceed the route log's capacity, so the other side needs a snapshot.
 #[test]
-fn what_changed_on_both_sides_of_a_partition_is_everywhere_after_the_heal() {
+fn route_changes_on_both_sides_converge_after_a_partition() {
     const ROUTES: u64 = 20_000;
     let Some(network) = Network::new(3) else { return };
     let mut flock = Flock::start_with(3, |node, spec| {

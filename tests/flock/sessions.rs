@@ -42,7 +42,7 @@ fn messages_published_elsewhere_while_a_persistent_client_is_away_arrive_when_it
 
 /// [MQTT5-3.1.2-22]: within one and a half times the Keep Alive without a packet, the server closes.
 #[test]
-fn a_client_that_says_nothing_for_too_long_is_closed() {
+fn keep_alive_timeout_closes_a_silent_client() {
     const KEEP_ALIVE_TIMEOUT: u8 = 0x8D;
     let flock = Flock::start(1);
     for version in Version::ALL {
@@ -57,7 +57,7 @@ fn a_client_that_says_nothing_for_too_long_is_closed() {
 
 /// [MQTT5-3.1.4-3], [MQTT311-3.1.4-2]: a second CONNECT with the Client Identifier closes the first connection.
 #[test]
-fn a_client_identifier_belongs_to_one_connection() {
+fn takeover_at_the_same_node_closes_the_first_connection() {
     const SESSION_TAKEN_OVER: u8 = 0x8E;
     let flock = Flock::start(1);
     for version in Version::ALL {

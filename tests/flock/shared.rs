@@ -1,4 +1,5 @@
-//! Shared subscriptions with members on several nodes: one of all members gets each message, whoever goes.
+//! Shared subscriptions with members on several nodes: one member gets each message, even if members or nodes
+//! fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ fn flock(strategy: &str) -> Flock {
     Flock::start_with(3, |_, spec| spec.auth_lines = format!("[shared]\nstrategy = \"{strategy}\"\n"))
 }
 
-/// Takes messages of all members until there are `count`, and then for a moment those that should not be there.
+/// Collects `count` messages from all members, then waits briefly to catch surplus ones.
 #[track_caller]
 fn take(members: &mut [Client], count: usize) -> Vec<Vec<u32>> {
     let mut taken: Vec<Vec<u32>> = vec![Vec::new(); members.len()];
@@ -52,11 +53,12 @@ fn assert_each_once(taken: &[Vec<u32>], count: u32) {
     assert_eq!(all, (0..count).collect::<Vec<_>>());
 }
 
-/// Publishers and members at all nodes; the counts of members that nobody prefers are level.
+/// Publishers and members at all nodes. Strategies without affinity spread the messages evenly.
 #[test]
-fn each_message_goes_to_one_member_of_the_whole_flock() {
+fn shared_subscription_delivers_to_one_member_in_the_flock() {
     const MESSAGES: u32 = 600;
-    // Who has the fewest in flight depends on how fast each client reads, so that one only leaves nobody out.
+    // `least_inflight` depends on how fast each client reads, so it only has to give every member some
+    // messages.
     for (strategy, ratio_max) in [("round_robin", 1.2), ("random", 2.0), ("least_inflight", f64::MAX)] {
         let flock = flock(strategy);
         let homes = [0, 0, 1, 2, 2, 2];
@@ -70,7 +72,7 @@ fn each_message_goes_to_one_member_of_the_whole_flock() {
         }
         let mut plain = at(&flock.nodes[2], "plain");
         plain.subscribe("jobs/+", 1);
-        // How many members there are is told a moment after that there are some.
+        // Member counts reach the peers shortly after the route.
         std::thread::sleep(Duration::from_millis(300));
         let mut publishers: Vec<Client> =
             (0..3).map(|n| at(&flock.nodes[n], &format!("publisher {n}"))).collect();
@@ -89,9 +91,9 @@ fn each_message_goes_to_one_member_of_the_whole_flock() {
     }
 }
 
-/// One member holds all, whoever publishes where; a key has its member.
+/// Strategies with affinity map each key to one member across the whole flock.
 #[test]
-fn a_member_is_preferred_wherever_the_publisher_is() {
+fn shared_subscription_affinity_strategies_work_across_nodes() {
     for (strategy, topics) in [("sticky", 1), ("hash_topic", 20), ("hash_clientid", 1), ("local", 1)] {
         let flock = flock(strategy);
         let mut members: Vec<Client> = (0..3).map(|n| at(&flock.nodes[n], &format!("member {n}"))).collect();
@@ -147,9 +149,9 @@ fn hold(client: &mut Client, limit: Duration) -> Option<u32> {
     Some(String::from_utf8_lossy(fields.0).parse().expect("a number"))
 }
 
-/// emqx #12257, #1036: what a node that dies had not delivered goes to others, and is not lost between the nodes.
+/// emqx #12257, #1036: messages that a dead node had not delivered are redispatched to other members.
 #[test]
-fn what_a_dead_node_had_not_got_acknowledged_goes_to_others() {
+fn shared_subscription_redispatches_after_a_node_dies() {
     const MESSAGES: u32 = 60;
     let mut flock = flock("round_robin_per_group");
     let mut silent = persistent(&flock.nodes[1], "silent");
@@ -183,9 +185,9 @@ fn what_a_dead_node_had_not_got_acknowledged_goes_to_others() {
     wait_until("nothing is open", PATIENCE, open, |open| *open == 0.0);
 }
 
-/// A connection that ends without a session leaves its messages to the others, here and elsewhere.
+/// When a member with a clean session disconnects, its messages are redispatched to members at any node.
 #[test]
-fn what_a_member_that_goes_had_not_acknowledged_goes_to_others() {
+fn shared_subscription_redispatches_after_a_member_disconnects() {
     const MESSAGES: u32 = 40;
     let flock = flock("round_robin_per_group");
     let mut passing = at(&flock.nodes[1], "passing");
@@ -204,10 +206,10 @@ fn what_a_member_that_goes_had_not_acknowledged_goes_to_others() {
     assert_each_once(&take(std::slice::from_mut(&mut steady), MESSAGES as usize), MESSAGES);
 }
 
-/// vernemq #1869: members that are away get nothing while one is there, whichever node that is at; when all are away,
-/// the messages wait, and the first that is back has them all.
+/// vernemq #1869: offline members get nothing while a member at any node is connected. If all are offline,
+/// messages are queued and the first member to return gets them all.
 #[test]
-fn messages_wait_when_all_members_are_away_and_only_then() {
+fn shared_subscription_queues_only_if_all_members_are_offline() {
     const MESSAGES: u32 = 30;
     let flock = flock("round_robin");
     for name in ["one", "two"] {
@@ -220,16 +222,16 @@ fn messages_wait_when_all_members_are_away_and_only_then() {
     for n in 0..MESSAGES {
         publisher.publish("jobs", n.to_string().as_bytes(), 1);
     }
-    // Back at its own node, and what waits at the other one comes, too.
+    // A member reconnects at its own node and also gets the messages queued at the other node.
     let mut two = persistent(&flock.nodes[2], "two");
     assert_each_once(&take(std::slice::from_mut(&mut two), MESSAGES as usize), MESSAGES);
-    // While one is there, nobody else's queue gets anything.
+    // While one member is connected, nothing is queued for offline members.
     for n in 0..MESSAGES {
         publisher.publish("jobs", n.to_string().as_bytes(), 1);
     }
     assert_each_once(&take(std::slice::from_mut(&mut two), MESSAGES as usize), MESSAGES);
     two.disconnect();
-    // Both away again, and back at a third node, with the session or as a new member.
+    // Both members are offline again. One resumes its session at a third node, where a new member also joins.
     for n in 0..MESSAGES {
         publisher.publish("jobs", n.to_string().as_bytes(), 1);
     }
@@ -243,9 +245,9 @@ fn messages_wait_when_all_members_are_away_and_only_then() {
     members.into_iter().for_each(Client::disconnect);
 }
 
-/// [MQTT5-4.8.2-4]: what was sent at QoS 2 is completed with the client that it was sent to, wherever that comes back.
+/// [MQTT5-4.8.2-4]: a QoS 2 delivery is completed with the same client, at whichever node it reconnects.
 #[test]
-fn what_was_sent_at_qos_2_is_completed_by_the_same_client() {
+fn shared_subscription_completes_qos_2_with_the_same_client() {
     let flock = flock("round_robin_per_group");
     let mut silent = persistent(&flock.nodes[1], "silent");
     silent.subscribe("$share/g/jobs", 2);
@@ -255,7 +257,7 @@ fn what_was_sent_at_qos_2_is_completed_by_the_same_client() {
     let mut steady = at(&flock.nodes[2], "steady");
     steady.subscribe("$share/g/jobs", 2);
     silent.die();
-    // What is sent to it before its node knows would be for it as well.
+    // A message sent before the node notices the disconnect would be bound to that member too.
     let connections = || flock.nodes[1].metric("flockmq_connections");
     wait_until("its node knows that it is away", PATIENCE, connections, |it| *it == 0.0);
     publisher.publish("jobs", b"8", 2);
@@ -266,9 +268,9 @@ fn what_was_sent_at_qos_2_is_completed_by_the_same_client() {
     assert!(silent.message(Duration::from_millis(100)).is_none());
 }
 
-/// `explain` says who is next among the members of all nodes, and asking takes no turn.
+/// `explain` predicts the next member across all nodes without advancing the round robin.
 #[test]
-fn who_is_next_is_told_for_the_whole_flock() {
+fn explain_predicts_the_next_shared_subscription_member_across_nodes() {
     let flock = flock("round_robin");
     let names = ["fin", "gus", "hal"];
     let mut members: Vec<Client> =

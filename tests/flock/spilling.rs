@@ -6,23 +6,23 @@ use crate::support::node::{Node, Spec};
 
 const MIB: u64 = 1 << 20;
 
-/// Queues may be long, and memory has this much of them.
+/// Allows long queues and limits their in-memory part to `memory`.
 fn with_memory(spec: Spec, memory: &str) -> Spec {
     let limits =
         format!("\n[sessions]\nmax_queue_memory = \"{memory}\"\n\n[mqtt]\nmax_queue_bytes = \"1GiB\"\n");
     Spec { auth_lines: limits, ..spec }
 }
 
-/// A persistent session that waits for `q/#`, without its client.
+/// Creates an offline persistent session subscribed to `q/#`.
 fn leave_session(node: &Node, options: &Options) {
     let mut client = Client::connect(node.mqtt(), options);
     client.subscribe("q/#", 1);
     client.die();
 }
 
-/// Memory has a fiftieth of the queue, while it grows, when the node comes back, and while the queue is sent.
+/// Only a fiftieth of the queue is in memory: while the queue grows, after a restart, and during delivery.
 #[test]
-fn a_queue_far_larger_than_memory_comes_whole_while_memory_stays_small() {
+fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
     const MESSAGES: u32 = 4_000;
     const PAYLOAD: usize = 50_000;
     let mut flock = Flock::empty();
@@ -74,9 +74,9 @@ fn a_queue_far_larger_than_memory_comes_whole_while_memory_stays_small() {
     );
 }
 
-/// What is only on the disk of the old node is read while the session is on its way.
+/// Spilled messages are read from the old node's disk during the session transfer.
 #[test]
-fn a_session_takes_its_messages_from_the_disk_to_another_node() {
+fn takeover_transfers_spilled_messages_from_disk() {
     const MESSAGES: u32 = 3_000;
     let flock = Flock::start_with(2, |_, spec| *spec = with_memory(spec.clone(), "0"));
     let options = Options::new(Version::V5, "hopper").persistent();

@@ -1,4 +1,5 @@
-//! Messages for persistent sessions of a node that is away: they wait elsewhere, and come once and in order.
+//! Messages for persistent sessions of an unreachable node are spooled at other nodes, and arrive once and in
+//! order.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -17,7 +18,7 @@ fn client(flock: &Flock, node: usize, name: &str) -> Client {
     Client::connect(flock.nodes[node].mqtt(), &Options::new(Version::V5, name))
 }
 
-/// A client with a persistent session that wants `spool/#` and is away.
+/// Creates an offline persistent session subscribed to `spool/#`.
 fn sleeper(flock: &Flock, node: usize) -> Options {
     sleeper_for(flock, node, "spool/#")
 }
@@ -30,7 +31,7 @@ fn sleeper_for(flock: &Flock, node: usize, filter: &str) -> Options {
     options
 }
 
-/// What has come to the session while its client was away.
+/// Resumes the session and returns the messages queued while it was offline.
 fn all_of(flock: &Flock, node: usize, sleeper: &Options) -> Vec<Message> {
     let mut subscriber = Client::connect(flock.nodes[node].mqtt(), sleeper);
     assert!(subscriber.session_present);
@@ -39,7 +40,7 @@ fn all_of(flock: &Flock, node: usize, sleeper: &Options) -> Vec<Message> {
     subscriber.messages_before("end")
 }
 
-/// Does something while a node is stopped in order, and waits until what was meant for it is there.
+/// Stops a node gracefully, runs `act`, restarts the node and waits until the spool is empty.
 fn while_stopped(flock: &mut Flock, node: usize, act: impl FnOnce()) {
     let name = format!("node{}", node + 1);
     flock.nodes[node].terminate();
@@ -52,7 +53,7 @@ fn while_stopped(flock: &mut Flock, node: usize, act: impl FnOnce()) {
     wait_spooled(flock, &[0], 0.0);
 }
 
-/// Messages that wait at these nodes for others.
+/// Number of messages spooled at these nodes.
 fn spooled(flock: &Flock, nodes: &[usize]) -> f64 {
     nodes.iter().map(|node| flock.nodes[*node].metric("flockmq_cluster_spool_messages")).sum()
 }
@@ -78,14 +79,15 @@ fn publish(publisher: &mut Client, topic: &str, numbers: std::ops::Range<u32>) {
     }
 }
 
-/// The routes of a node that is away are not to be had from anybody by a node that starts anew: it has noted them.
+/// A restarted node cannot fetch the routes of a peer that is down, so it persists the peer's offline
+/// interest.
 #[test]
-fn a_node_that_starts_anew_knows_what_the_sessions_of_absent_nodes_want() {
+fn restarted_node_spools_for_the_offline_interest_of_down_peers() {
     let mut flock = Flock::start(3);
     let sleeper = sleeper(&flock, 2);
     flock.wait_route("spool/#", &["node3"]);
     for node in [0, 1] {
-        // Acknowledged when it is on the disk, and the route before it.
+        // The PUBACK waits for a disk commit, which also covers the earlier route.
         client(&flock, node, "witness").retain("other", b"1");
     }
     flock.nodes[2].kill();
@@ -109,15 +111,15 @@ fn a_node_that_starts_anew_knows_what_the_sessions_of_absent_nodes_want() {
     assert_eq!(by_topic(&got), BTreeMap::from([("spool/0", all.clone()), ("spool/1", all)]));
 }
 
-/// FAULTS.md P2. One of the nodes that keep the messages is killed as well, and everybody comes back.
+/// FAULTS.md P2. One of the spooling nodes is killed too, then all nodes restart.
 #[test]
-fn what_is_published_while_a_node_is_down_comes_to_its_persistent_sessions() {
+fn spool_delivers_to_persistent_sessions_when_their_node_returns() {
     let mut flock = Flock::start(3);
     let sleeper = sleeper(&flock, 2);
     flock.wait_route("spool/#", &["node3"]);
     flock.nodes[2].kill();
     let mut publishers = [0, 1].map(|node| client(&flock, node, &format!("publisher{node}")));
-    // The first ones before the others know that it is down.
+    // Publish the first messages before the failure is detected.
     for (node, publisher) in publishers.iter_mut().enumerate() {
         publish(publisher, &format!("spool/{node}"), 0..5);
     }
@@ -153,9 +155,10 @@ fn what_is_published_while_a_node_is_down_comes_to_its_persistent_sessions() {
     assert_eq!(late.expect_message().payload, b"20", "the others were not there when it was new");
 }
 
-/// The session moves on while the node that has messages for it is down: these find it all the same.
+/// The session moves while the node that has spooled messages for it is down. The messages still reach the
+/// session.
 #[test]
-fn what_a_dead_node_has_for_a_session_follows_it_when_that_has_moved() {
+fn spooled_messages_of_a_dead_node_follow_a_session_takeover() {
     let mut flock = Flock::start(3);
     let sleeper = sleeper(&flock, 1);
     flock.wait_route("spool/#", &["node2"]);
@@ -169,7 +172,7 @@ fn what_a_dead_node_has_for_a_session_follows_it_when_that_has_moved() {
     flock.wait_state(1, "node1", &["down"]);
     let mut subscriber = Client::connect(flock.nodes[2].mqtt(), &sleeper);
     assert!(subscriber.session_present);
-    // Its old node is done with it, but for what the dead one has.
+    // Wait until the old node has released the session. Only the dead node's messages are outstanding.
     let left = || flock.nodes[1].metric("flockmq_sessions");
     wait_until("the session has left", PATIENCE, left, |sessions| *sessions == 0.0);
     flock.nodes[0].restart();
@@ -177,15 +180,15 @@ fn what_a_dead_node_has_for_a_session_follows_it_when_that_has_moved() {
     assert_eq!(by_topic(&got)["spool/x"], (0..10).collect::<Vec<_>>());
 }
 
-/// As long as all members of a shared subscription are at one node, nobody else gets their messages, and these wait as well.
+/// If all members of a shared subscription are at the node that is down, their messages are spooled too.
 #[test]
-fn what_is_published_for_a_group_comes_when_its_only_node_is_back() {
+fn spool_delivers_to_a_shared_subscription_when_its_only_node_returns() {
     let mut flock = Flock::start(3);
     let sleeper = sleeper_for(&flock, 2, "$share/g/spool/#");
     let mut publisher = client(&flock, 0, "publisher");
     flock.wait_route("spool/#", &["node3"]);
     flock.nodes[2].kill();
-    // The first ones before the others know that it is down.
+    // Publish the first messages before the failure is detected.
     (0..5).for_each(|number: u32| publisher.publish("spool/x", number.to_string().as_bytes(), 1));
     flock.wait_state(0, "node3", &["down"]);
     publish(&mut publisher, "spool/x", 5..10);
@@ -193,7 +196,7 @@ fn what_is_published_for_a_group_comes_when_its_only_node_is_back() {
     let address = flock.nodes[0].http().to_string();
     let explained = flockmq(&["explain", "spool/x", "--node", &address]);
     assert!(String::from_utf8_lossy(&explained.stdout).contains("peer down, spooled"), "{explained:?}");
-    // Started anew, it only knows of the group what it has noted.
+    // After a restart, the node knows the group only from its persisted offline interest.
     flock.nodes[0].kill();
     flock.nodes[0].restart();
     flock.nodes[0].wait_ready();
@@ -208,9 +211,9 @@ fn what_is_published_for_a_group_comes_when_its_only_node_is_back() {
     assert_eq!(by_topic(&all_of(&flock, 2, &sleeper))["spool/x"], (0..30).collect::<Vec<_>>());
 }
 
-/// It does not wait for that node any longer than for somebody else who is there.
+/// Spooled messages are redispatched as soon as a member appears at any live node.
 #[test]
-fn what_waits_for_a_group_goes_to_whoever_comes_first() {
+fn spooled_shared_subscription_messages_go_to_the_first_live_member() {
     let mut flock = Flock::start(3);
     let sleeper = sleeper_for(&flock, 2, "$share/g/spool/#");
     flock.wait_route("spool/#", &["node3"]);
@@ -235,9 +238,9 @@ fn what_waits_for_a_group_goes_to_whoever_comes_first() {
     assert_eq!(sleeper.expect_message().topic, "spool/end");
 }
 
-/// A node that is restarted in order, as for an update, misses nothing that is published elsewhere meanwhile.
+/// A node that restarts gracefully, as for an upgrade, misses no message published elsewhere meanwhile.
 #[test]
-fn what_is_published_while_a_node_restarts_in_order_comes_to_its_persistent_sessions() {
+fn spool_delivers_to_persistent_sessions_after_a_graceful_restart() {
     let mut flock = Flock::start(2);
     let sleeper = sleeper(&flock, 1);
     flock.wait_route("spool/#", &["node2"]);
@@ -248,25 +251,26 @@ fn what_is_published_while_a_node_restarts_in_order_comes_to_its_persistent_sess
     assert_eq!(by_topic(&all_of(&flock, 1, &sleeper))["spool/x"], (0..30).collect::<Vec<_>>());
 }
 
-/// FAULTS.md P2: a stream of messages to a persistent session at another node, while that node, the publisher's, or both are
-/// killed. What was acknowledged is on some disk.
+/// FAULTS.md P2: messages stream to a persistent session at another node while that node, the publisher's
+/// node, or both are killed. Every acknowledged message is on at least one disk.
 #[test]
-fn what_was_acknowledged_outlives_whichever_node_is_killed_under_load() {
+fn acknowledged_messages_survive_a_crash_of_either_node_under_load() {
     check_outlives("spool/#", &[&[1], &[0], &[0, 1], &[1, 0]]);
 }
 
-/// The same for the only member of a group, which is at another node than the publisher.
+/// Like the previous test, for the only member of a shared subscription, at a different node from the
+/// publisher.
 #[test]
-fn what_was_acknowledged_for_a_group_outlives_the_node_of_its_publisher() {
+fn acknowledged_shared_subscription_messages_survive_the_publishers_node() {
     check_outlives("$share/g/spool/#", &[&[0], &[0], &[0], &[0]]);
 }
 
-/// Kills these nodes under load, one after the other, of which the second has a session that wants everything.
+/// Kills each set of nodes in `kills` under load. node2 has an offline session subscribed to `filter`.
 fn check_outlives(filter: &str, kills: &[&[usize]]) {
     let mut flock = Flock::start(2);
     let sleeper = sleeper_for(&flock, 1, filter);
     flock.wait_route("spool/#", &["node2"]);
-    // That the member of a group is away is told a moment later.
+    // Peers learn after a short delay that a group member is offline.
     std::thread::sleep(Duration::from_millis(300));
     let mut acknowledged = Vec::new();
     for (life, killed) in kills.iter().enumerate() {
@@ -276,7 +280,7 @@ fn check_outlives(filter: &str, kills: &[&[usize]]) {
         let over = Arc::clone(&is_over);
         let publisher = std::thread::spawn(move || {
             let mut publisher = Client::connect(mqtt, &Options::new(Version::V5, "publisher"));
-            // It ends with the node, in whatever step of a message.
+            // The loop panics when the node dies, at any step of a QoS flow.
             let _ = std::panic::catch_unwind(AssertUnwindSafe(|| {
                 for number in base.. {
                     if over.load(Ordering::SeqCst) != 0 {
@@ -316,16 +320,16 @@ fn check_outlives(filter: &str, kills: &[&[usize]]) {
     assert!(received.is_sorted_by(|a, b| a < b), "doubled or out of order: {received:?}");
 }
 
-/// The publisher waits for the other node's disk, but not for ever: its own is as good.
+/// The acknowledgement waits for the peer's disk, and falls back to the local spool store after a timeout.
 #[test]
-fn a_node_that_stands_still_holds_up_no_acknowledgement_for_long() {
+fn acknowledgement_falls_back_to_the_local_spool_if_the_peer_is_paused() {
     let mut flock = Flock::start_with(2, |_, spec| spec.cluster_lines = "dead_after = \"1h\"\n".to_owned());
     let sleeper = sleeper(&flock, 1);
     flock.wait_route("spool/#", &["node2"]);
     flock.nodes[1].pause();
     let mut publisher = client(&flock, 0, "publisher");
     publish(&mut publisher, "spool/x", 0..10);
-    // Neither has the message in its memory any more.
+    // Kill both nodes, so that the messages can only come from disk.
     flock.nodes[0].kill();
     flock.nodes[1].kill();
     for node in [0, 1] {
@@ -338,7 +342,7 @@ fn a_node_that_stands_still_holds_up_no_acknowledgement_for_long() {
 }
 
 #[test]
-fn what_waits_for_a_node_is_bounded_and_goes_when_the_node_is_forgotten() {
+fn spool_is_bounded_and_dropped_when_the_peer_is_forgotten() {
     let lines = "max_spool_bytes = \"20KiB\"\n";
     let mut flock = Flock::start_with(2, |_, spec| spec.cluster_lines = lines.to_owned());
     sleeper(&flock, 1);
@@ -368,14 +372,14 @@ fn what_waits_for_a_node_is_bounded_and_goes_when_the_node_is_forgotten() {
 
 /// Both sides of a partition publish for persistent sessions of the other one.
 #[test]
-fn what_is_published_on_each_side_of_a_partition_comes_to_persistent_sessions_of_the_other() {
+fn spool_delivers_to_persistent_sessions_on_both_sides_after_a_partition() {
     let Some(network) = Network::new(3) else { return };
     let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
     let sleepers = [0, 2].map(|node| sleeper(&flock, node));
     flock.wait_route("spool/#", &["node1", "node3"]);
     let mut publishers = [0, 1, 2].map(|node| client(&flock, node, &format!("publisher{node}")));
     network.cut(Traffic::All, &[0, 1], &[2]);
-    // As it happens: at first nobody knows.
+    // Start publishing before the partition is detected.
     for step in 0..10 {
         for (node, publisher) in publishers.iter_mut().enumerate() {
             publish(publisher, &format!("spool/{node}"), 10 * step..10 * step + 10);

@@ -1,4 +1,4 @@
-//! A node that is told to stop while it starts ends, whatever it waits for.
+//! A stop signal during startup ends the node, even if startup is blocked.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -12,11 +12,11 @@ use crate::support::flock::Flock;
 use crate::support::node::{Node, PROGRAM, Spec};
 use crate::support::{PATIENCE, wait_for, wait_until};
 
-/// Signals that end a node, with their bits in what a process listens for.
+/// Signals that stop a node, with their bits in the `SigCgt` mask of the process status.
 const SIGNALS: [(&str, u64); 2] = [("TERM", 1 << 14), ("INT", 1 << 1)];
 
-/// Starts the node as process 1 of a container, which has no default actions for signals; sends the signal as soon as it
-/// listens for it, and waits for the end.
+/// Starts the node as PID 1 of a PID namespace, where signals have no default actions. Sends the signal as
+/// soon as the handler is installed, and expects exit code 0.
 #[track_caller]
 fn check_heard(directory: &Path, spec: &Spec, (signal, bit): (&str, u64)) {
     let name = format!("{} after SIG{signal}", spec.name);
@@ -43,7 +43,7 @@ fn check_heard(directory: &Path, spec: &Spec, (signal, bit): (&str, u64)) {
 #[test]
 fn sigterm_and_sigint_end_a_node_that_is_still_starting_as_process_1_of_a_container_too() {
     let flock = Flock::empty();
-    // Takes connections and never says a word.
+    // A seed that accepts connections and never responds.
     let silent_seed = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let seed = silent_seed.local_addr().expect("it is bound").to_string();
     thread::scope(|scope| {
@@ -56,7 +56,7 @@ fn sigterm_and_sigint_end_a_node_that_is_still_starting_as_process_1_of_a_contai
                 (spec, data_dir)
             };
             scope.spawn(move || {
-                // Reading it takes as long as a disk that does not answer.
+                // Reading from a FIFO blocks like a hung disk.
                 let (spec, data_dir) = named("reads");
                 let pipe = Command::new("mkfifo").arg(data_dir.join("identity.json")).status();
                 assert!(pipe.expect("mkfifo").success());
@@ -80,7 +80,7 @@ fn sigterm_and_sigint_end_a_node_that_is_still_starting_as_process_1_of_a_contai
 
 /// The system's resolver waits for minutes, and nothing can interrupt it.
 #[test]
-fn a_name_server_that_does_not_answer_holds_up_neither_the_flock_nor_the_end_of_a_node() {
+fn unresponsive_dns_server_blocks_neither_join_nor_shutdown() {
     let Some(network) = Network::new(3) else { return };
     let name_server = UdpSocket::bind(("0.0.0.0", 53)).expect("a namespace of its own");
     let mut flock = Flock::empty();
@@ -105,7 +105,7 @@ fn a_name_server_that_does_not_answer_holds_up_neither_the_flock_nor_the_end_of_
         names.filter(|name| name.as_ref().is_ok_and(|name| name == "look-up\n")).count()
     };
     wait_until("both names are looked up", PATIENCE, || lookups(&flock.nodes[1]), |count| *count == 2);
-    // Its start waits for the name.
+    // This node's startup blocks on resolving its advertised name.
     spawn(&mut flock, 2, &|spec| spec.advertise = Some("three.flock.example:7946".to_owned()));
     wait_until("its own name is looked up", PATIENCE, || lookups(&flock.nodes[2]), |count| *count == 1);
     assert_eq!(lookups(&flock.nodes[1]), 2, "one at a time for each name");

@@ -12,10 +12,10 @@ use crate::support::node::flockmq;
 use crate::support::wire::Packet;
 use crate::support::{PATIENCE, wait_until};
 
-/// More clients than come in at once are let in one after the other, or told when to come again; the nodes stay live
-/// for each other, and in the end everybody is there.
+/// Clients beyond the connect burst are delayed or told when to retry. The surviving nodes stay live for each
+/// other, and all clients eventually connect.
 #[test]
-fn after_a_node_s_death_its_clients_come_in_at_the_rate_of_the_others() {
+fn reconnect_storm_after_a_node_dies_respects_the_connect_rate() {
     const CLIENTS: u64 = 600;
     let flock = Flock::start_with(3, |n, spec| {
         if n > 0 {
@@ -43,7 +43,7 @@ fn after_a_node_s_death_its_clients_come_in_at_the_rate_of_the_others() {
     assert!(output.status.success(), "{output:?}");
     let result: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(result["back"], CLIENTS, "{result}");
-    // 100 at once and 20 that wait, at each of the two.
+    // Each of the two nodes admits a burst of 100 and delays 20 more.
     assert!(result["busy"].as_u64() >= Some(CLIENTS - 2 * 120 - 100), "{result}");
     assert_eq!(result["not_live"], 0, "{result}");
     for node in &flock.nodes[1..] {
@@ -52,13 +52,13 @@ fn after_a_node_s_death_its_clients_come_in_at_the_rate_of_the_others() {
     }
 }
 
-/// Newcomers that a node has no time for yet wait at its door, and need no second attempt.
+/// Connections wait in the listen backlog while the node is busy, and need no retry.
 #[test]
-fn a_thousand_clients_can_knock_while_the_node_does_nothing() {
+fn listen_backlog_holds_a_thousand_connections() {
     let flock = Flock::start(1);
     let node = &flock.nodes[0];
     node.pause();
-    // The kernel answers them, or nobody does.
+    // Only the kernel can complete these handshakes.
     let knock = |_| TcpStream::connect_timeout(&node.mqtt(), PATIENCE).expect("the kernel takes it");
     let waiting: Vec<TcpStream> = (0..1_000).map(knock).collect();
     node.resume();
@@ -66,7 +66,7 @@ fn a_thousand_clients_can_knock_while_the_node_does_nothing() {
     drop((client, waiting));
 }
 
-/// What the node answers to a CONNECT.
+/// Sends a CONNECT and returns the node's response.
 #[track_caller]
 fn connack(at: SocketAddr, options: &Options) -> Packet {
     let mut stream = TcpStream::connect_timeout(&at, PATIENCE).expect("the node listens");
@@ -84,16 +84,16 @@ fn connack(at: SocketAddr, options: &Options) -> Packet {
     }
 }
 
-/// MQTT 5 says when to come again; before it the answer itself comes later. After that the client is let in.
+/// MQTT 5 clients are told when to retry; older clients get a delayed refusal. A later attempt succeeds.
 #[test]
-fn who_is_refused_by_a_busy_node_is_told_in_the_words_of_its_version() {
+fn server_busy_connack_uses_the_code_of_the_protocol_version() {
     let flock = Flock::start_with(1, |_, spec| {
         spec.listener_lines = "max_connect_rate = 1\nconnect_wait = \"0s\"\n".to_owned();
     });
     let at = flock.nodes[0].mqtt();
     for version in Version::ALL {
         let answer = || connack(at, &Options::new(version, "newcomer"));
-        // Only a client a second is taken.
+        // The node accepts only one client per second.
         let refused = wait_until("a client is refused", PATIENCE, answer, |it| it.body[1] != 0);
         if version == Version::V5 {
             assert_eq!(refused.body[1], 0x89, "{refused:?}");

@@ -1,4 +1,5 @@
-//! Who does not know the secret can neither join, nor inject, nor learn; and what they send is counted.
+//! A node without the cluster secret cannot join, inject messages or read state. Its traffic is counted as
+//! rejected.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream, UdpSocket};
@@ -14,7 +15,7 @@ use crate::support::{PATIENCE, wait_until};
 
 const REJECTED: &str = "flockmq_cluster_rejected_total";
 
-/// More than a hello and its proof, less than any table.
+/// Size limit for a response to a stranger: larger than a handshake, smaller than any route table.
 const ANSWER_BYTES_MAX: usize = 1_024;
 
 #[test]
@@ -60,7 +61,7 @@ fn check_stays_alone(differ: impl FnOnce(&mut Spec)) {
     assert_eq!(insider.messages_before("end"), [], "it injected a message");
 }
 
-/// What must not change whatever is thrown at the nodes.
+/// Id, incarnation and state of each node, which invalid traffic must not change.
 fn identities(status: &Status) -> Vec<(String, u64, String)> {
     let mut nodes: Vec<_> =
         status.nodes.iter().map(|node| (node.id.clone(), node.incarnation, node.state.clone())).collect();
@@ -77,7 +78,7 @@ fn junk_and_replays_on_the_mesh_port_change_nothing_and_are_counted() {
         spec.advertise = Some(relay.address.to_string());
         relays.push(relay);
     });
-    // What came before a node was there to receive it would be late, not repeated.
+    // Datagrams sent before their receiver started would count as late, not as replays.
     relays.iter().for_each(Relay::forget_datagrams);
     let mut insider = Client::connect(flock.nodes[2].mqtt(), &Options::new(Version::V5, "insider"));
     insider.subscribe("private/filter", 1);
@@ -157,7 +158,7 @@ fn check_datagrams(node: &Node, captured: &[Vec<u8>]) {
     assert!(answer.is_err(), "{} answered a stranger's datagram: {answer:?}", node.spec.name);
 }
 
-/// Noise, cut and replayed beginnings of links: closed after at most a hello, and counted.
+/// Random, truncated and replayed link handshakes are counted, and closed after at most a hello.
 fn check_streams(node: &Node, captured: &[Vec<u8>]) {
     let mut chance = Chance::new(u64::from(node.spec.mesh_port) + 1);
     let mut junk: Vec<Vec<u8>> = (0..60).map(|_| chance.bytes(3_000)).collect();
@@ -180,7 +181,7 @@ fn check_streams(node: &Node, captured: &[Vec<u8>]) {
     check_stream(node, &[], false);
     check_stream(node, &captured[0][..captured[0].len().min(3)], false);
     let what = format!("{} counts {} strange connections", node.spec.name, junk.len());
-    // Those that end before saying anything may count as nothing.
+    // Connections that close without sending anything may not be counted.
     let at_least = before + junk.len() as f64 / 2.0;
     wait_until(&what, PATIENCE, || node.metric(REJECTED), |&now| now >= at_least);
 }

@@ -18,14 +18,14 @@ fn numbers(messages: &[crate::support::inbox::Message]) -> Vec<u32> {
     messages.iter().map(|it| String::from_utf8_lossy(&it.payload).parse().expect("a number")).collect()
 }
 
-/// The sessions that the nodes count, in their order.
+/// The session count of each node.
 fn sessions(flock: &Flock) -> Vec<f64> {
     flock.nodes.iter().map(|node| node.metric("flockmq_sessions")).collect()
 }
 
 /// Session present, the queue in order, subscriptions that go on, and no trace at the old node.
 #[test]
-fn a_client_that_connects_elsewhere_finds_its_session_there() {
+fn takeover_moves_the_session_to_the_new_node() {
     const MESSAGES: u32 = 50;
     let flock = Flock::start(3);
     for version in Version::ALL {
@@ -65,9 +65,10 @@ fn a_client_that_connects_elsewhere_finds_its_session_there() {
     );
 }
 
-/// The same when registrars are asked and not everybody; and they keep a record of what is there, and of nothing else.
+/// Takeover through the session registry instead of a broadcast. Registry nodes keep records only for
+/// sessions that exist.
 #[test]
-fn a_client_finds_its_session_through_the_directory() {
+fn takeover_finds_the_session_through_the_session_registry() {
     let flock = Flock::start_with(4, |_, spec| spec.cluster_lines.push_str("directory_min_nodes = 3\n"));
     let total = |name: &str| flock.nodes.iter().map(|node| node.metric(name)).sum::<f64>();
     let options = Options::new(Version::V5, "looked up").persistent();
@@ -101,7 +102,7 @@ fn a_client_finds_its_session_through_the_directory() {
 
 /// [MQTT5-3.1.4-3] anywhere in the flock.
 #[test]
-fn a_connection_elsewhere_closes_the_one_here() {
+fn takeover_at_another_node_closes_the_old_connection() {
     let flock = Flock::start(2);
     for version in Version::ALL {
         for options in [Options::new(version, "one"), Options::new(version, "the other").persistent()] {
@@ -150,9 +151,9 @@ fn held_publish(client: &mut Client) -> (u16, bool, Vec<u8>) {
     (id, packet.first_byte & 0x08 != 0, fields.0.to_vec())
 }
 
-/// What was sent and not acknowledged is sent again with the flag DUP, and what was acknowledged halfway is released.
+/// Unacknowledged messages are retransmitted with DUP. A message that got its PUBREC continues with PUBREL.
 #[test]
-fn unacknowledged_messages_move_with_their_identifiers() {
+fn takeover_keeps_packet_identifiers_of_messages_in_flight() {
     let flock = Flock::start(2);
     let options = Options::new(Version::V5, "silent").persistent();
     let mut client = at(&flock.nodes[0], &options);
@@ -192,7 +193,7 @@ fn publish_77(client: &mut Client, dup: bool) {
 
 /// A message that the client has published at QoS 2 is not published again when it is sent again elsewhere.
 #[test]
-fn a_publish_at_qos_2_that_is_repeated_elsewhere_is_published_once() {
+fn qos_2_publish_retransmitted_after_takeover_is_delivered_once() {
     let flock = Flock::start(2);
     let mut subscriber = at(&flock.nodes[0], &Options::new(Version::V5, "subscriber"));
     subscriber.subscribe("twice", 2);
@@ -213,7 +214,7 @@ fn a_publish_at_qos_2_that_is_repeated_elsewhere_is_published_once() {
 
 /// With `cluster.sessions` off, a session stays where it is.
 #[test]
-fn sessions_stay_where_they_are_when_they_are_told_to() {
+fn takeover_between_nodes_can_be_disabled() {
     let flock = Flock::start_with(2, |_, spec| spec.cluster_lines.push_str("sessions = false\n"));
     let options = Options::new(Version::V5, "settled").persistent();
     let mut first = at(&flock.nodes[0], &options);
@@ -234,9 +235,10 @@ fn take(client: &mut Client, limit: Duration) -> Option<(String, u32)> {
 
 /// Publishers go on at all nodes while the client moves: every message once and in order.
 #[test]
-fn a_client_that_hops_all_the_time_gets_every_message_once_and_in_order() {
+fn repeated_takeover_under_load_delivers_once_and_in_order() {
     const HOPS: usize = 40;
-    // Of each publisher that the client has not got yet: the session moves with them, and takes the longer the more they are.
+    // Maximum undelivered messages per publisher. They move with the session, so more of them make a takeover
+    // slower.
     const AHEAD_MAX: usize = 200;
     let flock = Flock::start(3);
     let options = Options::new(Version::V5, "restless").persistent();
@@ -293,10 +295,10 @@ fn a_client_that_hops_all_the_time_gets_every_message_once_and_in_order() {
     }
 }
 
-/// Who had the session dies: its client is let in elsewhere without long waits, and the flock goes on.
-/// The node is not drained. What it would get for the session when it is back, its client has from elsewhere.
+/// The node stops without a drain. Messages that it receives for the session after its restart have already
+/// reached the client elsewhere, and must not be duplicated.
 #[test]
-fn a_client_takes_its_session_along_from_a_node_that_stops_and_gets_each_message_once() {
+fn takeover_from_a_stopping_node_delivers_each_message_once() {
     const MESSAGES: u32 = 1_500;
     let mut flock = Flock::start(2);
     let options = Options::new(Version::V5, "hasty").persistent();
@@ -344,7 +346,7 @@ fn a_session_whose_node_has_died_is_begun_anew_elsewhere() {
 
 /// A long queue moves whole and in order, while another client of the same nodes goes on.
 #[test]
-fn a_hundred_thousand_messages_move_and_hold_up_nobody() {
+fn takeover_of_a_hundred_thousand_messages_blocks_no_other_client() {
     const MESSAGES: u32 = 100_000;
     let flock = Flock::start_with(2, |_, spec| {
         spec.listener_lines.push_str("[listener.mqtt]\nmax_queue_bytes = \"256MiB\"\nmax_queue = 200000\n");
@@ -363,7 +365,8 @@ fn a_hundred_thousand_messages_move_and_hold_up_nobody() {
         let moving = scope.spawn(|| at(&flock.nodes[1], &options));
         let mut rounds = 0;
         while !moving.is_finished() || rounds < 10 {
-            // From the old node to the new one, while the session takes the same way.
+            // These messages go from the old node to the new one, during the session transfer between the
+            // same nodes.
             neighbour.publish("bystander", b"", 0);
             bystander.expect_message();
             rounds += 1;
@@ -392,7 +395,7 @@ fn a_storm_of_takeovers_leaves_one_session() {
             let (flock, options) = (&flock, &options);
             scope.spawn(move || {
                 for round in 0..CONNECTS {
-                    // It may be closed again before it reads anything.
+                    // The connection may be taken over before the CONNACK is read.
                     let contestant = Client::try_connect(flock.nodes[(n + round) % 3].mqtt(), options);
                     contestant.into_iter().for_each(Client::die);
                 }

@@ -23,12 +23,12 @@ fn watcher(node: &Node) -> Client {
     watcher
 }
 
-/// Wills that other nodes hold.
+/// Number of Will replicas that these nodes hold.
 fn held(flock: &Flock, nodes: &[usize]) -> f64 {
     nodes.iter().map(|node| flock.nodes[*node].metric("flockmq_held_wills")).sum()
 }
 
-/// All that comes until nothing is due any more, in the order of the topics.
+/// Receives messages until none arrives for `until`. Returns their topics, sorted.
 fn wills(watcher: &mut Client, until: Duration) -> Vec<String> {
     let mut topics = Vec::new();
     while let Some(Message { topic, .. }) = watcher.message(until) {
@@ -38,7 +38,8 @@ fn wills(watcher: &mut Client, until: Duration) -> Vec<String> {
     topics
 }
 
-/// Of four clients one has no delay, one some seconds, one comes back elsewhere in time, one has said goodbye.
+/// Four clients: one without Will Delay, one with a delay, one that reconnects elsewhere in time, and one
+/// that disconnected normally.
 #[test]
 fn wills_of_a_killed_node_are_published_once_after_their_delay() {
     let mut flock = Flock::start(3);
@@ -50,7 +51,7 @@ fn wills_of_a_killed_node_are_published_once_after_their_delay() {
     wait_until("two nodes hold each Will", PATIENCE, || held(&flock, &[1, 2]), |held| *held == 8.0);
     polite.disconnect();
     wait_until("one is revoked", PATIENCE, || held(&flock, &[1, 2]), |held| *held == 6.0);
-    // A Will of a retained message is kept, too.
+    // A Will with Will Retain must be retained too.
     let _retained =
         at(&flock.nodes[0], &Options::new(Version::V311, "old").retained_will("kept/old", b"gone", 1));
     wait_until("it is held", PATIENCE, || held(&flock, &[1, 2]), |held| *held == 8.0);
@@ -64,8 +65,8 @@ fn wills_of_a_killed_node_are_published_once_after_their_delay() {
     back.disconnect();
 }
 
-/// The node comes back with its clients' sessions, and so with their Wills: one was published while it was away, the time of the
-/// other one comes when it is there.
+/// The node restarts with its sessions and their Wills. One Will was published while the node was down; the
+/// other becomes due after the restart.
 #[test]
 fn a_will_is_published_once_and_in_time_when_its_node_is_back() {
     let mut flock = Flock::start(3);
@@ -86,7 +87,7 @@ fn a_will_is_published_once_and_in_time_when_its_node_is_back() {
     assert_eq!(wills(&mut watcher, left), Vec::<String>::new());
 }
 
-/// It comes back to the same node before that has told anybody of its clients.
+/// The client reconnects to the restarted node before the node has told its peers about its clients.
 #[test]
 fn a_will_is_void_when_its_client_is_back_as_soon_as_the_node() {
     let mut flock = Flock::start(3);
@@ -108,8 +109,8 @@ fn a_will_is_void_when_its_client_is_back_as_soon_as_the_node() {
     assert_eq!(wills(&mut watcher, Duration::from_secs(6)), Vec::<String>::new());
 }
 
-/// All power fails. Devices with Clean Sessions had said that they are online; of those that are not back somebody has to say
-/// that they are not.
+/// All nodes are killed. Devices with clean sessions had published "online"; the Wills of those that do not
+/// reconnect must be published.
 #[test]
 fn wills_of_clean_sessions_outlive_a_flock_that_is_killed_as_a_whole() {
     let soon = "[sessions]\nwill_after_restart = \"1s\"\n";
@@ -127,7 +128,7 @@ fn wills_of_clean_sessions_outlive_a_flock_that_is_killed_as_a_whole() {
     polite.disconnect();
     let connections = || flock.nodes[0].metric("flockmq_connections");
     wait_until("it has gone", PATIENCE, connections, |connections| *connections == 2.0);
-    // Everything that came before its CONNACK is on the disk.
+    // This client's CONNACK implies that all earlier changes are on disk.
     drop(connect(&flock.nodes[0], "late"));
     flock.nodes.iter_mut().for_each(Node::kill);
     drop((back, gone));
@@ -148,7 +149,7 @@ fn wills_of_clean_sessions_outlive_a_flock_that_is_killed_as_a_whole() {
     assert_eq!((of("back"), of("polite")), (vec!["online"], vec!["online"]), "{news:?}");
 }
 
-/// The client was connected all the time, and its node was only out of sight.
+/// The client stayed connected; its node was only unreachable.
 #[test]
 fn a_will_published_during_a_partition_is_not_published_again_after_it() {
     let Some(network) = Network::new(3) else { return };

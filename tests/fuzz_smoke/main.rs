@@ -1,5 +1,5 @@
-//! The fuzz targets on a stable toolchain: every file of fuzz/corpus, then seeded damages to them. What a long
-//! run finds is added there, so that it stays found (docs/internals/testing.md).
+//! Runs the fuzz targets on a stable toolchain: every file in fuzz/corpus, then seeded mutations of them.
+//! Findings of long runs are added to the corpus as regression tests (docs/internals/testing.md).
 
 #[path = "../support/chance.rs"]
 mod chance;
@@ -15,11 +15,11 @@ use std::{fs, panic};
 use chance::Chance;
 use targets::{connection, packets, session, topics};
 
-/// The same in every run, so that a failure can be repeated.
+/// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;
 
 thread_local! {
-    /// Whether something panicked here, even if somebody caught it, as the node's tasks do.
+    /// Whether this thread has panicked, even if the panic was caught, as in the node's tasks.
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -35,7 +35,7 @@ fn watch_panics() {
     });
 }
 
-/// Runs the target over its corpus and over so many damaged inputs.
+/// Runs the target on its corpus and on `damages` mutated inputs.
 fn smoke(name: &str, damages: usize, target: impl Fn(&[u8])) {
     watch_panics();
     let run = |input: &[u8], origin: &str| {
@@ -53,7 +53,7 @@ fn smoke(name: &str, damages: usize, target: impl Fn(&[u8])) {
     for n in 0..damages {
         let mut input = seeds[chance.below(seeds.len())].1.clone();
         match chance.below(8) {
-            // The beginning of one with the end of another.
+            // Splice the start of one input with the end of another.
             0 | 1 => {
                 let other = &seeds[chance.below(seeds.len())].1;
                 input.truncate(chance.below(input.len() + 1));
@@ -97,16 +97,16 @@ fn packets_of_5_are_decoded_or_refused() {
 }
 
 #[test]
-fn topics_are_found_as_the_standard_says() {
+fn fuzzed_topic_matching_follows_the_standard() {
     smoke("topics", 10_000, topics::check);
 }
 
 #[test]
-fn a_session_keeps_its_promises() {
+fn fuzzed_session_keeps_its_invariants() {
     smoke("session", 20_000, session::check);
 }
 
 #[test]
-fn a_bystander_is_left_in_peace() {
+fn fuzzed_connection_does_not_affect_other_clients() {
     smoke("connection", 4_000, connection::check);
 }

@@ -1,5 +1,5 @@
-//! What a file names of its own crate: every path from `crate`, `super`, `self` or `flockmq`, in a `use`
-//! or anywhere else, made absolute.
+//! Finds a file's references to its own crate: every path that starts with `crate`, `super`, `self` or
+//! `flockmq`, in a `use` or elsewhere, made absolute.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub(crate) struct Scan {
     pub(crate) in_test: Vec<bool>,
     /// Names of the modules that the file declares, in files of their own, for tests only.
     pub(crate) test_modules: Vec<String>,
-    /// Lines where the crate itself gets another name, behind which an arrow could hide.
+    /// Lines that alias the crate itself, which could hide an import.
     pub(crate) renames: Vec<usize>,
 }
 
@@ -35,7 +35,7 @@ struct Scope {
 pub(crate) fn scan(module: &[String], tokens: &[Token]) -> Scan {
     let mut scan = Scan::default();
     let mut scopes: Vec<Scope> = Vec::new();
-    // Behind `#[cfg(test)]`, until its item has begun or ended.
+    // True from `#[cfg(test)]` until its item's opening brace or final semicolon.
     let mut test_item = false;
     let mut brackets = 0usize;
     let text = |at: usize| tokens.get(at).map_or("", |token| token.text.as_str());
@@ -79,7 +79,7 @@ pub(crate) fn scan(module: &[String], tokens: &[Token]) -> Scan {
     scan
 }
 
-/// After `use crate::http;` the short name leads to what is used of it: `http::Settings`.
+/// Finds paths through an imported module name, such as `http::Settings` after `use crate::http;`.
 fn scan_short_names(tokens: &[Token], scan: &mut Scan) {
     let modules: BTreeSet<String> = scan
         .imports
@@ -112,8 +112,8 @@ fn is_cfg_test(tokens: &[Token], at: usize) -> bool {
     words.starts_with(&["#", "[", "cfg"]) && has("test") && !has("not") && !has("any")
 }
 
-/// The paths that begin at `at`, several for a group, and where the tokens behind them begin. One that gets
-/// another name ends with `as`, so that it is not taken for the plain name.
+/// Returns the paths that start at `at` (several for a group) and the index of the next token. A renamed
+/// import ends with `as`, to distinguish it from the plain name.
 fn expand(tokens: &[Token], mut at: usize) -> (Vec<Vec<String>>, usize) {
     let text = |at: usize| tokens.get(at).map_or("", |token| token.text.as_str());
     let mut path = Vec::new();

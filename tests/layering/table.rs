@@ -7,12 +7,12 @@ use crate::folders::Folders;
 pub(crate) struct Row {
     pub(crate) module: &'static str,
     pub(crate) may_import: &'static [Arrow],
-    /// Whether it may count and spawn, that is import [`LEAVES`].
+    /// Whether the module may import [`LEAVES`], for example to count metrics and spawn tasks.
     pub(crate) leaves: bool,
 }
 
-/// A module that may be imported: all of it, or the paths only in which one of these names occurs. `*Name`
-/// stands for every name that ends so.
+/// An allowed import: a whole module, or only paths that contain one of the given names. `*Name` matches
+/// every name with that suffix.
 pub(crate) struct Arrow {
     pub(crate) to: &'static str,
     pub(crate) only: Option<&'static [&'static str]>,
@@ -30,7 +30,7 @@ const fn row(module: &'static str, may_import: &'static [Arrow], leaves: bool) -
     Row { module, may_import, leaves }
 }
 
-/// What `config` fills in: the settings of a module and the types of their fields.
+/// The types that `config` may import: module settings and the types of their fields.
 const SETTINGS: &[&str] = &[
     "*Settings",
     "Durability",
@@ -148,7 +148,7 @@ pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER, crate::cluster::
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"];
 
-/// What tests may import beside what their module may: a clock to begin at, tasks to run something.
+/// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] = &["net", "incidents", "metrics", "tasks", "visible"];
 
 /// Modules that are plain functions of what they are given. All files below are meant, but for the `driver` of a
@@ -172,7 +172,7 @@ pub(crate) const SANS_IO: &[&str] = &[
     "cluster::rendezvous",
 ];
 
-/// What a sans-io module does not say, as tokens between spaces, and what it does instead.
+/// Token sequences (space-separated) that are forbidden in sans-io modules, each with the alternative.
 pub(crate) const SANS_IO_WORDS: &[(&str, &str)] = &[
     ("tokio", "a driver around it uses the runtime"),
     ("async", "it returns, it does not wait"),
@@ -197,10 +197,10 @@ pub(crate) const SANS_IO_WORDS: &[(&str, &str)] = &[
 /// Modules that a sans-io file inside a driver's module does not import, though its neighbours may.
 pub(crate) const NOT_FOR_SANS_IO: &[&str] = &["net", "metrics", "tasks"];
 
-/// STYLE.md asks for 150 to 400 lines. Tables and tests may make a file longer; from here on there is a
-/// second noun in it for certain.
+/// STYLE.md asks for 150 to 400 lines. Tables and tests may make a file longer, but above this limit it
+/// covers more than one subject.
 pub(crate) const LINES_MAX: usize = 800;
 
-/// Names that say nothing, so that everything ends up in there.
+/// Forbidden module names, which are so vague that they attract unrelated code.
 pub(crate) const EMPTY_NAMES: &[&str] =
     &["utils", "util", "common", "helpers", "helper", "types", "manager", "misc"];

@@ -1,4 +1,4 @@
-//! Repeatable chance: the same seed gives the same bytes on every machine (splitmix64).
+//! A deterministic random number generator (splitmix64): the same seed gives the same bytes on every machine.
 
 /// A stream of numbers.
 pub(crate) struct Chance(u64);
@@ -30,7 +30,8 @@ impl Chance {
         (0..self.below(end)).map(|_| self.byte()).collect()
     }
 
-    /// One to four small damages: a bit flipped, a byte changed, a piece cut out, doubled, or cut off.
+    /// Applies one to four small mutations: flip a bit, change or insert a byte, remove or duplicate a range,
+    /// truncate.
     pub(crate) fn damage(&mut self, bytes: &mut Vec<u8>) {
         for _ in 0..=self.below(4) {
             if bytes.is_empty() {

@@ -1,4 +1,4 @@
-//! What every family of real MQTT clients can do for a test, whatever program it is.
+//! The common interface of the real MQTT clients that tests use.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,14 +25,15 @@ pub(crate) trait Family {
         properties: &Properties,
     );
 
-    /// All that the subscriber received, once it is `count` messages or more, or `limit` has passed.
+    /// Returns all of the subscriber's messages, once there are at least `count` or `limit` has passed.
     fn received(&self, name: &str, count: usize, limit: Duration) -> Vec<Message>;
 }
 
-/// Where `scripts/setup-tests` puts the client libraries.
+/// The path of a client library installed by `scripts/setup-tests`.
 ///
 /// # Panics
-/// When it has not run: a test that silently skips its clients would prove nothing.
+///
+/// If the script has not run: a test that silently skips its clients would prove nothing.
 pub(crate) fn installed(path: &str) -> PathBuf {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/clients").join(path);
     assert!(path.exists(), "{} is missing: run scripts/setup-tests first", path.display());

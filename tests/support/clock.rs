@@ -1,17 +1,17 @@
-//! A wall clock that a node has for itself, to be set by the test.
+//! A fake wall clock for one node (libfaketime), which the test can set.
 
 use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-/// The clock, as long as this lives.
+/// A fake clock, valid until dropped.
 pub(crate) struct Clock {
     directory: TempDir,
     library: PathBuf,
 }
 
 impl Clock {
-    /// One that is right.
+    /// Creates a clock with no offset.
     pub(crate) fn new() -> Self {
         let libraries = std::fs::read_dir("/usr/lib").expect("there are libraries").filter_map(Result::ok);
         let mut libraries = libraries.map(|it| it.path().join("faketime/libfaketimeMT.so.1"));
@@ -21,12 +21,12 @@ impl Clock {
         clock
     }
 
-    /// Sets it so far ahead or behind, such as `-1h` or `+2y`.
+    /// Sets the offset from real time, such as `-1h` or `+2y`.
     pub(crate) fn set(&self, offset: &str) {
         std::fs::write(self.file(), offset).expect("the clock can be set");
     }
 
-    /// Variables of a node that goes by it.
+    /// Environment variables that make a node use this clock.
     pub(crate) fn environment(&self) -> Vec<(String, String)> {
         let variables = [
             ("LD_PRELOAD", self.library.display().to_string()),

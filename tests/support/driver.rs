@@ -98,7 +98,7 @@ impl Driver {
         serde_json::from_str(&answer).expect("an answer is JSON")
     }
 
-    /// The same; a failed job fails the test.
+    /// Like `answer`, but panics if the job fails.
     #[track_caller]
     fn run(&mut self, job: Value) {
         let answer = self.answer(job.clone());
@@ -177,7 +177,7 @@ impl Family for Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nothing to do about an error here.
+        // The process may have exited already, so errors are ignored.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

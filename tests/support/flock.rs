@@ -15,7 +15,8 @@ use super::{PATIENCE, wait_until};
 /// Lines of each log that a failure shows.
 const LOG_LINES_SHOWN: usize = 40;
 
-/// Nodes that were started together. Dropping it kills them all and looks through their logs.
+/// Nodes that were started together. Dropping the flock kills them and checks their logs for panics and
+/// ledger errors.
 pub(crate) struct Flock {
     pub(crate) nodes: Vec<Node>,
     directory: Option<TempDir>,
@@ -127,7 +128,7 @@ impl Drop for Flock {
                 (name, log)
             })
             .collect();
-        // A node says so when message copies have vanished, or were counted twice.
+        // A node logs an unbalanced ledger if message copies vanished or were counted twice.
         let has_failed =
             |log: &str| log.contains("panicked at") || log.contains("the ledger does not balance");
         let panicked: Vec<&String> =

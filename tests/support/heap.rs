@@ -1,4 +1,4 @@
-//! A node within the process of a test, and the memory that is given out to both.
+//! An in-process node, and a counting allocator that covers both node and test.
 
 use std::alloc::System;
 

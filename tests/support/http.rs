@@ -21,7 +21,7 @@ pub(crate) fn post(address: SocketAddr, path: &str, json: &str) -> io::Result<An
     ask(address, "POST", path, json)
 }
 
-/// With HTTP/1.0, so that the end of the connection is the end of the body.
+/// Sends an HTTP/1.0 request, so that the body ends when the connection closes.
 fn ask(address: SocketAddr, method: &str, path: &str, json: &str) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;

@@ -1,4 +1,4 @@
-//! What a real client program has received so far, filled by the thread that reads its output.
+//! Messages and events from a real client program, collected by the thread that reads its output.
 
 use std::collections::HashMap;
 use std::sync::{Condvar, Mutex};
@@ -25,13 +25,13 @@ pub(crate) struct Properties {
     /// Set by the server: the identifiers of the subscriptions that brought the message.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) subscription_ids: Vec<u32>,
-    /// Of this connection only, in either direction.
+    /// The Topic Alias, in either direction. Valid only on this connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) topic_alias: Option<u16>,
 }
 
 impl Properties {
-    /// One of each, so that a lost or altered property shows.
+    /// Sets every forwarded property, so that a lost or altered one is detected.
     pub(crate) fn one_of_each(mark: &str) -> Self {
         Self {
             payload_format: Some(1),
@@ -75,7 +75,7 @@ struct State {
     ended: bool,
 }
 
-/// Messages and events by name, with waiting.
+/// Messages and events by name, with blocking reads.
 #[derive(Default)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
@@ -99,7 +99,7 @@ impl Inbox {
         self.changed.notify_all();
     }
 
-    /// All that the client received, once it is `count` messages or more, or `limit` has passed.
+    /// Returns all of the client's messages, once there are at least `count` or `limit` has passed.
     pub(crate) fn messages(&self, client: &str, count: usize, limit: Duration) -> Vec<Message> {
         let state = self.state.lock().unwrap();
         let received = |state: &State| state.messages.get(client).map_or(0, Vec::len);

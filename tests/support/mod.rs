@@ -1,4 +1,4 @@
-//! What process tests are made of: real nodes, raw and real clients, and waiting without sleeping blindly.
+//! Support for process tests: real nodes, raw and real clients, and polling instead of fixed sleeps.
 
 pub(crate) mod chance;
 pub(crate) mod clients;
@@ -18,13 +18,13 @@ use std::fmt::Debug;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a step may take before the test fails. Far above what is normal: machines are slow and shared.
+/// Timeout for one test step. Generous, because test machines are slow and shared.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How often a condition is looked at.
+/// Interval between checks of a condition.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Asks `look` until it has an answer, and fails with `what` when `limit` has passed.
+/// Polls `look` until it returns a value. Panics with `what` after `limit`.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + limit;

@@ -31,7 +31,7 @@ fn version_argument(version: Version) -> &'static str {
 }
 
 pub(crate) fn command(program: &str, at: SocketAddr, version: Version) -> Command {
-    // Line by line, or mosquitto_sub would keep the news of its SUBACK to itself.
+    // Line-buffer stdout; otherwise mosquitto_sub would not flush its SUBACK line.
     let mut command = Command::new("stdbuf");
     command.args(["-oL", program]);
     command.args(["-h", &at.ip().to_string(), "-p", &at.port().to_string(), "-V", version_argument(version)]);
@@ -158,7 +158,7 @@ impl Family for Mosquitto {
 impl Drop for Mosquitto {
     fn drop(&mut self) {
         for child in self.subscribers.values_mut() {
-            // It may have ended by itself; there is nothing to do about an error here.
+            // The process may have exited already, so errors are ignored.
             let _ = child.kill();
             let _ = child.wait();
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::inbox::{Message, Properties};
 use super::wire::{self, Fields, Packet};
 
-/// How long an answer of the broker may take.
+/// Timeout for a response from the broker.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The RETAIN flag of a PUBLISH.
@@ -43,7 +43,7 @@ impl Version {
     }
 }
 
-/// What a CONNECT says. Keep alive is off unless set, so that only tests about it depend on time.
+/// The fields of a CONNECT. Keep Alive is off by default, so that only its own tests depend on time.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) version: Version,
@@ -76,7 +76,7 @@ impl Options {
         }
     }
 
-    /// The session outlives the connection, in the words of the version.
+    /// Requests a persistent session, as the protocol version requires.
     pub(crate) fn persistent(self) -> Self {
         let session_expiry = (self.version == Version::V5).then_some(3_600);
         Self { clean_start: false, session_expiry, ..self }
@@ -95,7 +95,7 @@ impl Options {
         Self { will_retain: true, ..self.will(topic, payload, qos) }
     }
 
-    /// The Will waits for so many seconds.
+    /// Sets the Will Delay Interval.
     pub(crate) fn will_delay(self, seconds: u32) -> Self {
         Self { will_delay: Some(seconds), ..self }
     }
@@ -241,7 +241,7 @@ impl Client {
         }
     }
 
-    /// Publishes and returns when the broker has taken over the message, by the rules of the QoS.
+    /// Publishes and waits for the QoS handshake to complete.
     #[track_caller]
     pub(crate) fn publish(&mut self, topic: &str, payload: &[u8], qos: u8) {
         self.publish_with(topic, payload, qos, &Properties::default());
@@ -316,7 +316,7 @@ impl Client {
         self.packet_of(wire::PINGRESP);
     }
 
-    /// Leaves in good order: no will.
+    /// Disconnects normally, which discards the Will.
     pub(crate) fn disconnect(mut self) {
         self.send(&wire::packet(wire::DISCONNECT, &[]));
         // The broker may already have closed; either way the connection is over.
@@ -330,8 +330,8 @@ impl Client {
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 
-    /// Breaks the connection without a DISCONNECT and connects again, perhaps elsewhere, as the same client: it still
-    /// knows what it has received.
+    /// Drops the connection without a DISCONNECT and reconnects to `at`, keeping the client-side session
+    /// state.
     #[track_caller]
     pub(crate) fn move_to(self, at: SocketAddr, options: &Options) -> Self {
         let (packet_id, unreleased, inbox) = (self.packet_id, self.unreleased.clone(), self.inbox.clone());
@@ -375,7 +375,7 @@ impl Client {
         }
     }
 
-    /// Whether the broker closes the connection within `limit`. Messages that come before are read over.
+    /// Whether the broker closes the connection within `limit`. Messages that arrive first are discarded.
     pub(crate) fn wait_closed(&mut self, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         loop {
@@ -403,7 +403,7 @@ impl Client {
     #[track_caller]
     fn check_acknowledged(&mut self, kind: u8, packet_id: u16) {
         let answer = self.answer(kind, packet_id);
-        // Success, or "no matching subscribers": both mean taken over.
+        // Both Success and No matching subscribers mean that the message was accepted.
         let reason = answer.body.get(2).copied().unwrap_or(0);
         assert!(reason < 0x80, "the publish was refused: {answer:?}");
     }
@@ -432,7 +432,7 @@ impl Client {
         }
     }
 
-    /// Handles a packet that nobody waits for.
+    /// Handles a packet other than the awaited response.
     #[track_caller]
     fn take_in(&mut self, packet: Packet) {
         match packet.kind() {
@@ -497,7 +497,7 @@ impl Client {
     }
 }
 
-/// What a read that took too long returns.
+/// Whether the error is a read timeout.
 pub(crate) fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }

@@ -17,25 +17,25 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_flockmq");
 
 pub(crate) const SECRET: &str = "a secret that only the tests' nodes know";
 
-/// What goes into a node's config file.
+/// The settings for a node's config file.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
-    /// Of the node and of its files.
+    /// Name of the node and of its files.
     pub(crate) name: String,
-    /// What the node calls itself, when that is not the name of its files.
+    /// The node's configured name, if different from the name of its files.
     pub(crate) label: Option<String>,
     pub(crate) cluster_name: String,
     pub(crate) secret: Option<String>,
-    /// Where it listens.
+    /// The address of the MQTT and HTTP listeners.
     pub(crate) host: Ipv4Addr,
-    /// The network namespace that it runs in, when that is not the test's.
+    /// The node's network namespace, if different from the test's.
     pub(crate) namespace: Option<String>,
     pub(crate) mqtt_port: u16,
     /// The address that the mesh port is on, IPv6 in brackets.
     pub(crate) mesh_host: String,
     pub(crate) mesh_port: u16,
     pub(crate) http_port: u16,
-    /// Where peers reach it, when that is not its own mesh port.
+    /// The address advertised to peers, if different from the mesh port.
     pub(crate) advertise: Option<String>,
     pub(crate) seeds: Vec<String>,
     /// Lines that are added under `[cluster]`.
@@ -46,9 +46,9 @@ pub(crate) struct Spec {
     pub(crate) auth_lines: String,
     /// Whether the node has peers at all.
     pub(crate) in_cluster: bool,
-    /// Whether it keeps everything in its memory, its identity too.
+    /// Whether the node runs without a data directory, so that even its identity is volatile.
     pub(crate) in_memory: bool,
-    /// Variables of the process.
+    /// Environment variables of the process.
     pub(crate) environment: Vec<(String, String)>,
 }
 
@@ -77,7 +77,7 @@ impl Spec {
         }
     }
 
-    /// What peers and seed lists call it.
+    /// The address that peers and seed lists use for this node.
     pub(crate) fn mesh_address(&self) -> String {
         self.advertise.clone().unwrap_or_else(|| format!("{}:{}", self.mesh_host, self.mesh_port))
     }
@@ -137,11 +137,11 @@ pub(crate) struct NodeStatus {
     pub(crate) address: String,
     pub(crate) reason: String,
     pub(crate) alarm: String,
-    /// Routes that it owns, as the asked node knows them.
+    /// Number of routes that this node owns, as seen by the queried node.
     pub(crate) routes: u64,
 }
 
-/// What `GET /api/v1/cluster` says, as far as tests look at it.
+/// The fields of `GET /api/v1/cluster` that tests use.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Status {
     pub(crate) partition_suspected: bool,
@@ -149,7 +149,7 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    /// The node of that name; the youngest, when an older self is still listed.
+    /// The node with this name; the highest incarnation if several are listed.
     pub(crate) fn node(&self, name: &str) -> Option<&NodeStatus> {
         self.nodes.iter().filter(|node| node.name == name).max_by_key(|node| node.incarnation)
     }
@@ -159,7 +159,7 @@ impl Status {
         self.nodes.iter().map(|node| node.routes).sum()
     }
 
-    /// How many nodes are live, the answering one included.
+    /// Number of live nodes, including the queried node.
     pub(crate) fn live(&self) -> usize {
         self.nodes.iter().filter(|node| node.state == "live").count()
     }
@@ -282,7 +282,7 @@ impl Node {
         self.memory("VmRSS:")
     }
 
-    /// One of the sizes that Linux tells of a process, in bytes.
+    /// A memory field of `/proc/PID/status`, in bytes.
     #[track_caller]
     pub(crate) fn memory(&self, name: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the node runs");
@@ -308,15 +308,15 @@ impl Node {
         self.signal("TERM");
     }
 
-    /// SIGSTOP: it stands still and closes nothing. On a busy machine its threads stop one after another, which is waited
-    /// for.
+    /// Sends SIGSTOP, which leaves all sockets open. Waits for every thread to stop, because on a busy
+    /// machine they stop one by one.
     #[track_caller]
     pub(crate) fn pause(&self) {
         self.signal("STOP");
         let threads = format!("/proc/{}/task", self.pid());
         let stands = |thread: fs::DirEntry| {
             let status = fs::read_to_string(thread.path().join("status"));
-            // A thread that has ended does nothing any more, either.
+            // A thread that has exited counts as stopped.
             status.is_ok_and(|status| status.contains("\nState:\tT")) || !thread.path().exists()
         };
         wait_for("all its threads stand still", PATIENCE, || {
@@ -351,7 +351,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nothing to do about an error here.
+        // The process may have exited already, so errors are ignored.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -369,7 +369,7 @@ fn start(spec: &Spec, directory: &Path) -> Child {
     let log = log_path(directory, &spec.name);
     let open = || -> io::Result<File> { OpenOptions::new().create(true).append(true).open(&log) };
     let mut command = match &spec.namespace {
-        // It becomes the program, so the process is the node's.
+        // `ip netns exec` replaces itself with the program, so the child's PID is the node's.
         Some(namespace) => {
             let mut command = Command::new("ip");
             command.args(["netns", "exec", namespace, PROGRAM]);
@@ -388,7 +388,7 @@ fn start(spec: &Spec, directory: &Path) -> Child {
         .expect("flockmq starts")
 }
 
-/// Runs a command of the program to its end, in an environment without FLOCKMQ__ variables.
+/// Runs a `flockmq` command to completion, with the test's environment.
 #[track_caller]
 pub(crate) fn flockmq(arguments: &[&str]) -> Output {
     let mut child = Command::new(PROGRAM)

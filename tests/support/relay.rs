@@ -1,5 +1,5 @@
-//! Stands in front of a node's mesh port and passes everything on, TCP and UDP, while it keeps a copy of what
-//! came from outside: an eavesdropper's view, to be replayed later.
+//! A TCP and UDP proxy in front of a node's mesh port. Records inbound traffic as an eavesdropper would, for
+//! later replay.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use super::mqtt::is_timeout;
 
-/// How often a thread looks whether it shall stop.
+/// Interval at which threads check the stop flag.
 const TICK: Duration = Duration::from_millis(20);
 
-/// Enough for every handshake; what comes later on a connection is of no use to a replayer.
+/// Large enough for any handshake. Later bytes are useless for a replay.
 const STREAM_BYTES_KEPT_MAX: usize = 64 * 1024;
 const DATAGRAMS_KEPT_MAX: usize = 1_000;
 
@@ -37,8 +37,8 @@ impl Relay {
         Self::start_lagging(port, target, Duration::ZERO)
     }
 
-    /// The same, but each connection to the node is much slower than those before it: bytes on the second one come later by `lag`,
-    /// on the third one by four times that, on the fourth one by nine times that.
+    /// Like `start`, with a delay that grows per connection: `lag` on the second, four times that on the
+    /// third, nine times on the fourth.
     pub(crate) fn start_lagging(port: u16, target: SocketAddr, lag: Duration) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let kept = Arc::new(Mutex::new(Kept::default()));
@@ -96,13 +96,14 @@ fn relay_datagrams(
         };
         {
             let mut kept = kept.lock().unwrap();
-            // A node that finds its own address among the seeds also talks to itself: nothing from outside.
+            // A node that finds its own address among the seeds sends to itself. Do not record those
+            // datagrams.
             if sender != target && kept.datagrams.len() < DATAGRAMS_KEPT_MAX {
                 kept.datagrams.push(buffer[..count].to_vec());
             }
         }
         let out = upstream.entry(sender).or_insert_with(|| answer_path(socket, sender, stopping));
-        // A lost datagram is a thing that happens to datagrams.
+        // A failed send counts as ordinary packet loss.
         let _ = out.send_to(&buffer[..count], target);
     }
 }
@@ -115,7 +116,7 @@ fn answer_path(socket: &Arc<UdpSocket>, sender: SocketAddr, stopping: &Arc<Atomi
         let mut buffer = vec![0; 65_536];
         while !stopping.load(Ordering::Relaxed) {
             if let Ok(count) = from_node.recv(&mut buffer) {
-                // A lost datagram is a thing that happens to datagrams.
+                // A failed send counts as ordinary packet loss.
                 let _ = back.send_to(&buffer[..count], sender);
             }
         }
@@ -179,7 +180,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, stopping: &AtomicBool, mut keep:
         }
         Ok(())
     };
-    // Whatever ended it, the other side must see the end too.
+    // Close both sides, regardless of why the copy ended.
     let _ = pass();
     let _ = from.shutdown(Shutdown::Both);
     let _ = to.shutdown(Shutdown::Both);

@@ -1,4 +1,4 @@
-//! A client that does everything right and must not notice the others.
+//! A well-behaved client that the fuzzed clients must not affect.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ const VERSION: ProtocolVersion = ProtocolVersion::V5;
 
 pub(super) struct Bystander {
     pipe: Arc<Pipe>,
-    /// The Client Identifier that the node gave it, and the topic: nobody else can know it.
+    /// The Assigned Client Identifier, also used as the topic because no other client can guess it.
     name: String,
     sent: u32,
 }
@@ -77,7 +77,7 @@ impl Bystander {
         self.send(&Packet::PubAck(PubAck { packet_id, reason, reason_string, user }));
     }
 
-    /// The node has stopped: it has said so.
+    /// Asserts that the stopped node sent DISCONNECT with Server shutting down.
     pub(super) fn check_end(&self) {
         let bytes = self.pipe.take();
         let Ok(Packet::Disconnect(disconnect)) = decode(VERSION, &bytes) else { panic!("{bytes:?}") };

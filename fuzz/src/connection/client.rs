@@ -1,4 +1,4 @@
-//! One of the clients that send what the input says.
+//! A client driven by the fuzz input.
 
 use std::sync::Arc;
 
@@ -13,20 +13,20 @@ use super::pipe::Pipe;
 #[derive(Default)]
 pub(super) struct Client {
     pipe: Option<Arc<Pipe>>,
-    /// The first bytes sent on this connection, for the version that they name.
+    /// The first bytes sent on this connection, kept to find the protocol version.
     first: Vec<u8>,
-    /// What the server has written and was not decoded yet.
+    /// Bytes from the server that are not decoded yet.
     received: Vec<u8>,
     /// Packets of the server on this connection.
     packets: usize,
     /// Encoded acknowledgements of what was received.
     owed: Vec<u8>,
-    /// How many bytes the server reads at once; 0 for all.
+    /// Bytes that the server gets per read; 0 for no limit.
     piece_len: u8,
 }
 
 impl Client {
-    /// Of the connection, or the newest when it has none.
+    /// The connection's protocol version, or MQTT 5 if unknown.
     pub(super) fn version(&self) -> ProtocolVersion {
         connect_version(&self.first).unwrap_or(ProtocolVersion::V5)
     }
@@ -50,7 +50,7 @@ impl Client {
         bytes.chunks(piece_len).for_each(|piece| pipe.send(piece));
     }
 
-    /// Acknowledges what was received, as it should be done.
+    /// Sends the correct acknowledgements for all received packets.
     pub(super) fn acknowledge(&mut self, node: &Node) {
         let owed = std::mem::take(&mut self.owed);
         if !owed.is_empty() && self.is_open() {
@@ -58,7 +58,8 @@ impl Client {
         }
     }
 
-    /// The end of the stream, an error, or a new connection beside the one that is left open.
+    /// Ends the connection: `kind` 0 closes the stream, 1 breaks it, and any other value abandons it while
+    /// open.
     pub(super) fn end(&mut self, kind: u8) {
         self.read();
         match (&self.pipe, kind) {
@@ -94,7 +95,7 @@ impl Client {
     }
 
     fn on_frame(&mut self, frame: &[u8]) {
-        // A version that there is not is answered in one that there is.
+        // A CONNECT with an unknown version is answered in a known version.
         let named = connect_version(&self.first);
         let versions = match &named {
             Some(version) => std::slice::from_ref(version),

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::pipe::Pipe;
 
-/// Rounds in which a node comes to rest: each client can cause a few, and none is endless.
+/// Maximum rounds until the node is idle. Each client can cause only a few.
 const ROUNDS_MAX: usize = 2_000;
 
 pub(super) struct Node {
@@ -99,7 +99,8 @@ impl Node {
                 tokio::task::yield_now().await;
             }
             if self.pipes.lock().iter().any(|pipe| pipe.is_left_alone()) {
-                // Perhaps a password is being checked on the one thread for that, which does this next.
+                // A password check may be running on the only blocking thread. Queue a no-op behind it and
+                // wait.
                 self.tasks.compute("settle", || ()).await;
                 tokio::task::yield_now().await;
             }
@@ -116,7 +117,7 @@ impl Node {
         while self.broker.on_tick(clock::now()) {}
     }
 
-    /// Stops the node: everybody has to let go.
+    /// Stops the node and asserts that all tasks end and all connections are released.
     pub(super) async fn stop(self) {
         self.broker.shutdown(clock::now());
         assert!(self.tasks.shutdown(Duration::from_secs(5)).await, "all tasks end");
@@ -126,7 +127,7 @@ impl Node {
     }
 }
 
-/// One user, whose password costs as little as it may.
+/// One user, with the minimum iteration count.
 fn credentials() -> Credentials {
     static TEXT: OnceLock<String> = OnceLock::new();
     let text = TEXT.get_or_init(|| {

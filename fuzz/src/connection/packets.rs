@@ -1,4 +1,4 @@
-//! Whole packets of a client, so that histories go deep without luck.
+//! Generates well-formed client packets, so that histories reach deep states without relying on luck.
 
 use std::num::{NonZeroU16, NonZeroU32};
 
@@ -135,7 +135,7 @@ fn id(choices: &mut Unstructured<'_>) -> Result<PacketId> {
     Ok(PacketId::new(choices.int_in_range(1..=6)?).expect("not zero"))
 }
 
-/// Nothing when the version has no form for it.
+/// Encodes a packet. Empty if the version cannot represent it.
 fn encoded(version: ProtocolVersion, packet: &Packet<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     match packet.encode(version, &mut bytes) {

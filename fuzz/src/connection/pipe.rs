@@ -1,4 +1,4 @@
-//! A stream without a network: what one end writes the other reads, in pieces and with as much room as wanted.
+//! An in-memory stream with configurable read sizes and write capacity.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -14,26 +14,26 @@ use parking_lot::Mutex;
 /// Both ends of one connection.
 pub(super) struct Pipe {
     state: Mutex<State>,
-    /// Counts whatever a connection does, for the whole node.
+    /// Counts socket operations on all connections of the node.
     activity: Arc<AtomicU64>,
 }
 
 #[derive(Default)]
 struct State {
-    /// To the server, each piece read at once.
+    /// Bytes for the server, one piece per read.
     pieces: VecDeque<Vec<u8>>,
     has_ended: bool,
     is_broken: bool,
     /// From the server, not read yet.
     written: Vec<u8>,
-    /// What the server may still write.
+    /// Number of bytes that the server may still write.
     room: usize,
-    /// The server has ended its direction, or has let go altogether.
+    /// The server has shut down its write half, or dropped the connection.
     is_finished: bool,
     is_dropped: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    /// Who waits for nothing but the end.
+    /// Waker of the task that waits only for the client to close.
     watcher: Option<Waker>,
 }
 
@@ -65,21 +65,21 @@ impl Pipe {
         state.wake();
     }
 
-    /// From now on everything fails.
+    /// Makes all further reads and writes fail.
     pub(super) fn break_off(&self) {
         let mut state = self.state.lock();
         state.is_broken = true;
         state.wake();
     }
 
-    /// Lets the server write so many bytes from now on.
+    /// Lets the server write `room` more bytes.
     pub(super) fn set_room(&self, room: usize) {
         let mut state = self.state.lock();
         state.room = room;
         state.wake();
     }
 
-    /// What the server has written since the last call.
+    /// Returns the bytes that the server has written since the last call.
     pub(super) fn take(&self) -> Vec<u8> {
         std::mem::take(&mut self.state.lock().written)
     }
@@ -90,7 +90,7 @@ impl Pipe {
         state.is_finished || state.is_dropped
     }
 
-    /// Whether the server has let go of the connection.
+    /// Whether the server has dropped the connection.
     pub(super) fn is_dropped(&self) -> bool {
         self.state.lock().is_dropped
     }

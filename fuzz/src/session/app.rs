@@ -1,4 +1,4 @@
-//! What arrives at the application behind a client that reads: every QoS 2 message at most once.
+//! Models the receiving application, which must see each QoS 2 message at most once.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub(super) struct App {
     received: BTreeSet<PacketId>,
     /// QoS 2 messages that the application has seen.
     passed: BTreeSet<u32>,
-    /// What can be acknowledged: every packet read that asks for it, oldest first.
+    /// Pending acknowledgements, oldest first.
     owed: Vec<Owed>,
 }
 
@@ -27,7 +27,7 @@ pub(super) enum Owed {
 impl App {
     pub(super) fn on_packet(&mut self, packet: &Packet<'_>) {
         match packet {
-            // What was owed on the last connection is asked for again.
+            // The server retransmits the packets left unacknowledged on the previous connection.
             Packet::ConnAck(_) => self.owed.clear(),
             Packet::Publish(publish) => self.on_publish(publish),
             Packet::PubRel(pubrel) => {

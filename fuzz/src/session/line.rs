@@ -1,4 +1,4 @@
-//! What the node writes to its client, against what the standard allows.
+//! Checks the node's output to its client against the standard.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -7,12 +7,12 @@ use flockmq::codec::{Packet, PacketId, ProtocolVersion, Publish, Qos};
 
 use super::Given;
 
-/// What the client has agreed to.
+/// The limits negotiated for the connection.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) version: ProtocolVersion,
     pub(super) receive_maximum: u16,
-    /// Of the node.
+    /// The node's own in-flight limit.
     pub(super) inflight_max: u16,
     pub(super) packet_size_max: u32,
     pub(super) topic_alias_maximum: u16,
@@ -29,7 +29,8 @@ pub(super) struct Line {
     accepted: bool,
     /// A DISCONNECT was written, after which nothing follows.
     said_goodbye: bool,
-    /// Of the messages above QoS 0: the last on this connection, and the last ever sent for the first time.
+    /// Numbers of QoS 1 and 2 messages: the last one on this connection, and the last one sent for the first
+    /// time in the session.
     last: Option<u32>,
     newest: Option<u32>,
 }
@@ -39,9 +40,9 @@ struct Inflight {
     number: u32,
     qos: Qos,
     released: bool,
-    /// As PUBLISH, on the present connection.
+    /// Whether the PUBLISH was sent on the current connection.
     sent: bool,
-    /// As whatever is due, on the present connection.
+    /// Whether the PUBLISH or PUBREL was sent on the current connection.
     seen: bool,
 }
 
@@ -141,7 +142,7 @@ impl Line {
             assert!(!entry.released && !entry.sent, "message {number} is sent again");
             (entry.sent, entry.seen) = (true, true);
         } else {
-            // Too large for this connection and therefore given up, if it is still noted.
+            // An entry may remain for a message that was dropped as too large for this connection.
             let is_free = entry.is_none_or(|entry| !entry.sent && limits.packet_size_max != u32::MAX);
             assert!(is_free, "{id:?} is in use");
             assert!(self.newest < Some(number), "message {number} after {:?}", self.newest);
@@ -171,7 +172,7 @@ impl Line {
         self.aliases.get(&alias).expect("the alias is known")
     }
 
-    /// The client acknowledges, rightly or wrongly.
+    /// Applies an acknowledgement from the client, valid or not.
     pub(super) fn on_acknowledged(&mut self, packet: &Packet<'_>) {
         let ends = match packet {
             Packet::PubAck(ack) => self.is(ack.packet_id, |entry| entry.qos == Qos::AtLeastOnce),

@@ -1,6 +1,6 @@
-//! One session through its public side: connections, packets, deliveries, time and acknowledgements in any order,
-//! right and wrong ones. What it writes is followed by a [`Line`] (what the standard allows on the wire) and read
-//! by an [`App`] (what arrives at the application behind a client).
+//! Fuzzes one session through its public API: connections, packets, deliveries, time and acknowledgements,
+//! valid or not, in any order. A [`Line`] checks the output against the standard, and an [`App`] models the
+//! receiving application.
 
 mod app;
 mod line;
@@ -44,7 +44,7 @@ struct World {
     now: Instant,
     session: Option<Session>,
     outbox: Outbox,
-    /// Bytes of the outbox that were looked at.
+    /// Number of outbox bytes already checked.
     seen: usize,
     /// The client does not read: its outbox fills.
     stalled: bool,
@@ -58,13 +58,14 @@ struct World {
     ends_at: Option<Instant>,
     /// QoS 2 messages of the client that were published and not released.
     unreleased: BTreeSet<PacketId>,
-    /// Those of them from before the present connection, which opens the client's window anew [MQTT5-4.9.0-1].
+    /// The subset of `unreleased` from earlier connections, which does not count against Receive Maximum
+    /// [MQTT5-4.9.0-1].
     carried: BTreeSet<PacketId>,
-    /// Its publications that are still to be answered.
+    /// The client's publishes that await an acknowledgement.
     unanswered: Vec<(PacketId, Qos)>,
 }
 
-/// What the client said in its CONNECT, as far as the checks need it.
+/// The fields of the client's CONNECT that the checks need.
 struct Connection {
     version: ProtocolVersion,
     has_will: bool,
@@ -79,13 +80,13 @@ struct Given {
     bytes: usize,
 }
 
-/// What became of the copies: `given` is what was sent, dropped, taken back and what still waits.
+/// Accounting of copies: `given` equals sent plus dropped plus taken back plus queued.
 #[derive(Default)]
 struct Ledger {
     given: usize,
     tally: Tally,
     taken_back: usize,
-    /// What the session has by its own account.
+    /// Copies that the session holds, according to its own counters.
     held: usize,
     /// Copies that may have been counted twice: sent, and then too large for another connection.
     slack: usize,
@@ -157,7 +158,7 @@ impl World {
         })
     }
 
-    /// A CONNECT, and what a node does with it: takes over, resumes or begins.
+    /// Handles a CONNECT as a node would: takes over, resumes or starts the session.
     fn connect(&mut self, choices: &mut Unstructured<'_>) -> Result<()> {
         let version = packets::version(choices)?;
         let is_5 = version == ProtocolVersion::V5;
@@ -226,7 +227,7 @@ impl World {
         Ok(())
     }
 
-    /// The session had its chance to send: what waits has a reason to [MQTT5-4.4.0-1].
+    /// Asserts that no message stays unsent while the window and the outbox have room [MQTT5-4.4.0-1].
     fn check_progress(&mut self) {
         let is_full = self.outbox.len() >= self.settings.outbox_bytes_max;
         let stalled = std::mem::replace(&mut self.stalled, true);
@@ -239,7 +240,7 @@ impl World {
         }
     }
 
-    /// Follows what the session has written, counts what it has counted, and looks at its bounds.
+    /// Checks the session's new output, updates the ledger and checks the bounds.
     fn look(&mut self) {
         let (tally, traffic) = (self.outbox.take_tally(), self.outbox.take_traffic());
         self.ledger.add(&tally);
@@ -286,7 +287,7 @@ impl World {
         let Some(session) = &self.session else { return };
         let settings = &self.settings;
         let (load, inflight) = (session.load(), self.line.inflight());
-        // What was too large for another connection is gone, and the line does not know.
+        // Messages too large for a later connection are dropped without a trace on the wire.
         let waiting_max = load - inflight.min(load) + self.ledger.slack.min(inflight);
         let waiting = load.saturating_sub(inflight);
         assert!(waiting <= settings.queue_len_max, "{waiting} wait of at most {}", settings.queue_len_max);

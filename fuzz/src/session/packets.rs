@@ -1,4 +1,4 @@
-//! Packets of a client, few values each so that they meet.
+//! Generates client packets from small value sets, so that identifiers and topics often collide.
 
 use std::num::NonZeroU16;
 
@@ -70,7 +70,7 @@ pub(super) fn publish<'a>(choices: &mut Unstructured<'a>) -> Result<Packet<'a>> 
     }))
 }
 
-/// An acknowledgement of anything.
+/// An acknowledgement with an arbitrary type and Packet Identifier.
 pub(super) fn acknowledgement<'a>(choices: &mut Unstructured<'a>) -> Result<Packet<'a>> {
     let (packet_id, reason, user) = (id(choices)?, reason(choices)?, UserProperties::default());
     Ok(match choices.int_in_range(0..=3)? {

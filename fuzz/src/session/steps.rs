@@ -113,7 +113,7 @@ impl World {
         Ok(())
     }
 
-    /// The number of the next message, and perhaps more.
+    /// A payload with the next message's number and optional padding.
     fn payload(&self, choices: &mut Unstructured<'_>) -> Result<Vec<u8>> {
         let mut payload = (self.messages.len() as u32).to_be_bytes().to_vec();
         payload.resize(payload.len() + *choices.choose(&[0, 0, 1, 30, 300])?, b'p');
@@ -139,7 +139,7 @@ impl World {
         })
     }
 
-    /// The client does what it owes, not always the oldest first.
+    /// Sends one pending acknowledgement, not always the oldest.
     fn acknowledge(&mut self, choices: &mut Unstructured<'_>) -> Result<()> {
         let owed = self.app.owed();
         if owed.is_empty() {
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// The client stops to read, or reads everything, whereupon the node goes on.
+    /// The client either stalls, or reads everything so that the session can continue sending.
     fn read_or_stall(&mut self, choices: &mut Unstructured<'_>) -> Result<()> {
         self.stalled = choices.arbitrary()?;
         if !self.stalled {
@@ -183,7 +183,7 @@ impl World {
         Ok(())
     }
 
-    /// Another member of the shared subscription gets what waits.
+    /// Takes queued messages of a shared subscription out of the session, as for a redispatch.
     fn take_waiting(&mut self, choices: &mut Unstructured<'_>) -> Result<()> {
         let share = SubscriptionFilter::parse(choices.choose(&["$share/g/a", "$share/h/a"])?);
         let Some(session) = &mut self.session else { return Ok(()) };
@@ -196,7 +196,7 @@ impl World {
         Ok(())
     }
 
-    /// The outcome of a publication that took a while.
+    /// Completes one of the client's pending publishes.
     fn answer(&mut self, choices: &mut Unstructured<'_>) -> Result<()> {
         if self.unanswered.is_empty() {
             return Ok(());

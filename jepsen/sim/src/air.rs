@@ -1,4 +1,4 @@
-//! What happens to datagrams alone; streams are not concerned.
+//! Fault injection for UDP datagrams. TCP streams are not affected.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,21 +8,21 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-/// The air between all nodes.
+/// The datagram faults between all nodes.
 pub struct Air(Mutex<State>);
 
 struct State {
     rng: SmallRng,
     /// Pairs, from and to, between which every datagram is lost.
     cut: BTreeSet<(IpAddr, IpAddr)>,
-    /// How many of a hundred are lost, doubled, and followed by the one before.
+    /// Percentages of datagrams that are lost, duplicated, or followed by a repeat of the previous one.
     lost: u32,
     doubled: u32,
     repeated: u32,
 }
 
 impl Air {
-    /// Still air.
+    /// Starts without faults.
     pub fn new(seed: u64) -> Self {
         let rng = SmallRng::seed_from_u64(seed);
         Self(Mutex::new(State { rng, cut: BTreeSet::new(), lost: 0, doubled: 0, repeated: 0 }))
@@ -38,19 +38,20 @@ impl Air {
         self.0.lock().cut.retain(|pair| *pair != (one, other) && *pair != (other, one));
     }
 
-    /// So many of a hundred datagrams are lost, doubled or followed by the one before.
+    /// Sets the percentages of datagrams that are lost, duplicated, or followed by a repeat of the previous
+    /// one.
     pub fn disturb(&self, lost: u32, doubled: u32, repeated: u32) {
         let mut state = self.0.lock();
         (state.lost, state.doubled, state.repeated) = (lost, doubled, repeated);
     }
 
-    /// Still again.
+    /// Removes all faults.
     pub fn calm(&self) {
         self.disturb(0, 0, 0);
         self.0.lock().cut.clear();
     }
 
-    /// What becomes of one datagram.
+    /// Decides the outcome for one datagram.
     pub fn fate(&self, from: IpAddr, to: IpAddr) -> Fate {
         let mut state = self.0.lock();
         if state.cut.contains(&(from, to)) {

@@ -1,4 +1,4 @@
-//! What must hold, as functions of what happened.
+//! Invariants, checked against the recorded history and the state of the nodes.
 
 pub mod devices;
 pub mod retained;
@@ -15,7 +15,7 @@ use crate::history::{Forgetting, History, Life, Message, NodeAt, Subscription};
 use crate::host::Slot;
 use crate::roamer::Roamers;
 
-/// Every node but those that are `down` on purpose lives, sees every other one as live and says that all agree.
+/// Checks that every node not in `down` is running, sees all others as live and reports convergence.
 pub fn convergence(slots: &[Arc<Slot>], down: &BTreeSet<NodeAt>) -> Result<(), String> {
     let up: Vec<&Arc<Slot>> = slots.iter().filter(|slot| !down.contains(&slot.node)).collect();
     for slot in &up {
@@ -44,7 +44,8 @@ pub fn unacknowledged(slots: &[Arc<Slot>]) -> u64 {
     slots.iter().filter_map(|slot| Some(slot.running()?.unacknowledged())).sum()
 }
 
-/// What an operator had forgotten stays away from the node that the operator asked, as long as that one lives.
+/// Checks that a forgotten incarnation does not reappear at the node that forgot it, until that node
+/// restarts.
 pub fn forgotten(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
     for Forgetting { by, floor } in &history.forgotten {
         let Some(running) = slots[by.node].running().filter(|running| running.life == *by) else { continue };
@@ -58,7 +59,7 @@ pub fn forgotten(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// Every node's table is what the clients of all nodes have subscribed to: no route is missing, none is false.
+/// Checks that every node's route table matches the subscriptions of all clients exactly.
 pub fn routes(slots: &[Arc<Slot>], history: &History, roamers: &Roamers) -> Result<(), String> {
     let lives: BTreeSet<Life> = slots.iter().filter_map(|slot| Some(slot.running()?.life)).collect();
     let mut wanted: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
@@ -78,7 +79,7 @@ pub fn routes(slots: &[Arc<Slot>], history: &History, roamers: &Roamers) -> Resu
         let listing = running.cluster.route_inspector().routes();
         let mut found: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for route in &listing {
-            // One filter has two routes where some of its sessions outlive their connections and others do not.
+            // A filter has two routes if both persistent and clean sessions subscribe to it.
             found.entry(&route.filter).or_default().extend(route.nodes.iter().cloned());
         }
         if found != wanted {
@@ -99,8 +100,8 @@ pub fn ledger(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
         given_up += counted.given_up;
     }
     let went_along: u64 = history.ends.values().map(|end| end.unacknowledged).sum();
-    // What was given up may have arrived all the same: its acknowledgement was under way. And what the end of a
-    // receiver left unacknowledged is sent to its next life again.
+    // A copy counted as given up may still have arrived, with its acknowledgement in flight. Copies that a
+    // crashed receiver left unacknowledged are resent to its next incarnation.
     let is_explained = arrived <= forwarded || !history.ends.is_empty();
     if is_explained && forwarded <= arrived + given_up + went_along {
         return Ok(());
@@ -111,8 +112,8 @@ pub fn ledger(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
     ))
 }
 
-/// No node has found a table that differs from its owner's at the same position, or a copy of a message for which it has no
-/// account: that would be a bug.
+/// Checks that no node has detected a bug: a route digest mismatch at the same log position, or an unbalanced
+/// ledger.
 pub fn alarms(slots: &[Arc<Slot>]) -> Result<(), String> {
     for running in slots.iter().filter_map(|slot| slot.running()) {
         let label = ReasonLabel { reason: "digest" };
@@ -132,7 +133,8 @@ pub fn alarms(slots: &[Arc<Slot>]) -> Result<(), String> {
     Ok(())
 }
 
-/// What was promised at any moment: order, no copy twice, nothing that was not asked for, and the SUBACK.
+/// Checks the guarantees that hold even under faults: order, no duplicates, no unsolicited messages, and the
+/// SUBACK barrier.
 pub fn promises(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
     once_and_in_order(history)?;
     wanted(history)?;
@@ -183,11 +185,12 @@ fn wanted(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// Copies that must arrive: pairs of a message and the place of a subscription that has it coming.
+/// Copies that must arrive, as pairs of message index and subscription index.
 ///
-/// The subscription was acknowledged before the message was sent, and either both are on one node, or every live
-/// peer was reached, the publisher's node among them, and that node did not take the other one for gone when it
-/// forwarded, nor had it forgotten. The subscriber's life has not ended, and nobody unsubscribed.
+/// The subscription was acknowledged before the message was sent. Either both are on one node, or the SUBACK
+/// barrier reached every live peer, including the publisher's node, which did not consider the subscriber's
+/// node down, left or forgotten when forwarding. The subscriber's node is still in the same incarnation, and
+/// the client has not unsubscribed.
 pub fn promised(history: &History) -> Vec<(usize, usize)> {
     let mut promised = Vec::new();
     for (number, message) in history.messages.iter().enumerate() {
@@ -249,7 +252,7 @@ fn kept(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// In the calm every message from `first` on comes to everybody who subscribes, once.
+/// Checks the fault-free phase: every message from `first` on reaches every subscriber exactly once.
 pub fn calm(history: &History, first: usize) -> Result<(), String> {
     let mut arrived: BTreeMap<usize, Vec<(Life, u32)>> = BTreeMap::new();
     for delivery in &history.deliveries {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::history::{Delivery, History, Life, Replay, View};
 use crate::line::{Line, V5, each_packet};
 
-/// What an acknowledgement is for.
+/// The request that a pending acknowledgement belongs to.
 enum Awaited {
     Subscription(usize),
     End(usize),
@@ -60,7 +60,7 @@ impl Client {
         Ok(Self { number, life, broker, line, attached, last_id: 0, awaited: BTreeMap::new() })
     }
 
-    /// Sends SUBSCRIBE for the subscription at this place of the history.
+    /// Sends SUBSCRIBE for the subscription at index `at` of the history.
     pub fn subscribe(&mut self, now: Instant, at: usize, filter: &str, qos: Qos) {
         let packet_id = self.next_id(Awaited::Subscription(at));
         let options = SubscribeOptions::with_qos(qos);
@@ -69,14 +69,14 @@ impl Client {
         self.send(now, Packet::Subscribe(Subscribe { packet_id, subscription_id: None, user, filters }));
     }
 
-    /// Sends UNSUBSCRIBE for the subscription at this place of the history.
+    /// Sends UNSUBSCRIBE for the subscription at index `at` of the history.
     pub fn unsubscribe(&mut self, now: Instant, at: usize, filter: &str) {
         let packet_id = self.next_id(Awaited::End(at));
         let (user, filters) = (UserProperties::default(), vec![filter]);
         self.send(now, Packet::Unsubscribe(Unsubscribe { packet_id, user, filters }));
     }
 
-    /// Sends PUBLISH for the message at this place of the history, to be retained or not.
+    /// Sends PUBLISH for the message at index `at` of the history.
     pub fn publish(&mut self, now: Instant, at: usize, topic: &str, qos: Qos, retain: bool) {
         let packet_id = (qos != Qos::AtMostOnce).then(|| self.next_id(Awaited::Message(at)));
         let payload = at.to_string();
@@ -86,13 +86,13 @@ impl Client {
         );
     }
 
-    /// Removes what is retained for the topic.
+    /// Removes the topic's retained message.
     pub fn remove(&mut self, now: Instant, topic: &str) {
         let (packet_id, qos, retain) = (Some(self.next_id(Awaited::Removal)), Qos::AtLeastOnce, true);
         self.send(now, Packet::Publish(Publish { packet_id, qos, retain, ..Publish::new(topic, b"") }));
     }
 
-    /// Takes what the broker has written. `view` is what the node thinks of the others now.
+    /// Handles the packets that the broker has written. `view` returns the node's current view of its peers.
     pub fn read(&mut self, now: Instant, at: Duration, view: &dyn Fn() -> View, history: &Mutex<History>) {
         loop {
             let bytes = self.line.take();
@@ -131,7 +131,7 @@ impl Client {
             }
             Packet::PubAck(PubAck { packet_id, .. }) => self.on_message_acknowledged(*packet_id, history),
             Packet::PubRec(received) => {
-                // After a refusal nothing follows [MQTT5-4.3.3-4].
+                // No PUBREL follows a PUBREC with an error code [MQTT5-4.3.3-4].
                 if received.reason as u8 >= 0x80 {
                     self.on_message_acknowledged(received.packet_id, history);
                     return;
@@ -201,7 +201,7 @@ impl Client {
     fn send(&self, now: Instant, packet: Packet<'_>) {
         let mut burst = Burst::default();
         let Attached { client, generation } = &self.attached;
-        // What the broker refuses shows in its answer.
+        // Errors show up in the broker's response.
         let _ = self.broker.on_packet(now, client, *generation, packet, &mut burst);
         self.broker.flush(&mut burst);
         client.flush();

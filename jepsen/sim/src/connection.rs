@@ -19,20 +19,20 @@ use crate::stream::Stream;
 
 /// Longest time for which a device stays after its last message.
 const STAY_MS_MAX: u64 = 100;
-/// Longest time for which a busy node does not notice what has arrived.
+/// Maximum delay before a busy node notices received bytes.
 const UNNOTICED_MS_MAX: u64 = 12;
 
 /// A connection of a device.
 pub struct DeviceConnection {
-    /// Place of this connection in the history.
+    /// Index of this connection in the history.
     pub record: usize,
     slot: Arc<Slot>,
-    /// The life of the node to which the device has connected.
+    /// The incarnation of the node that the device connected to.
     pub running: Running,
     stream: Arc<Stream>,
     /// Steps that the device has not done yet.
     steps: VecDeque<Step>,
-    /// Time at which the next one began.
+    /// Start time of the current step.
     since: Duration,
     /// Number of messages sent so far.
     said: u16,
@@ -40,7 +40,7 @@ pub struct DeviceConnection {
     unacknowledged: Vec<(PacketId, usize)>,
     /// Messages that were sent and that the node may not have handled.
     unhandled: Vec<usize>,
-    /// The node has said DISCONNECT, after which the device says nothing more.
+    /// The node has sent DISCONNECT, so the device sends nothing more.
     is_sent_away: bool,
 }
 
@@ -221,14 +221,16 @@ impl DeviceConnection {
         let life = self.running.life;
         let connection = &history.connections[self.record];
         let is_accepted = connection.accepted.is_some();
-        // The answer to a client that had left: the node takes its CONNECT for an old one.
+        // A takeover DISCONNECT for a client that had already closed means that the node considered the
+        // CONNECT stale.
         let is_turned_away = is_turned_away && connection.accepted == Some(now) && connection.close.is_some();
         if is_turned_away && history.may_seem_old(life, connection.began) {
             self.unhandled.clear();
         }
         let is_running =
             !down.contains(&life.node) && self.slot.running().is_some_and(|running| running.life == life);
-        // Bytes that a node has not read when it lets go of the connection are lost, by its fault as long as it lives.
+        // The messages are owed even if the node closed the connection without reading them, as long as the
+        // node is running.
         if is_accepted && is_running && (self.stream.is_read() || self.stream.is_over()) {
             let view = if self.unhandled.is_empty() { None } else { Some(self.running.view()) };
             for message in self.unhandled.drain(..) {
@@ -246,12 +248,12 @@ impl DeviceConnection {
         }
     }
 
-    /// Whether the node has handled everything that was sent, or has let go of the connection.
+    /// Whether the node has handled everything that was sent, or has closed the connection.
     pub fn is_handled(&self) -> bool {
         self.unhandled.is_empty() && self.stream.is_read() || self.is_over()
     }
 
-    /// Whether the node has let go of the connection.
+    /// Whether the node has closed the connection.
     pub fn is_over(&self) -> bool {
         self.stream.is_over()
     }

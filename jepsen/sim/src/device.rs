@@ -58,7 +58,7 @@ fn name(device: usize) -> String {
 pub struct Devices {
     rng: SmallRng,
     devices: Vec<Device>,
-    /// Connections that their devices have left and whose nodes have not let go of them.
+    /// Connections that the device has abandoned and the node has not closed yet.
     left: Vec<DeviceConnection>,
     mode: Mode,
 }
@@ -74,10 +74,10 @@ pub enum Mode {
 
 struct Device {
     number: usize,
-    /// Whether its session outlives its connections.
+    /// Whether the device has a persistent session.
     is_lasting: bool,
     place: Place,
-    /// Place of its newest connection in the history.
+    /// Index of the device's newest connection in the history.
     record: Option<usize>,
 }
 
@@ -88,7 +88,7 @@ enum Place {
 }
 
 impl Devices {
-    /// All of them are about to connect.
+    /// Creates all devices, about to connect.
     pub fn new(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xDE71CE);
         let devices = (0..DEVICES.len()).map(|number| Device {
@@ -162,7 +162,7 @@ impl Devices {
 }
 
 impl Device {
-    /// Whether its last CONNECT still waits for an answer. Two CONNECTs that are under way together have no order.
+    /// Whether the device's last CONNECT is unanswered. Two concurrent CONNECTs have no defined order.
     fn awaits_answer(&self, now: Duration, history: &Mutex<History>) -> bool {
         self.record.is_some_and(|record| {
             let record = &history.lock().connections[record];

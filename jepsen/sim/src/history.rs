@@ -1,4 +1,4 @@
-//! What happened in a run, as its clients and its schedule saw it.
+//! The history of a run, as recorded by the clients and the fault schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use flockmq::codec::Qos;
 use crate::host::Running;
 use crate::roamer::Place;
 
-/// Time after a pause for which a node may take what it finds for something from before it, and a little more.
+/// Time after a pause during which a node may consider a CONNECT stale, plus a margin.
 const SEEMS_OLD: Duration = Duration::from_millis(1_050);
 
-/// Which node, counted from 0.
+/// Index of a node, starting at 0.
 pub type NodeAt = usize;
 
-/// One life of one node.
+/// One incarnation of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
     /// The node.
@@ -24,13 +24,13 @@ pub struct Life {
     pub incarnation: u64,
 }
 
-/// What one node thinks of the others at one moment: those that it forwards to, with the life that it knows.
+/// A node's view of its peers at one moment: the incarnation and state of each.
 pub type View = BTreeMap<NodeAt, (u64, &'static str)>;
 
 /// A subscription from its SUBSCRIBE on.
 #[derive(Clone, Debug)]
 pub struct Subscription {
-    /// Where the client is.
+    /// The client's node.
     pub life: Life,
     /// The client.
     pub client: u32,
@@ -38,7 +38,8 @@ pub struct Subscription {
     pub filter: String,
     /// When the SUBACK came.
     pub acknowledged: Option<Duration>,
-    /// What the client's node thought of the others then; empty when the SUBACK said that not all were reached.
+    /// The node's view of its peers at the SUBACK. Empty if the SUBACK reported that not all peers were
+    /// reached.
     pub reached: View,
     /// When the UNSUBSCRIBE was sent.
     pub ending: Option<Duration>,
@@ -49,7 +50,7 @@ pub struct Subscription {
 /// A message from its PUBLISH on.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// Where the publisher is.
+    /// The publisher's node.
     pub life: Life,
     /// The publisher.
     pub client: u32,
@@ -63,11 +64,13 @@ pub struct Message {
     pub is_repeated: bool,
     /// Whether the publisher has its acknowledgement; at QoS 0 from the start.
     pub acknowledged: bool,
-    /// What the publisher's node thought of the others when it was sent, and of a device's message still when it was handled.
+    /// The peer view of the publisher's node at send time. For a device's message, only the entries that were
+    /// unchanged when the message was handled.
     pub view: View,
-    /// The connection of a device on which it is sent; `None` for a message of anybody else.
+    /// Index of the device connection that sends the message; `None` for other publishers.
     pub connection: Option<usize>,
-    /// Whether it has to arrive. Of a device's messages only those that a node has accepted do, and Wills may have to.
+    /// Whether the message must be delivered. For devices, true only once a node has accepted the message;
+    /// Wills are checked separately.
     pub is_owed: bool,
 }
 
@@ -89,14 +92,14 @@ impl Message {
     }
 }
 
-/// A message at a client.
+/// A message received by a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery {
-    /// Where the client is.
+    /// The client's node.
     pub life: Life,
     /// The client.
     pub client: u32,
-    /// Which message.
+    /// Index of the message.
     pub message: usize,
     /// The quality of service of this copy.
     pub qos: Qos,
@@ -104,92 +107,92 @@ pub struct Delivery {
     pub at: Duration,
 }
 
-/// The end of a life.
+/// The end of an incarnation.
 #[derive(Clone, Debug)]
 pub struct End {
-    /// When that was.
+    /// Time of the end.
     pub at: Duration,
-    /// What the life had counted.
+    /// The incarnation's final counters.
     pub counted: Counted,
-    /// Copies that had waited for an acknowledgement, and went with it.
+    /// Unacknowledged copies that were lost with the incarnation.
     pub unacknowledged: u64,
 }
 
-/// What a life has counted about copies between nodes.
+/// An incarnation's counters of copies between nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counted {
     /// Handed to a link.
     pub forwarded: u64,
-    /// Come from others.
+    /// Received from peers.
     pub arrived: u64,
     /// Given up after they had been handed to a link.
     pub given_up: u64,
     /// Not taken by a link, because it was full.
     pub refused: u64,
-    /// Moves of sessions in which a node did not hear of another one in time.
+    /// Takeovers that timed out or lost their peer.
     pub takeovers_failed: u64,
 }
 
 impl Counted {
-    /// What did not get to a peer.
+    /// Number of copies that did not reach a peer.
     pub fn lost(self) -> u64 {
         self.given_up + self.refused
     }
 }
 
-/// An operator had a node forgotten.
+/// An operator's command to forget a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Forgetting {
-    /// Whom the operator asked.
+    /// The node that executed the command.
     pub by: Life,
-    /// The last life that may not come back.
+    /// The highest incarnation that must not return.
     pub floor: Life,
 }
 
 /// A retained message at a client that has just subscribed.
 #[derive(Clone, Debug)]
 pub struct Replay {
-    /// Where the client is.
+    /// The client's node.
     pub life: Life,
     /// The client.
     pub client: u32,
     /// The Topic Name that it came with.
     pub topic: String,
-    /// Which message.
+    /// Index of the message.
     pub message: usize,
 }
 
 /// A roamer was told that it has a new session.
 #[derive(Clone, Debug)]
 pub struct SessionStart {
-    /// Which roamer.
+    /// Index of the roamer.
     pub roamer: usize,
-    /// Where.
+    /// The node that started the session.
     pub life: Life,
-    /// When.
+    /// Time of the CONNACK.
     pub at: Duration,
     /// When its SUBACK came.
     pub subscribed: Option<Duration>,
-    /// Who else had a session of it then.
+    /// Other nodes that had a session of the roamer at that time.
     pub others: Vec<Life>,
-    /// The one that it had before.
+    /// Index of the roamer's previous session.
     pub before: Option<usize>,
 }
 
-/// A message at a roamer.
+/// A message received by a roamer.
 #[derive(Clone, Copy, Debug)]
 pub struct Copy {
-    /// Which roamer.
+    /// Index of the roamer.
     pub roamer: usize,
-    /// Its session then.
+    /// Index of the roamer's session at that time.
     pub session: usize,
-    /// Which message.
+    /// Index of the message.
     pub message: usize,
     /// The Quality of Service of this copy.
     pub qos: Qos,
     /// When it came.
     pub at: Duration,
-    /// It may have been sent before.
+    /// The DUP flag.
     pub is_again: bool,
     /// Two nodes may have had a session of the roamer.
     pub is_doubled: bool,
@@ -200,7 +203,7 @@ pub struct Copy {
 pub enum Close {
     /// After a DISCONNECT packet.
     Disconnect,
-    /// Without one: its Will is due.
+    /// Without a DISCONNECT packet, so the Will is due.
     Broken,
 }
 
@@ -209,7 +212,7 @@ pub enum Close {
 pub struct Connection {
     /// Number of the device.
     pub device: usize,
-    /// The life of the node that the device has connected to.
+    /// The incarnation of the node that the device connected to.
     pub life: Life,
     /// Time of the CONNECT.
     pub began: Duration,
@@ -219,7 +222,7 @@ pub struct Connection {
     pub will: usize,
     /// The way in which the device has ended it.
     pub close: Option<Close>,
-    /// Time at which the node had let go of it.
+    /// Time at which the node closed the connection.
     pub over: Option<Duration>,
 }
 
@@ -230,14 +233,14 @@ impl Connection {
     }
 }
 
-/// Something was retained or removed.
+/// A write or removal of a retained message.
 #[derive(Clone, Copy, Debug)]
 pub struct Write {
-    /// Where.
+    /// The node that accepted the write.
     pub life: Life,
     /// The Topic Name.
     pub topic: &'static str,
-    /// What orders it among the others.
+    /// The timestamp that orders writes.
     pub stamp: Stamp,
     /// Whether it was removed.
     pub is_removal: bool,
@@ -246,31 +249,32 @@ pub struct Write {
 /// Everything that happened.
 #[derive(Debug, Default)]
 pub struct History {
-    /// By the order of their SUBSCRIBEs.
+    /// Subscriptions, in SUBSCRIBE order.
     pub subscriptions: Vec<Subscription>,
-    /// By number; the number is the payload.
+    /// Messages by number. The number is also the payload.
     pub messages: Vec<Message>,
-    /// By the order of their arrival.
+    /// Deliveries, in order of arrival.
     pub deliveries: Vec<Delivery>,
-    /// Lives that are over.
+    /// Incarnations that have ended.
     pub ends: BTreeMap<Life, End>,
     /// Nodes that operators had forgotten.
     pub forgotten: Vec<Forgetting>,
-    /// By the order of their arrival.
+    /// Replayed retained messages, in order of arrival.
     pub replays: Vec<Replay>,
-    /// By the order of their CONNACKs.
+    /// Session starts, in CONNACK order.
     pub sessions: Vec<SessionStart>,
     /// Roamers of which two nodes had a session at the same time.
     pub doubled: BTreeSet<usize>,
-    /// By the order of their arrival.
+    /// Messages received by roamers, in order of arrival.
     pub copies: Vec<Copy>,
-    /// Messages and the roamers in whose session they were as soon as they were published, because it was there.
+    /// Pairs of message and roamer for which the message entered the session at publish time, because both
+    /// were on the same node.
     pub taken: Vec<(usize, usize)>,
     /// Roamers whose connection was taken over, where they were and when.
     pub evicted: Vec<(usize, Place, Duration)>,
-    /// Roamers and the lives to which they went, or tried to.
+    /// Roamers and the incarnations that they tried to connect to.
     pub visits: BTreeSet<(usize, Life)>,
-    /// By the order in which they were made.
+    /// Retained writes, in order.
     pub writes: Vec<Write>,
     /// Connections of devices in the order of their CONNECTs.
     pub connections: Vec<Connection>,
@@ -282,9 +286,9 @@ pub struct History {
     pub split: Vec<(usize, Duration)>,
     /// Retained messages of devices that new subscribers got, in the order of arrival.
     pub states: Vec<Replay>,
-    /// What cannot be, noticed at once.
+    /// Violations detected during the run.
     pub impossible: Vec<String>,
-    /// Identifiers of roamers that were used for another message before the first was through.
+    /// Packet Identifiers that the broker reused towards a roamer before the earlier flow completed.
     pub reused: Vec<String>,
     /// Faults by kind, so that a run that does nothing is noticed.
     pub faults: BTreeMap<String, u64>,
@@ -302,14 +306,14 @@ impl History {
         }
     }
 
-    /// Notes that a node which may have been paused goes on.
+    /// Records that the node resumes, if it was paused.
     pub fn end_pause(&mut self, life: Life, now: Duration) {
         for (_, end) in self.pauses.iter_mut().filter(|(paused, _)| *paused == life) {
             end.get_or_insert(now);
         }
     }
 
-    /// Whether a CONNECT of that time was found by a node that took it for an old one, because it had just been paused.
+    /// Whether the node may have considered a CONNECT sent at `began` stale, because of a recent pause.
     pub fn may_seem_old(&self, life: Life, began: Duration) -> bool {
         let mut pauses = self.pauses.iter().filter(|(paused, _)| *paused == life);
         pauses.any(|(_, end)| end.is_none_or(|end| began <= end + SEEMS_OLD))

@@ -26,55 +26,55 @@ use crate::stream::ServerEnd;
 use crate::users;
 use crate::visit::{self, Visit, note_takers};
 
-/// How often a node looks after its clients, and the broker after its timers.
+/// Intervals for polling the node's clients and the broker's timers.
 pub const CLIENT_STEP: Duration = Duration::from_millis(2);
 const BROKER_TICK: Duration = Duration::from_millis(200);
-/// How long a node that leaves waits for others to have everything, as in a real one.
+/// Time that a leaving node waits for its links to flush, as in production.
 const LEAVE_GRACE: Duration = Duration::from_secs(5);
 /// Connections that wait until a node accepts them.
 const BACKLOG_MAX: usize = 128;
 /// The address of all devices, as their nodes see it.
 const DEVICES_ADDRESS: ([u8; 4], u16) = ([10, 0, 0, 1], 1_883);
-/// Where nodes meet.
+/// The port for gossip and links between nodes.
 pub const MESH_PORT: u16 = 7946;
 
-/// What the schedule asks the clients and the operator of one node to do.
+/// A command from the schedule to one node's clients or operator.
 #[derive(Debug)]
 pub enum Command {
-    /// A client does something; it connects first when it is not there.
+    /// A client acts, connecting first if necessary.
     Client(u32, Act),
     /// A roamer connects.
     Visit(Visit),
-    /// Somebody else connects under the name of a roamer.
+    /// Another user connects with a roamer's Client Identifier.
     Trespass(usize),
     /// A device connects.
     Accept(ServerEnd),
-    /// The operator has another node forgotten.
+    /// The operator tells the node to forget another node.
     Forget { node: NodeAt, force: bool },
     /// The operator lets the node leave.
     Leave,
 }
 
-/// What a client does.
+/// An action of a client.
 #[derive(Debug)]
 pub enum Act {
-    /// It subscribes.
+    /// Subscribes to the filter.
     Subscribe { filter: &'static str, qos: Qos },
-    /// It unsubscribes, if it has the subscription.
+    /// Unsubscribes, if the subscription exists.
     Unsubscribe { filter: &'static str },
-    /// It publishes.
+    /// Publishes a message.
     Publish { topic: &'static str, qos: Qos, retain: bool },
-    /// It removes what is retained.
+    /// Removes the topic's retained message.
     Remove { topic: &'static str },
 }
 
-/// What stays of a node from one life to the next, and what the schedule sees of it.
+/// The state of a node that survives restarts, and the schedule's handle to the node.
 pub struct Slot {
-    /// Which node.
+    /// Index of the node.
     pub node: NodeAt,
     /// Its address in the simulated network.
     pub ip: IpAddr,
-    /// Whom it asks first.
+    /// Addresses of the seed nodes.
     pub seeds: Vec<String>,
     lives: AtomicU64,
     has_incarnations: bool,
@@ -82,16 +82,16 @@ pub struct Slot {
     commands: Mutex<VecDeque<Command>>,
     running: Mutex<Option<Running>>,
     has_left: AtomicBool,
-    /// What has happened.
+    /// The history of the run.
     pub history: Arc<Mutex<History>>,
     /// The clients that go from node to node.
     pub roamers: Arc<Roamers>,
 }
 
-/// A life that is under way.
+/// A running incarnation of a node.
 #[derive(Clone)]
 pub struct Running {
-    /// Which.
+    /// The node and its incarnation.
     pub life: Life,
     /// Its cluster.
     pub cluster: Arc<Cluster>,
@@ -119,14 +119,14 @@ impl Slot {
         Self { node, ip, seeds, lives, has_incarnations, air, commands, running, has_left, history, roamers }
     }
 
-    /// Asks for something; lost when the node is not up.
+    /// Queues a command. The command is dropped if the node is not running.
     pub fn command(&self, command: Command) {
         if self.running.lock().is_some() {
             self.commands.lock().push_back(command);
         }
     }
 
-    /// The life that is under way.
+    /// The running incarnation, if any.
     pub fn running(&self) -> Option<Running> {
         self.running.lock().clone()
     }
@@ -136,7 +136,7 @@ impl Slot {
         self.has_left.load(Ordering::Relaxed)
     }
 
-    /// The process is no more.
+    /// Records that the process has ended.
     pub fn end(&self, at: Duration) {
         self.commands.lock().clear();
         self.has_left.store(false, Ordering::Relaxed);
@@ -151,7 +151,7 @@ impl Slot {
 }
 
 impl Running {
-    /// What this life has counted so far.
+    /// This incarnation's counters so far.
     pub fn counted(&self) -> Counted {
         Counted {
             forwarded: self.metrics.messages_forwarded.get(),
@@ -176,7 +176,7 @@ impl Running {
         self.cluster.admin().status().nodes.iter().map(|node| node.unacked).sum()
     }
 
-    /// The stamp of what it has for a topic, and whether that is a deletion.
+    /// The timestamp of the topic's retained entry, and whether the entry is a tombstone.
     pub fn retained(&self, topic: &str) -> Option<(Stamp, bool)> {
         let mut found = None;
         let store: &dyn Inbound = &*self.broker;
@@ -184,29 +184,29 @@ impl Running {
         found
     }
 
-    /// None of its tasks runs from now on.
+    /// Pauses all tasks of the node.
     pub fn pause(&self) {
         self.process.pause();
     }
 
-    /// Its tasks go on.
+    /// Resumes the node's tasks.
     pub fn resume(&self) {
         self.process.resume();
     }
 
-    /// Whether this node has a session of the client, and does not give it away.
+    /// Whether this node has a session of the client and is not handing it over.
     pub fn has_session(&self, client: &ClientId) -> bool {
         self.broker.takeover().epoch_of(client).is_some()
     }
 
-    /// Peers to which this node has a link, in the lives that it knows.
+    /// The peer incarnations to which this node has a link.
     pub fn linked(&self) -> BTreeSet<Life> {
         let peers = self.cluster.admin().status().nodes;
         let linked = peers.into_iter().filter(|node| node.link == "up");
         linked.map(|node| Life { node: node_of(node.id), incarnation: node.incarnation }).collect()
     }
 
-    /// What it thinks of the others.
+    /// This node's view of its peers.
     pub fn view(&self) -> View {
         let peers = self.cluster.admin().status().nodes;
         let peers = peers.into_iter().filter(|node| !node.is_self);
@@ -214,10 +214,11 @@ impl Running {
     }
 }
 
-/// Where the number of a node is in its id: in front, so that short ids differ too.
+/// Bit position of the node's number in its id. The number is in the high bits, so that abbreviated ids
+/// differ too.
 const ID_SHIFT: u32 = 96;
 
-/// The id of a node, and back.
+/// The id for a node index.
 fn id_of(node: NodeAt) -> NodeId {
     NodeId::new((node as u128 + 1) << ID_SHIFT)
 }
@@ -226,7 +227,7 @@ fn node_of(id: NodeId) -> NodeAt {
     usize::try_from(id.as_u128() >> ID_SHIFT).map_or(usize::MAX, |number| number - 1)
 }
 
-/// One life of a node, until it is crashed, also after it has left.
+/// Runs one incarnation of a node. Does not return after a leave; the simulation must crash the host.
 pub async fn run(slot: Arc<Slot>) -> turmoil::Result {
     let (air, ip) = (Arc::clone(&slot.air), slot.ip);
     let process = simulated::Node::new(move |to: SocketAddr| air.fate(ip, to.ip()));
@@ -248,7 +249,7 @@ async fn live(slot: Arc<Slot>, process: Arc<simulated::Node>) -> turmoil::Result
     let identity = Identity { id: id_of(slot.node), incarnation, name: format!("node{}", slot.node) };
     let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
     let cluster = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await?;
-    // As a node in a cluster offers it today.
+    // Simulated clients use no shared subscriptions.
     let sessions = Arc::new(session::Settings { shared_available: false, ..session::Settings::default() });
     let authenticator = users::authenticator();
     let settings = broker::Settings { sys_interval: Duration::ZERO, ..broker::Settings::default() };
@@ -271,7 +272,7 @@ async fn live(slot: Arc<Slot>, process: Arc<simulated::Node>) -> turmoil::Result
     std::future::pending().await
 }
 
-/// Until the operator lets the node leave.
+/// Executes commands and polls clients until the operator tells the node to leave.
 async fn attend(slot: &Arc<Slot>, running: &Running, sessions: &Arc<session::Settings>) {
     let mut clients: BTreeMap<u32, Client> = BTreeMap::new();
     let mut backlog = None;
@@ -297,7 +298,7 @@ async fn attend(slot: &Arc<Slot>, running: &Running, sessions: &Arc<session::Set
                 }
                 Command::Accept(socket) => {
                     let backlog = backlog.get_or_insert_with(|| listen(running, sessions));
-                    // A connection that finds no room, or a node that ends, is dropped.
+                    // The connection is dropped if the backlog is full or the node is stopping.
                     _ = backlog.try_send(socket);
                 }
             }
@@ -329,7 +330,7 @@ fn listen(running: &Running, sessions: &Arc<session::Settings>) -> Sender<Server
     backlog
 }
 
-/// Says goodbye, and sees to it that nothing stays behind for a peer whose link worked all along.
+/// Leaves the cluster, and checks that no copy stays unacknowledged for a peer whose link was up throughout.
 async fn leave(slot: &Slot, running: &Running) {
     let waiting = || {
         let nodes = running.cluster.admin().status().nodes;
@@ -351,7 +352,7 @@ async fn leave(slot: &Slot, running: &Running) {
 }
 
 fn forget(slot: &Slot, running: &Running, node: NodeAt, force: bool, at: Duration) {
-    // It may have come back meanwhile, and then the operator is told so.
+    // The command fails if the node has returned meanwhile.
     if let Ok(forgotten) = running.cluster.membership().forget(&id_of(node).to_string(), force) {
         let floor = Life { node, incarnation: forgotten.incarnation };
         let mut history = slot.history.lock();
@@ -428,7 +429,7 @@ fn obey(
     }
 }
 
-/// Something was just retained or removed here.
+/// Records the retained write or removal that this node just made.
 fn note_write(slot: &Slot, running: &Running, topic: &'static str, is_removal: bool) {
     let written = running.retained(topic).filter(|(_, is_dead)| *is_dead == is_removal);
     let mut history = slot.history.lock();

@@ -1,5 +1,5 @@
-//! A large flock whose clients only subscribe: how long until all nodes agree, and what each sends meanwhile, but for what a cut
-//! keeps from going on its way.
+//! A large flock whose clients only subscribe. Measures the time to convergence and the traffic per node,
+//! excluding traffic dropped by a partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,21 +16,21 @@ use crate::roamer::Roamers;
 use crate::world::name;
 use crate::{check, entropy};
 
-/// Everything takes exactly one tick, so that each look at the network sees each message once.
+/// Network latency is exactly one tick, so that sampling on each tick sees each message once.
 const TICK: Duration = Duration::from_millis(1);
-/// Fewer have no halves.
+/// Minimum flock size that can be split into two halves.
 pub const NODES_MIN: usize = 2;
-/// How many nodes the others ask first.
+/// Number of seed nodes.
 const SEEDS: usize = 3;
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// As promised after a partition.
+/// The documented time to converge after a partition.
 const AGREED_WITHIN: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(10);
 const CUT: Duration = Duration::from_secs(10);
-/// Routes that each node gets each time.
+/// Routes added per node in each round.
 const ROUTES: usize = 10;
 
-/// What was on its way.
+/// Counters of network traffic.
 #[derive(Clone, Copy, Debug, Default)]
 struct Traffic {
     datagrams: u64,
@@ -44,14 +44,15 @@ struct Flock {
     slots: Vec<Arc<Slot>>,
     down: BTreeSet<NodeAt>,
     traffic: Traffic,
-    /// Filters so far.
+    /// Number of filters per node so far.
     filters: usize,
 }
 
-/// Runs so many nodes and prints what it has seen. The calling thread must be fresh, as for every run.
+/// Runs `count` nodes and prints the measurements. The calling thread must be fresh, as for every run.
 ///
 /// # Errors
-/// They did not agree in time.
+///
+/// The nodes did not converge in time.
 pub fn run(seed: u64, count: usize) -> Result<(), String> {
     entropy::seed(seed);
     let mut flock = Flock::new(seed, count);
@@ -128,7 +129,7 @@ impl Flock {
         Self { sim, slots, down: BTreeSet::new(), traffic: Traffic::default(), filters: 0 }
     }
 
-    /// Does something and prints what it took.
+    /// Runs one phase and prints its duration and traffic.
     fn show(&mut self, what: &str, act: impl FnOnce(&mut Self) -> Result<(), String>) -> Result<(), String> {
         let (start, nodes) = (self.sim.elapsed(), self.slots.len() as f64);
         self.traffic = Traffic::default();
@@ -181,7 +182,7 @@ impl Flock {
             }
         }
         self.filters += ROUTES;
-        // The clients have done it by then.
+        // Give the clients time to subscribe.
         self.pass(LOOK_PAUSE)
     }
 }

@@ -1,4 +1,4 @@
-//! What a client of the simulation has in place of a socket.
+//! The mock socket of a simulated client.
 
 use std::io;
 
@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 /// The version that all clients speak.
 pub const V5: ProtocolVersion = ProtocolVersion::V5;
 
-/// A socket that takes everything.
+/// A socket that accepts every write.
 #[derive(Default)]
 pub struct Line(Mutex<Vec<u8>>);
 
 impl Line {
-    /// What was written since the last call.
+    /// Returns the bytes written since the last call.
     pub fn take(&self) -> Vec<u8> {
         std::mem::take(&mut *self.0.lock())
     }
@@ -29,10 +29,11 @@ impl Wire for Line {
     fn wake(&self) {}
 }
 
-/// Decodes what a broker has written, packet by packet.
+/// Decodes the broker's output and calls `act` for each packet.
 ///
 /// # Errors
-/// What the broker has written is not made of packets.
+///
+/// The output contains a malformed or incomplete packet.
 pub fn each_packet(bytes: &[u8], mut act: impl FnMut(&Packet<'_>)) -> Result<(), String> {
     let mut rest = bytes;
     while let Ok(Some(header)) = peek(rest, u32::MAX) {

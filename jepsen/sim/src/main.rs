@@ -29,17 +29,17 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 use world::Outcome;
 
-/// Simulates clusters of three to five nodes under faults and says whether they kept their promises.
+/// Simulates clusters of three to five nodes under faults and checks their guarantees.
 #[derive(Debug, Parser)]
 #[command(name = "simulate")]
 struct Arguments {
-    /// Which seeds: `0..200`, or one, `17`.
+    /// Seeds to run: a range such as `0..200`, or one seed such as `17`.
     #[arg(long, default_value = "0..200", value_parser = seeds)]
     seeds: Range<u64>,
-    /// Runs at the same time.
+    /// Number of parallel runs.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Puts a bug in, to see whether it is found: no_incarnation, or one of src/seeded_bugs.rs.
+    /// Injects a bug to test the checks: no_incarnation, or a name from src/seeded_bugs.rs.
     #[arg(long)]
     bug: Option<String>,
     /// Runs each seed twice and compares.
@@ -48,16 +48,16 @@ struct Arguments {
     /// Leaves out the seeds whose runs have no devices.
     #[arg(long)]
     devices: bool,
-    /// Shows what the nodes log, such as `flockmq=debug`.
+    /// Shows node logs with this filter, such as `flockmq=debug`.
     #[arg(long)]
     log: Option<String>,
-    /// Runs one flock of so many nodes without faults instead, and shows what each node sends.
+    /// Runs one flock of this size without random faults instead, and shows the traffic per node.
     #[arg(long, value_parser = nodes, conflicts_with_all = ["bug", "twice"])]
     nodes: Option<usize>,
     /// Runs one seed in this process.
     #[arg(long, hide = true)]
     one: bool,
-    /// Goes on after a run that failed.
+    /// Continues after a failed run.
     #[arg(long)]
     keep_going: bool,
 }
@@ -67,7 +67,7 @@ struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
     fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
-        // Outside a host there is none.
+        // Simulated time is available only inside a host.
         match turmoil::sim_elapsed() {
             Some(elapsed) => write!(writer, "{:9.3}", elapsed.as_secs_f64()),
             None => Ok(()),
@@ -103,7 +103,7 @@ fn run(seed: u64, log: Option<&str>, bug: Option<&str>) -> Result<Outcome, Strin
     serde_json::from_str(line).map_err(|error| format!("seed {seed}: {error}: {text}"))
 }
 
-/// Runs one seed in this process and prints what it has shown.
+/// Runs one seed in this process and prints the outcome.
 fn run_here(seed: u64, bug: Option<&str>) -> ExitCode {
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {

@@ -1,4 +1,5 @@
-//! Clients that take their session from node to node: what each of them remembers between its connections.
+//! Roamers: clients that move their session from node to node, and the state that they keep between
+//! connections.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -15,57 +16,57 @@ use crate::history::{Copy, History, Life, SessionStart};
 use crate::host::Slot;
 use crate::visit::session_of;
 
-/// Clients with numbers from here on are roamers, where messages name their publishers.
+/// Publisher number of the first roamer.
 pub const FIRST: u32 = 1_000;
-/// What each of them subscribes to.
+/// The subscription of each roamer.
 const FILTERS: [(&str, Qos); 3] =
     [("#", Qos::ExactlyOnce), ("a/#", Qos::AtLeastOnce), ("+/1", Qos::ExactlyOnce)];
 
-/// All of them, and the nodes that they go to.
+/// All roamers, and the nodes that they connect to.
 pub struct Roamers {
     roamers: Vec<Mutex<Roamer>>,
     slots: Mutex<Vec<Weak<Slot>>>,
 }
 
-/// Where a client is.
+/// The connection state of a roamer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// It has no connection.
+    /// Not connected.
     Away,
-    /// It has sent CONNECT there, then.
+    /// Sent CONNECT to this node at this time.
     Coming(Life, Duration),
-    /// It has its CONNACK.
+    /// Received CONNACK from this node.
     There(Life),
 }
 
 /// One client.
 pub struct Roamer {
-    /// Its place among the others.
+    /// Index of the roamer.
     pub number: usize,
-    /// What it subscribes to.
+    /// The Topic Filter of its subscription.
     pub filter: &'static str,
-    /// With this Quality of Service.
+    /// The QoS of its subscription.
     pub qos: Qos,
-    /// Names the connection that it has, or wants. It has let go of all others.
+    /// Identifies the current connection or attempt. All earlier connections are abandoned.
     pub attempt: u64,
-    /// Where it is.
+    /// The connection state.
     pub place: Place,
-    /// Its session, by the place of its beginning in the history.
+    /// Index of the current session's start in the history.
     pub session: Option<usize>,
-    /// Another node had a session of it when it connected: both get what is published, and neither knows what the client
-    /// has got from the other.
+    /// Another node also had a session when the roamer connected. Both sessions receive messages, and neither
+    /// knows what the other has delivered.
     pub is_doubled: bool,
-    /// What it sends gets lost.
+    /// Whether the roamer's outgoing packets are dropped.
     pub is_deaf: bool,
-    /// What it is to publish on its present connection.
+    /// Messages to publish on the current connection.
     pub orders: VecDeque<(&'static str, Qos)>,
-    /// QoS 2 messages that it has, and whose PUBREL has not come; one that removes something has no number.
+    /// Received QoS 2 messages that await PUBREL. A removal of a retained message has no number.
     received: BTreeMap<u16, Option<usize>>,
     outgoing: VecDeque<Outgoing>,
     last_id: u16,
 }
 
-/// A message that it has sent.
+/// An outgoing message in flight.
 #[derive(Clone, Copy, Debug)]
 struct Outgoing {
     id: u16,
@@ -75,7 +76,7 @@ struct Outgoing {
     is_released: bool,
 }
 
-/// What it sends.
+/// A packet that a roamer sends.
 #[derive(Clone, Copy, Debug)]
 pub enum Say {
     /// SUBSCRIBE to its filter.
@@ -93,7 +94,7 @@ pub enum Say {
 }
 
 impl Roamers {
-    /// All are away.
+    /// Creates all roamers, disconnected.
     pub fn new() -> Self {
         let roamers = FILTERS.iter().enumerate().map(|(number, (filter, qos))| {
             Mutex::new(Roamer {
@@ -114,23 +115,23 @@ impl Roamers {
         Self { roamers: roamers.collect(), slots: Mutex::default() }
     }
 
-    /// The nodes that there are.
+    /// Sets the nodes of the run.
     pub fn set_slots(&self, slots: Vec<Weak<Slot>>) {
         *self.slots.lock() = slots;
     }
 
-    /// How many there are.
+    /// Number of roamers.
     pub fn len(&self) -> usize {
         self.roamers.len()
     }
 
-    /// Runs `act` on one of them.
+    /// Runs `act` on one roamer.
     pub fn with<T>(&self, number: usize, act: impl FnOnce(&mut Roamer) -> T) -> T {
         act(&mut self.roamers[number].lock())
     }
 
-    /// The lives that have a session of the client now, whatever the client believes; with each, whether the client is
-    /// connected there.
+    /// The incarnations that currently hold a session of the roamer, each with whether the session is
+    /// connected. Independent of the roamer's own state.
     pub fn holders(&self, number: usize) -> Vec<(Life, bool)> {
         let slots: Vec<_> = self.slots.lock().iter().filter_map(Weak::upgrade).collect();
         let found = slots.iter().filter_map(|slot| {
@@ -141,7 +142,8 @@ impl Roamers {
         found.collect()
     }
 
-    /// Two nodes may have a session of a client, also one that it has never heard of. While one moves there is one.
+    /// Records roamers that have a session at two nodes, even unknown to the roamer. A session in transfer
+    /// counts once.
     pub fn look_for_doubled(&self, history: &Mutex<History>) {
         let nodes: Vec<_> = self.slots.lock().iter().filter_map(|slot| slot.upgrade()?.running()).collect();
         for number in 0..self.len() {
@@ -172,20 +174,20 @@ pub fn name(number: usize) -> String {
 }
 
 impl Roamer {
-    /// Whether a message to this topic is for it.
+    /// Whether the topic matches the roamer's filter.
     pub fn wants(&self, topic: &str) -> bool {
         let (filter, topic) = (TopicFilter::parse(self.filter), TopicRef::parse(topic));
         matches!((filter, topic), (Ok(filter), Ok(topic)) if filter.matches(topic))
     }
 
-    /// Lets go of the connection that it has, if it has one, and goes there.
+    /// Abandons any current connection and starts connecting to `life`. Returns the attempt number.
     pub fn go(&mut self, life: Life, at: Duration) -> u64 {
         self.let_go();
         self.place = Place::Coming(life, at);
         self.attempt
     }
 
-    /// Lets go of the connection, as when its network fails.
+    /// Abandons the connection, as after a network failure.
     pub fn let_go(&mut self) {
         self.attempt += 1;
         self.place = Place::Away;
@@ -200,7 +202,7 @@ impl Roamer {
         }
     }
 
-    /// The CONNACK came. Returns what it sends then.
+    /// Handles the CONNACK. Returns the packets to send.
     pub fn on_connected(
         &mut self,
         life: Life,
@@ -236,7 +238,7 @@ impl Roamer {
         vec![Say::Subscribe(self.next_id())]
     }
 
-    /// What the other end may not have got.
+    /// The unacknowledged packets to retransmit.
     fn say_again(&mut self, history: &mut History) -> Vec<Say> {
         let mut say = Vec::new();
         for it in &self.outgoing {
@@ -255,7 +257,7 @@ impl Roamer {
         say
     }
 
-    /// Any other packet came. Returns what it sends then.
+    /// Handles any packet other than CONNACK. Returns the response, if any.
     pub fn on_packet(&mut self, at: Duration, packet: &Packet<'_>, history: &mut History) -> Option<Say> {
         let number = self.number;
         match packet {
@@ -298,7 +300,7 @@ impl Roamer {
         let is_new = match (qos, publish.packet_id) {
             (Qos::ExactlyOnce, Some(id)) => {
                 let known = self.received.insert(id.get(), message);
-                // Two sessions that become one do not know of each other's identifiers.
+                // Two merged sessions may have used the same Packet Identifiers.
                 if known.is_some_and(|known| known != message) && !self.is_doubled {
                     let text = format!("roamer{roamer}: {id:?} is {known:?}, and is used for {message:?}");
                     history.reused.push(text);

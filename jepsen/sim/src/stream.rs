@@ -28,10 +28,10 @@ struct State {
     written: Vec<u8>,
     /// Time of the node's first write to a client that had closed. Later writes fail.
     refuses_from: Option<Duration>,
-    /// The node has let go of the connection.
+    /// The node has dropped its end of the connection.
     is_dropped: bool,
     reader: Option<Waker>,
-    /// Waits for the end of the stream alone.
+    /// Waker of the task that waits only for the client to close.
     watcher: Option<Waker>,
 }
 
@@ -75,7 +75,7 @@ impl Stream {
         self.0.lock().arrived.is_empty()
     }
 
-    /// Whether the node has let go of the connection.
+    /// Whether the node has dropped its end of the connection.
     pub fn is_over(&self) -> bool {
         self.0.lock().is_dropped
     }
@@ -152,7 +152,7 @@ impl Socket for ServerEnd {
         self.0.0.lock().read(into)
     }
 
-    /// The first bytes for a client that has closed seem to get through; the answer to them ends the connection.
+    /// As with TCP, the first write to a closed client succeeds and later writes fail.
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let mut state = self.0.0.lock();
         let now = turmoil::sim_elapsed().unwrap_or_default();

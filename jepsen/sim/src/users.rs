@@ -1,4 +1,5 @@
-//! The users of a simulated flock: roamers belong to one, and another one takes their names.
+//! The two users of a simulated flock: the owner of the roamers, and a stranger who uses their Client
+//! Identifiers.
 
 use flockmq::auth::{Authenticator, Credentials, Password, UserName, Verifier};
 use flockmq::broker::{Admission, Broker};
@@ -9,12 +10,12 @@ use std::sync::{Arc, OnceLock};
 
 /// The user of all roamers.
 pub const OWNER: &str = "owner";
-/// Another user, who takes their names.
+/// Another user, who connects with the roamers' Client Identifiers.
 pub const STRANGER: &str = "stranger";
 const PASSWORD: &[u8] = b"feather";
 const ITERATIONS: u32 = 4_096;
 
-/// A node's knowledge of both. Anonymous clients are taken, too.
+/// An authenticator that knows both users and also accepts anonymous clients.
 pub fn authenticator() -> Authenticator {
     static FILE: OnceLock<String> = OnceLock::new();
     let file = FILE.get_or_init(|| {
@@ -28,7 +29,8 @@ pub fn authenticator() -> Authenticator {
     Authenticator::with_credentials(true, Credentials::parse(file).ok())
 }
 
-/// Lets a client in that proves to be this user. The proof itself takes time on another thread, which no two runs have alike.
+/// Admits a client as `user`. Skips the password check, which runs on another thread and would make runs
+/// nondeterministic.
 pub fn admit(
     broker: &Broker,
     connect: &Connect<'_>,

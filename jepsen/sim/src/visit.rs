@@ -17,17 +17,17 @@ use crate::line::{Line, V5, each_packet};
 use crate::roamer::{FIRST, Place, Roamer, Say, name};
 use crate::users::{self, OWNER, STRANGER};
 
-/// How long a node keeps a connection that its client has let go of without a word.
+/// Time until a node closes a connection that its client has silently abandoned.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// What the roamer wants of a node.
+/// A roamer's request to connect to a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Visit {
-    /// Which roamer.
+    /// Index of the roamer.
     pub number: usize,
-    /// The name of the connection.
+    /// The attempt number, which identifies the connection.
     pub attempt: u64,
-    /// Its session is to begin anew.
+    /// The Clean Start flag.
     pub is_clean: bool,
 }
 
@@ -73,7 +73,7 @@ async fn arrive(
     attach(broker, &negotiated, line, || is_current(slot, visit)).await
 }
 
-/// Gives an admitted client its session, unless it has gone when that is here.
+/// Attaches an admitted client to its session, unless the client leaves before the takeover completes.
 async fn attach(
     broker: &Broker,
     negotiated: &Negotiated,
@@ -129,7 +129,7 @@ impl Guest {
             self.publish();
             tokio::time::sleep(CLIENT_STEP).await;
         }
-        // What is written to it from now on is lost, and every other node learns of it by silence only.
+        // Output is lost from here on. On odd attempts the node notices only through the Keep Alive timeout.
         if !self.visit.attempt.is_multiple_of(2) {
             let goes_at = clock::now() + KEEP_ALIVE;
             while clock::now() < goes_at && self.attached.client.duty(self.attached.generation) != Duty::Close
@@ -145,7 +145,7 @@ impl Guest {
         self.running.life
     }
 
-    /// Takes what the broker has written, and answers it.
+    /// Reads the broker's packets and responds to them.
     fn read(&self) {
         let at = turmoil::sim_elapsed().unwrap_or_default();
         loop {
@@ -162,7 +162,7 @@ impl Guest {
             }
             let is_deaf = self.slot.roamers.with(self.visit.number, |roamer| roamer.is_deaf);
             for say in say.into_iter().filter(|_| !is_deaf) {
-                // The next look finds that the connection is closed.
+                // The next poll notices a closed connection.
                 let _: Result<(), Gone> = self.send(say);
             }
         }
@@ -187,7 +187,7 @@ impl Guest {
         say.into_iter().collect()
     }
 
-    /// Publishes what it was asked to.
+    /// Publishes the messages that the schedule has queued for the roamer.
     fn publish(&self) {
         let orders = self.slot.roamers.with(self.visit.number, |roamer| std::mem::take(&mut roamer.orders));
         for (topic, qos) in orders {
@@ -240,7 +240,8 @@ impl Guest {
 /// The time that a stranger stays connected, if a node lets it in.
 const TRESPASS: Duration = Duration::from_millis(50);
 
-/// Somebody else takes the name of a roamer. Whatever the node thinks of that, it gives away nothing of the roamer's.
+/// Connects as another user with a roamer's Client Identifier. Accepted or not, the stranger must receive
+/// nothing of the roamer's session.
 pub async fn trespass(slot: Arc<Slot>, running: Running, number: usize, sessions: Arc<Settings>) {
     let (name, line) = (name(number), Arc::new(Line::default()));
     let connect = Connect { clean_start: number.is_multiple_of(2), ..Connect::new(V5, &name) };
@@ -263,7 +264,7 @@ pub fn session_of(running: &Running, number: usize) -> Option<SessionListing> {
     session.filter(|session| session.user.as_deref() == Some(OWNER))
 }
 
-/// A message has just been published here: notes the roamers whose session here has it now.
+/// Records the roamers whose session at this node received the message that was just published.
 pub fn note_takers(slot: &Slot, running: &Running, message: usize, topic: &str, qos: Qos) {
     if qos == Qos::AtMostOnce {
         return;

@@ -1,4 +1,4 @@
-//! One run: a cluster, clients that are busy, faults from a seed, calm, and then the questions.
+//! One run: a cluster with busy clients, seeded faults, a fault-free phase, and then the checks.
 
 mod devices;
 mod faults;
@@ -25,30 +25,30 @@ use crate::history::{History, Life, NodeAt};
 use crate::host::{Act, Command, MESH_PORT, Slot, run as run_host};
 use crate::roamer::Roamers;
 
-/// How many runs end with a network in two parts for so long that everybody knows it.
+/// Share of runs that end with a two-way partition long enough for all nodes to detect.
 const DIVIDED: f64 = 0.3;
 /// Share of runs that have clients that do not wait.
 const WITH_DEVICES: f64 = 0.1;
 const TICK: Duration = Duration::from_millis(1);
-/// How long a cluster without faults may take until all agree: at its start, and after everything has healed.
+/// Time limit for convergence without faults, both at startup and after healing.
 const CONVERGED_WITHIN: Duration = Duration::from_secs(6);
-/// How long what is under way may take to arrive without faults. A stream of the simulated network that lost a segment
-/// never sends it again, so each end has to notice first that nothing comes.
+/// Time limit for messages in flight to arrive without faults. Simulated TCP does not retransmit lost
+/// segments, so both ends must first detect the stall.
 const SETTLED_WITHIN: Duration = Duration::from_secs(12);
 
-/// How often an operator looks at the nodes.
+/// Interval at which the simulated operator checks the nodes.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 const FILTERS: [&str; 8] = ["a", "b", "a/1", "a/2", "a/+", "a/#", "+/1", "#"];
-/// How long after the network is calm the retained messages may differ: two digests and an answer.
+/// Time limit for retained messages to converge after healing: two digests and a reply.
 const RETAINED_WITHIN: Duration = Duration::from_secs(8);
 const TOPICS: [&str; 5] = ["a", "b", "a/1", "a/2", "b/1"];
 const CLIENTS: RangeInclusive<u32> = 0..=3;
 
-/// What a run has shown.
+/// The result of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Of everything that happened, to compare two runs.
+    /// Hash of all events, to compare two runs.
     pub fingerprint: u64,
     /// Messages published.
     pub messages: usize,
@@ -58,7 +58,7 @@ pub struct Outcome {
     pub promised: usize,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
-    /// From the end of the faults until all agreed.
+    /// Time from the end of the faults to convergence.
     pub healed_in: Duration,
     /// Simulated time.
     pub simulated: Duration,
@@ -75,29 +75,31 @@ struct World {
     roamers: Arc<Roamers>,
     /// Clients that do not wait, in some runs.
     devices: Option<Devices>,
-    /// Lives of nodes that have a subscriber to the devices' topics.
+    /// Incarnations that have a subscriber to the devices' topics.
     followed: BTreeSet<Life>,
-    /// What happens to datagrams alone.
+    /// Fault injection for datagrams.
     air: Arc<Air>,
-    /// Nodes that are not to be there: failed, on their way out, or not started yet.
+    /// Nodes that are down on purpose: crashed, leaving or not yet started.
     down: BTreeSet<NodeAt>,
     /// A node that is started after the others, who do not know of it.
     late: Option<NodeAt>,
-    /// Addresses between which streams get nothing through.
+    /// Address pairs between which TCP is blocked.
     streams_cut: BTreeSet<(IpAddr, IpAddr)>,
-    /// What will happen, and when.
+    /// Scheduled events and their times.
     planned: Vec<(Duration, Later)>,
-    /// Lives that an operator will start anew.
+    /// Incarnations that the operator will restart.
     condemned: BTreeSet<Life>,
     /// Which kinds of faults this run has.
     kinds: Vec<Fault>,
     latency_max: Duration,
 }
 
-/// Runs one seed. Without incarnations a node that restarts says that it is the same as before. The calling thread must be fresh: its hash keys are part of the run.
+/// Runs one seed. Without `has_incarnations` a restarted node reuses its incarnation number. The calling
+/// thread must be fresh, because its hash keys are part of the run.
 ///
 /// # Errors
-/// What was not as it must be.
+///
+/// An invariant was violated.
 pub fn run(seed: u64, has_incarnations: bool) -> Result<Outcome, String> {
     entropy::seed(seed);
     let mut world = World::new(seed, has_incarnations);
@@ -152,7 +154,7 @@ impl World {
             let slot = Arc::clone(slot);
             sim.host(name(slot.node).as_str(), move || run_host(Arc::clone(&slot)));
         }
-        // Some kinds are left out of a run, so that none hides what another one would show.
+        // Each run uses a random subset of fault kinds, so that one kind cannot mask the effects of another.
         let kinds = FAULTS.iter().map(|(fault, _)| *fault).filter(|_| rng.random_bool(0.4)).collect();
         let down: BTreeSet<NodeAt> = late.into_iter().collect();
         for node in &down {
@@ -212,7 +214,7 @@ impl World {
         }
     }
 
-    /// Judges what happened while there were faults. Whatever is to hold then has its line here.
+    /// Checks the fault phase. Every invariant that must hold under faults is listed here.
     fn look_back(&self) -> Result<(), String> {
         let (slots, history, roamers) = (&self.slots, self.history.lock(), &self.roamers);
         check::promises(slots, &history)?;
@@ -241,7 +243,8 @@ impl World {
         Ok(())
     }
 
-    /// Waits until every node says that all agree. Nodes that learn that they were forgotten are started anew first.
+    /// Waits until every node reports convergence. Nodes that learn that they were forgotten are restarted
+    /// first.
     fn converge(&mut self, when: &str) -> Result<Duration, String> {
         let mut start = self.sim.elapsed();
         let mut disagreement = String::new();
@@ -263,7 +266,7 @@ impl World {
     fn settle(&mut self) -> Result<(), String> {
         let start = self.sim.elapsed();
         loop {
-            // What clients were asked to do is done, and what it caused is buffered.
+            // Let the clients execute their commands, so that the resulting copies are queued.
             self.pass(Duration::from_millis(100))?;
             let waiting = check::unacknowledged(&self.slots);
             if waiting == 0 {
@@ -277,7 +280,7 @@ impl World {
         }
     }
 
-    /// Clients work and faults happen, for so long.
+    /// Runs the workload with faults for `time`.
     fn disturb(&mut self, time: Duration) -> Result<(), String> {
         let end = self.sim.elapsed() + time;
         let pause_max = self.rng.random_range(2..=60);
@@ -315,7 +318,7 @@ impl World {
         Ok(())
     }
 
-    /// Whoever was forgotten stays away, and an operator who sees that a node is starts it anew, sooner or later.
+    /// Checks that forgotten incarnations stay out, and schedules the restart of each forgotten node.
     fn look_after_forgotten(&mut self) -> Result<(), String> {
         check::forgotten(&self.slots, &self.history.lock())?;
         for life in self.forgotten_lives() {
@@ -343,7 +346,8 @@ impl World {
         slot.command(Command::Client(client, act));
     }
 
-    /// In the calm, one message for each node and topic must reach everybody who subscribes, once, and nobody else.
+    /// Without faults, publishes one message per node and topic. Each must reach exactly the subscribers,
+    /// once.
     fn ask(&mut self) -> Result<(), String> {
         let first = self.history.lock().messages.len();
         for slot in &self.slots {
@@ -364,7 +368,7 @@ impl World {
         check::calm(&history, first)
     }
 
-    /// In the calm a new subscriber gets the same retained messages at every node, and what was retained last.
+    /// Without faults, checks that a new subscriber at any node gets the same, latest retained messages.
     fn look_at_retained(&mut self) -> Result<(), String> {
         let start = self.sim.elapsed();
         while let Err(difference) = check::retained::same(&self.slots, &TOPICS) {
@@ -401,7 +405,7 @@ impl World {
         )
     }
 
-    /// One new client at each node asks for everything. Returns where its replays begin in the history.
+    /// Subscribes a new client at each node to `#`. Returns the history index of the first replay.
     fn replays(&mut self, client: u32) -> Result<usize, String> {
         let first = self.history.lock().replays.len();
         for slot in &self.slots {
@@ -420,7 +424,7 @@ impl std::fmt::Debug for World {
     }
 }
 
-/// What the simulated network calls a node.
+/// A node's host name in the simulated network.
 pub fn name(node: NodeAt) -> String {
     format!("node{node}")
 }

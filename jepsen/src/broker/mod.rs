@@ -1,4 +1,4 @@
-//! The brokers under test as real processes: FlockMQ, and mosquitto as the one that has to fail.
+//! The brokers under test as real processes: FlockMQ, and mosquitto as a control that must fail.
 
 mod operator;
 mod said;
@@ -24,10 +24,10 @@ use crate::net::{self, Network};
 pub(crate) use operator::Stop;
 pub(crate) use said::{Counted, Status, counted, status};
 
-/// How long a node may take until it is ready, on a machine that is busy.
+/// Timeout for a node to become ready on a busy machine.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Which program.
+/// The broker implementation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
@@ -36,26 +36,27 @@ pub(crate) enum Kind {
     Mosquitto,
 }
 
-/// The user that all clients are where there are strangers, and the one that those are. Each has its name for a password.
+/// The user of all regular clients in cells with strangers, and the strangers' user. Each password equals the
+/// user name.
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const STRANGER: &str = "stranger";
 
-/// How the nodes of a run are started.
+/// The startup settings for the nodes of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) kind: Kind,
     pub(crate) nodes: Node,
-    /// A node that does not know of a cluster, when there is one only.
+    /// Whether the nodes form a cluster; false for a standalone node.
     pub(crate) in_cluster: bool,
     /// Whether nodes reach each other through the switch.
     pub(crate) has_switch: bool,
     /// Whether each node's data is on a disk of its own.
     pub(crate) has_disks: bool,
-    /// A bug that is put in; needs a build that has them.
+    /// A seeded bug to enable. Requires a build with seeded bugs.
     pub(crate) bug: Option<String>,
     /// Whether each node's wall clock can be changed.
     pub(crate) fakes_clock: bool,
-    /// The memory that each node may have; with more the system ends it.
+    /// Memory limit per node. The kernel kills a node that exceeds it.
     pub(crate) memory_mib: Option<u64>,
     /// Whether clients have user names.
     pub(crate) has_users: bool,
@@ -75,12 +76,12 @@ pub(crate) fn number(name: &str) -> Option<Node> {
     name.strip_prefix('n')?.parse::<Node>().ok()?.checked_sub(1)
 }
 
-/// The lives of a node: how often it was started, and its process now, 0 for none. Read by those who watch it.
+/// A node's start count and current PID (0 if not running). Read by the monitor.
 #[derive(Debug, Default)]
 pub(crate) struct Lives(AtomicU64);
 
 impl Lives {
-    /// Both at the same moment.
+    /// Reads start count and PID atomically.
     pub(crate) fn now(&self) -> (u32, u32) {
         let both = self.0.load(Ordering::SeqCst);
         ((both >> 32) as u32, both as u32)
@@ -195,7 +196,7 @@ impl Brokers {
         Ok(())
     }
 
-    /// Writes the node's configuration, with the nodes by which it finds the others.
+    /// Writes the node's configuration with the given seed nodes.
     fn configure(&self, node: Node, seeds: &[Node]) -> Result<()> {
         let text = match self.plan.kind {
             Kind::Flockmq => self.flockmq_config(node, seeds),
@@ -232,7 +233,7 @@ impl Brokers {
         )
     }
 
-    /// Where other nodes reach a node.
+    /// The address at which peers reach the node.
     fn mesh(&self, node: Node) -> String {
         format!("{}:7946", net::mesh_address(node, self.plan.has_switch))
     }
@@ -242,12 +243,13 @@ impl Brokers {
         if self.changed.contains(&node) { self.directory.join("other") } else { self.program.clone() }
     }
 
-    /// Starts a node's process. The file is the node's own: a second start goes on with it.
+    /// Starts a node's process. A restart appends to the same log file.
     pub(crate) fn spawn(&mut self, node: Node) -> Result<()> {
         let log = || -> Result<File> {
             Ok(OpenOptions::new().create(true).append(true).open(self.file(node, "log"))?)
         };
-        // Each of these becomes the next one, so the process is the node's. It dies with this program, whatever happens.
+        // Each program execs the next, so the PID is the node's. `--pdeathsig` kills the node whenever the
+        // harness dies.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "ip", "netns", "exec", &self.namespaces[usize::from(node)]]);
         command.arg(self.program(node));
@@ -261,7 +263,8 @@ impl Brokers {
         if self.plan.fakes_clock {
             command.env("LD_PRELOAD", faketime().context("there is no libfaketime")?);
             command.env("FAKETIME_TIMESTAMP_FILE", self.clock_file(node));
-            // Read again at each question, and timers are left alone: only the wall clock is wrong.
+            // Reread the file on every call, and leave the monotonic clock alone: only the wall clock is
+            // wrong.
             command.envs([("FAKETIME_NO_CACHE", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
         }
         let child = command.stdin(Stdio::null()).stdout(log()?).stderr(log()?).spawn();
@@ -294,7 +297,7 @@ impl Brokers {
         Ok(())
     }
 
-    /// Waits for the end of a node that was told to stop, so long. Whether it ended with code 0.
+    /// Waits up to `patience` for a stopping node to exit. Returns whether the exit code was 0.
     fn wait_end(&mut self, node: Node, patience: Duration) -> Result<bool> {
         self.lives[usize::from(node)].end();
         let deadline = Instant::now() + patience;
@@ -323,7 +326,7 @@ impl Brokers {
             if let Some(status) = child.try_wait()? {
                 bail!("{name} ended by itself: {status}");
             }
-            // For a moment after its start it is still one of the programs that become it.
+            // Just after the start, the process is still one of the wrapper programs.
             let running = fs::read_link(format!("/proc/{}/exe", child.id())).unwrap_or_default();
             let is_on_its_way = ["setpriv", "ip"].iter().any(|it| running.file_name() == Some(it.as_ref()));
             let is_gone = running.as_os_str().is_empty();
@@ -345,7 +348,7 @@ impl Brokers {
             if let Some(status) = child.try_wait()? {
                 self.lives[usize::from(node)].end();
                 self.children[usize::from(node)] = None;
-                // A signal, or a panic, is no answer.
+                // A signal or a panic does not count as a refusal.
                 ensure!(status.code() == Some(1), "{} does not refuse, but breaks: {status}", name(node));
                 return Ok(false);
             }
@@ -374,7 +377,7 @@ impl Brokers {
         bail!("{} is not ready after {START_PATIENCE:?}", name(node))
     }
 
-    /// Waits until all running nodes say that all agree. Whether they did.
+    /// Waits until all running nodes report convergence. Returns false on timeout.
     pub(crate) fn wait_agreed(&mut self, patience: Duration) -> Result<bool> {
         if self.plan.kind == Kind::Mosquitto {
             return Ok(true);
@@ -395,7 +398,7 @@ impl Brokers {
 impl Drop for Brokers {
     fn drop(&mut self) {
         for node in 0..self.plan.nodes {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = self.kill(node);
         }
         let _ = fs::remove_file(&self.program);
@@ -413,7 +416,7 @@ fn program_of(plan: &Plan) -> Result<PathBuf> {
     fs::canonicalize(&path).with_context(|| path.display().to_string())
 }
 
-/// The library that makes a wrong wall clock.
+/// The path of libfaketime, which fakes the wall clock.
 pub(crate) fn faketime() -> Option<PathBuf> {
     let folders = fs::read_dir("/usr/lib").ok()?.flatten();
     let mut libraries = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));

@@ -1,4 +1,4 @@
-//! What an operator does to a node, by the commands that are there for it.
+//! Operator actions on a node, through the CLI.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -12,10 +12,10 @@ use super::{Brokers, name, status};
 use crate::history::Node;
 use crate::net;
 
-/// How long the others may take until they know that a node is down, and can forget it.
+/// Timeout for peers to declare a node down, so that it can be forgotten.
 const DOWN_PATIENCE: Duration = Duration::from_secs(15);
 
-/// How a node is told to stop in order.
+/// The ways to stop a node gracefully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     Signal,
@@ -24,7 +24,7 @@ pub(crate) enum Stop {
 }
 
 impl Brokers {
-    /// Has a node stop, and waits for its end so long. Whether it ended with code 0.
+    /// Stops a node and waits up to `patience` for its exit. Returns whether the exit code was 0.
     pub(crate) fn stop(&mut self, node: Node, how: Stop, patience: Duration) -> Result<bool> {
         let told = match how {
             Stop::Signal => self.signal(node, Signal::TERM),
@@ -36,7 +36,7 @@ impl Brokers {
         Ok(ended_well)
     }
 
-    /// Has the others forget a node that was killed, and removes its data.
+    /// Makes the cluster forget a killed node, and deletes the node's data.
     pub(crate) fn forget(&self, node: Node) -> Result<()> {
         let other = self.any_other(node)?;
         let id = self.wait_down(node, other)?;
@@ -46,7 +46,7 @@ impl Brokers {
         self.configure(node, &[])
     }
 
-    /// Has a node that knows of nobody join the others.
+    /// Joins a node without seeds to the cluster.
     pub(crate) fn join(&self, node: Node) -> Result<()> {
         self.ask(node, &["cluster", "join", &self.mesh(self.any_other(node)?)])
     }
@@ -56,7 +56,7 @@ impl Brokers {
         others.into_iter().find(|other| self.runs(*other)).context("no other node runs")
     }
 
-    /// Waits until a node takes another one for down. Returns the id of that one.
+    /// Waits until `observer` reports `node` as down. Returns the id of `node`.
     fn wait_down(&self, node: Node, observer: Node) -> Result<String> {
         let deadline = Instant::now() + DOWN_PATIENCE;
         while Instant::now() < deadline {
@@ -84,12 +84,13 @@ impl Brokers {
         Ok(())
     }
 
-    /// Has a node's damaged store looked at, saves what is left of it, and makes a new store of that. Says how much it was.
+    /// Checks a damaged store, exports the readable entries and imports them into a new store. Returns the
+    /// amount saved, as text.
     pub(crate) fn save_store(&self, node: Node) -> Result<String> {
         let (data, saved) = (self.data(node), self.file(node, "saved"));
         let found = self.run(&["store".as_ref(), "check".as_ref(), data.as_os_str()]);
         ensure!(found.is_err(), "{} refuses its store, and `store check` finds nothing wrong", name(node));
-        // A file of a damage before.
+        // Remove the export from an earlier recovery.
         let _ = fs::remove_file(&saved);
         let exported =
             self.run(&["store".as_ref(), "export".as_ref(), data.as_os_str(), saved.as_os_str()]).is_ok();
@@ -109,7 +110,7 @@ impl Brokers {
         String::from_utf8_lossy(&log).lines().last().unwrap_or_default().to_owned()
     }
 
-    /// Runs a command that is about one running node.
+    /// Runs a CLI command against a running node.
     fn ask(&self, node: Node, arguments: &[&str]) -> Result<()> {
         let address = format!("{}:8080", net::client_address(node));
         let arguments: Vec<&OsStr> =

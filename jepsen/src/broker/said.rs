@@ -1,4 +1,4 @@
-//! What nodes say of themselves and of each other.
+//! Cluster status and metrics, as reported by the nodes.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -10,10 +10,10 @@ use serde::Deserialize;
 use crate::history::Node;
 use crate::{http, net};
 
-/// How long one question to a node's HTTP address may take.
+/// Timeout for one HTTP request to a node.
 const ASK_PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// One node as another one, or it itself, sees it.
+/// One node's entry in a cluster status.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Peer {
     pub(crate) id: String,
@@ -23,11 +23,11 @@ pub(crate) struct Peer {
     #[serde(rename = "self")]
     pub(crate) is_self: bool,
     pub(crate) digest_agrees: bool,
-    /// Not known of a node that is down.
+    /// `None` for a node that is down.
     pub(crate) retained_agrees: Option<bool>,
 }
 
-/// What a node says of its cluster.
+/// The cluster status that a node reports.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Status {
     pub(crate) ready: bool,
@@ -35,34 +35,34 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    /// Whether so many nodes are live and have the same routes.
+    /// Whether exactly `nodes` nodes are live and have the same routes.
     pub(crate) fn agrees_on_routes(&self, nodes: usize) -> bool {
         let live = self.nodes.iter().filter(|node| node.state == "live").count();
         self.ready && live == nodes && self.nodes.iter().all(|node| node.digest_agrees)
     }
 
-    /// Whether they have the same retained messages as well. While some are written that is not so for moments.
+    /// Whether the nodes also have the same retained messages. Briefly false during retained writes.
     pub(super) fn agrees(&self, nodes: usize) -> bool {
         self.agrees_on_routes(nodes) && self.nodes.iter().all(|node| node.retained_agrees == Some(true))
     }
 }
 
-/// Asks a node what it thinks. An error of kind `InvalidData` means that the answer is not what it should be.
+/// Fetches a node's cluster status. An error of kind `InvalidData` means that the response is malformed.
 pub(crate) fn status(node: Node) -> std::io::Result<Status> {
     let body = http::get((net::client_address(node), 8080).into(), "/api/v1/cluster", ASK_PATIENCE)?;
     serde_json::from_str(&body).map_err(|error| std::io::Error::new(ErrorKind::InvalidData, error))
 }
 
-/// What a node has counted since its start.
+/// A node's counters since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counted {
     /// Copies that it has dropped, by reason.
     pub(crate) dropped: BTreeMap<String, u64>,
-    /// Tables that differed from their owners' at the same position.
+    /// Route tables that differed from their owner's at the same log position.
     pub(crate) alarms: u64,
 }
 
-/// Asks a node what it has counted.
+/// Fetches a node's counters.
 pub(crate) fn counted(node: Node) -> Result<Counted> {
     let body = http::get((net::client_address(node), 8080).into(), "/metrics", ASK_PATIENCE)?;
     let alarms = by_reason(&body, "flockmq_cluster_repairs_total").remove("digest").unwrap_or(0);

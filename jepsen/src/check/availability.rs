@@ -1,4 +1,4 @@
-//! C6 and C13: how fast a subscription is seen, and how long a client waits.
+//! C6 and C13: the time until a subscription takes effect, and the time that a publisher waits.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +6,8 @@ use super::facts::{Facts, Holder};
 use super::{Verdict, at};
 use crate::history::{Client, MS, Message, Nanos, SECOND, What};
 
-/// C6: what is published after a SUBACK that reached everybody arrives, and soon, where no fault is.
+/// C6: without faults, a message published after a SUBACK that reached all peers arrives within the time
+/// limit.
 pub(super) fn visible(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C6");
     let mut arrived: HashMap<(Holder, Message), Nanos> = HashMap::new();
@@ -57,7 +58,7 @@ pub(super) fn visible(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// C13: at a node that no fault touches, a publisher does not wait longer than that for the next acknowledgement.
+/// C13: at a node without faults, the gap between a publisher's acknowledgements stays within the limit.
 pub(super) fn no_gaps(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C13");
     let calm = facts.log.calm();
@@ -76,7 +77,7 @@ pub(super) fn no_gaps(facts: &Facts<'_>) -> Verdict {
         for pair in acks.windows(2) {
             let [(before, _), (after, message)] = *pair else { continue };
             let node = facts.published[&message].node;
-            // What a fault has done to the node may take a moment to pass.
+            // Allow the node time to recover after a fault.
             let touched = facts.outages.spans.iter().any(|span| {
                 span.nodes.contains(&node)
                     && span.begin <= after
@@ -103,12 +104,12 @@ pub(super) fn no_gaps(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// Probes stop now and then by themselves.
+/// Whether the topic belongs to a continuous publisher. Probes pause on their own, so they are excluded.
 fn is_steady(facts: &Facts<'_>, topic: u32) -> bool {
     facts.log.text(topic).starts_with("t/")
 }
 
-/// A node must not call another one down that no fault touches.
+/// Checks that no node declares a peer down without a fault.
 fn given_up_without_cause(facts: &Facts<'_>, verdict: &mut Verdict) {
     let mut detected = Vec::new();
     for ((node, peer), views) in &facts.outages.views {

@@ -1,4 +1,4 @@
-//! C11 and C14: after a fault all agree again, and after a run the nodes hold no more than before. And what no run may have.
+//! C11 and C14: convergence after a fault, and no resource leaks. Also the check that applies to every run.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use super::facts::Facts;
 use super::{Verdict, at};
 use crate::history::{Nanos, Node, What};
 
-/// C11: within some seconds of the end of every fault all nodes say that all agree, unless the next fault comes first; and
-/// no node ever finds a table that differs from its owner's at the same position.
+/// C11: all nodes report convergence within seconds after each fault, unless the next fault starts first. No
+/// node ever finds a route table that differs from its owner's at the same log position.
 pub(super) fn agreed(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C11");
     let mut agrees: BTreeMap<Node, Vec<(Nanos, bool)>> = BTreeMap::new();
@@ -54,7 +54,7 @@ pub(super) fn agreed(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// The first moment from then on at which every node says that all agree.
+/// The first time from `begin` on at which every node reports convergence.
 fn all_agree_after(agrees: &BTreeMap<Node, Vec<(Nanos, bool)>>, begin: Nanos) -> Option<Nanos> {
     let says = |node: &Vec<(Nanos, bool)>, time: Nanos| {
         node.iter().rev().find(|(at, _)| *at <= time).is_some_and(|(_, agrees)| *agrees)
@@ -66,7 +66,8 @@ fn all_agree_after(agrees: &BTreeMap<Node, Vec<(Nanos, bool)>>, begin: Nanos) ->
     found.filter(|_| !agrees.is_empty())
 }
 
-/// Descriptors that a node may have in the end beyond the most that any had before the first fault.
+/// Allowed excess of a node's final descriptor count over the highest count of any node before the first
+/// fault.
 const DESCRIPTORS_MORE: u64 = 12;
 
 /// C14: connections and descriptors are given back, and memory stays below its limit.
@@ -97,7 +98,7 @@ pub(super) fn resources(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// What is wrong whatever the cell is about: a node that ended, a payload that nobody sent.
+/// Reports failures that count in every cell, such as a node that exited or a payload that no client sent.
 pub(super) fn whole(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("whole");
     for event in &facts.log.events {

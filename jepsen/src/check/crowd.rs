@@ -1,10 +1,10 @@
-//! C16: a crowd of clients gets in, and comes back after its node has died.
+//! C16: a large crowd of clients connects, and reconnects after its node has died.
 
 use super::facts::Facts;
 use super::{Verdict, at};
 use crate::history::{MS, Nanos, Severity, What};
 
-/// C16: all are connected soon after the first came, and soon after the death of a node again.
+/// C16: all clients connect within the time limit, both at the start and after a node dies.
 pub(super) fn back(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C16");
     let crowd: Vec<(Nanos, u64, u64)> = facts
@@ -18,7 +18,7 @@ pub(super) fn back(facts: &Facts<'_>) -> Verdict {
         .collect();
     let Some((first, _, wanted)) = crowd.first().copied() else { return verdict };
     let whole_from = |begin: Nanos| {
-        // Who is there is what was said last; a node that dies takes a moment to be missed.
+        // The count lags behind a node's death, so first find the sample in which it drops.
         let later = crowd.iter().filter(|(time, ..)| *time > begin);
         let missed = later.clone().find(|(_, connected, wanted)| connected < wanted)?.0;
         later

@@ -1,4 +1,4 @@
-//! C15: a store that was damaged says so. Nothing that was in it is missing without a word.
+//! C15: store corruption is reported. No stored message is lost silently.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use super::facts::Facts;
 use super::{Verdict, at};
 use crate::history::{Nanos, Node, What};
 
-/// What was done to a store that did not run, and whether its node refused to start with it.
+/// Corruption of a stopped node's store, and whether the node then refused to start.
 struct Damage {
     node: Node,
     at: Nanos,
     is_told: bool,
 }
 
-/// C15: what was acknowledged arrives, unless the node told that its store was damaged since, or has counted what it could
-/// not read.
+/// C15: every acknowledged message arrives, unless the node later reported a damaged store or counted the
+/// message as unreadable.
 pub(super) fn told(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C15");
     let mut damages: Vec<Damage> = Vec::new();

@@ -1,4 +1,4 @@
-//! C1 to C5: what is acknowledged arrives, once, in order; what is lost is counted; nothing else arrives.
+//! C1 to C5: acknowledged messages arrive once and in order, losses are counted, and nothing else arrives.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -7,10 +7,10 @@ use super::outage::Outage;
 use super::{Verdict, at, moves};
 use crate::history::{Message, Nanos, Node, SECOND, What};
 
-/// A SUBACK that did not say that every node knows: the other nodes do so long afterwards.
+/// Time for a subscription to reach all nodes if its SUBACK did not confirm that.
 const KNOWN_AFTER: Nanos = 3 * SECOND;
 
-/// A view is seen a moment after it has changed.
+/// Delay until the harness observes a change in a node's view of its peers.
 const SEEN_AFTER: Nanos = SECOND / 2;
 
 /// A message that did not arrive although it was promised, or would have been without a fault.
@@ -23,7 +23,7 @@ pub(super) struct Missing<'a> {
     is_left_out: bool,
 }
 
-/// All that is missing, and how many messages were looked for.
+/// Returns the missing deliveries and the number of deliveries checked.
 pub(super) fn missing<'a>(facts: &'a Facts<'_>) -> (Vec<Missing<'a>>, u64) {
     let arrived: HashSet<(Holder, Message)> = facts
         .arrivals
@@ -41,7 +41,8 @@ pub(super) fn missing<'a>(facts: &'a Facts<'_>) -> (Vec<Missing<'a>>, u64) {
             if !arrived.contains(&(subscription.holder, *message)) {
                 let (from, to) = (published.node, subscription.node);
                 let outage = facts.outages.touching(from, to, published.invoked, acked);
-                // What persistent sessions are to get waits on a disk, once the publisher's node knows of them.
+                // Messages for persistent sessions are spooled to disk, once the publisher's node knows of
+                // the sessions.
                 let is_kept = facts.terms.sessions_outlive_nodes && subscription.holder.connection.is_none();
                 let is_excused = !is_kept || facts.outages.is_young(from, acked, facts.terms.agree());
                 let outage = outage.filter(|_| is_excused);
@@ -65,7 +66,7 @@ fn is_expected(facts: &Facts<'_>, published: &Published, acked: Nanos, subscript
     let lasts = subscription.until == super::facts::NEVER;
     let settled = acked.saturating_add(facts.terms.settle());
     let had_time = settled <= subscription.until;
-    // What waits for a fault to end may not have come yet when the subscriber left.
+    // A message delayed by a fault may not have arrived before the subscriber left.
     let was_calm = || {
         let (one, other) = (published.node, subscription.node);
         let begin = acked.saturating_sub(SECOND);
@@ -74,7 +75,7 @@ fn is_expected(facts: &Facts<'_>, published: &Published, acked: Nanos, subscript
     lasts || (had_time && was_calm())
 }
 
-/// C1: an acknowledged message is delivered to whoever was subscribed, unless the promise leaves that open.
+/// C1: an acknowledged message reaches every subscriber, except where the guarantee allows a loss.
 pub(super) fn at_least_once(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C1");
     let (missing, checked) = missing(facts);
@@ -102,9 +103,8 @@ pub(super) fn at_least_once(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// C2: what is lost where the promise leaves that open is counted by the node that dropped it: all that was acknowledged
-/// before the node had given the other one up, and so still had its routes. So is what finds no room in the queue of a
-/// client that does not read.
+/// C2: every allowed loss is counted by the node that dropped the message. This covers messages acknowledged
+/// before the node declared the peer down and masked its routes, and overflow of a stalled client's queue.
 pub(super) fn accounted(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C2");
     let counted =
@@ -148,7 +148,7 @@ pub(super) fn accounted(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// Copies that each node has counted as dropped for one of these reasons, over all its lives.
+/// Copies that each node has counted as dropped for one of these reasons, over all its incarnations.
 pub(super) fn counted(facts: &Facts<'_>, reasons: &[&str]) -> BTreeMap<Node, u64> {
     let (mut before, mut now) = (BTreeMap::<Node, u64>::new(), BTreeMap::<Node, u64>::new());
     for event in &facts.log.events {
@@ -176,8 +176,8 @@ pub(super) fn exactly_once(facts: &Facts<'_>) -> Verdict {
         let mut times: HashMap<Message, u32> = HashMap::new();
         for arrival in arrivals.iter().filter(|it| it.qos == 2) {
             let published = facts.published.get(&arrival.message);
-            // With its node, what the publisher had agreed on with it is lost, and so is what the session was told; unless both
-            // outlive it.
+            // A crash loses the QoS 2 state of both publisher and subscriber, unless sessions survive their
+            // node.
             let died = !facts.terms.sessions_outlive_nodes
                 && published.is_some_and(|it| {
                     facts.outages.spans.iter().any(|span| {
@@ -207,8 +207,8 @@ pub(super) fn exactly_once(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// C4: the messages of one connection of a publisher, of one topic and QoS, come in their order; a repetition says that it
-/// is one.
+/// C4: messages of one publisher connection, topic and QoS arrive in order. A duplicate within a connection
+/// has the DUP flag.
 pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C4");
     let (mut duplicates, mut late) = (0, 0);
@@ -231,7 +231,7 @@ pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
                 }
                 continue;
             }
-            // A message that was sent in several connections has no place in the order of one of them.
+            // A message sent on several connections has no defined position in the order.
             if published.repeated {
                 continue;
             }
@@ -256,10 +256,11 @@ pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// How long after an UNSUBACK a message may still be sent that arrives, because other nodes hear of it later.
+/// Grace period after an UNSUBACK in which newly published messages may still arrive, because other nodes
+/// learn of it later.
 const UNSUBSCRIBED_AFTER: Nanos = SECOND;
 
-/// C5: what arrives was published, as it was published, and the client had asked for it.
+/// C5: every received message was published, is unaltered, and matches a subscription of the client.
 pub(super) fn no_phantoms(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C5");
     let mut of_holder: BTreeMap<Holder, Vec<&Subscription>> = BTreeMap::new();

@@ -6,7 +6,7 @@ use super::facts::{Arrival, Facts, Holder, Met, NEVER, Published};
 use super::{Verdict, at};
 use crate::history::{Client, Connection, Message, Nanos, SECOND, What};
 
-/// A SUBACK that did not say that every node knows: the other nodes do so long afterwards.
+/// Time for a subscription to reach all nodes if its SUBACK did not confirm that.
 const KNOWN_AFTER: Nanos = 3 * SECOND;
 
 /// Time that a node may need for the last packets of a client that has gone.
@@ -29,8 +29,8 @@ fn wills(facts: &Facts<'_>) -> HashSet<Message> {
     wills.collect()
 }
 
-/// C18: a CONNECT is answered, though the client has gone, and the messages behind one that was accepted come to all who were
-/// subscribed, at every Quality of Service.
+/// C18: a CONNECT is answered even if the client has already left. Messages pipelined after an accepted
+/// CONNECT reach all subscribers, at every QoS.
 pub(super) fn heard(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C18");
     let (left, wills) = (left(facts), wills(facts));
@@ -156,9 +156,9 @@ pub(super) fn followed(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// Whether a fault may have changed the order of two messages. Those of one node go to a subscriber in one queue, which keeps its
-/// order until the nodes may lose something. Another node lets a client in when all live nodes have received what the client had
-/// published at the old one, or when that takes too long.
+/// Whether a fault may have reordered two messages. Messages from one node reach a subscriber through one
+/// queue, which keeps their order except during an outage. Across nodes, a takeover waits until all live
+/// nodes have received the client's earlier publishes, but can time out.
 fn is_excused(facts: &Facts<'_>, follower: Holder, older: &Published, newer: &Published) -> bool {
     let connection = follower.connection.and_then(|connection| facts.connections.get(&connection));
     let Some(to) = connection.map(|met| met.node) else { return false };

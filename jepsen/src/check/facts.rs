@@ -1,4 +1,4 @@
-//! What follows from a history directly: who published what where, who was subscribed when, what arrived.
+//! Facts derived directly from a history: publishes, subscription intervals and arrivals.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,7 +9,7 @@ use crate::history::{Client, Connection, Log, Message, Nanos, Node, Text, What};
 /// A time that is never reached.
 pub(super) const NEVER: Nanos = Nanos::MAX;
 
-/// Who a message is for: a client with a session that stays, or one connection of a client without.
+/// The receiver of a message: a client with a persistent session, or one connection with a clean session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Holder {
     pub(super) client: Client,
@@ -28,9 +28,9 @@ pub(super) struct Published {
     pub(super) connection: Connection,
     pub(super) repeated: bool,
     pub(super) node: Node,
-    /// When it was acknowledged, with yes.
+    /// Time of the successful acknowledgement.
     pub(super) acked: Option<Nanos>,
-    /// When nothing more was heard of it, acknowledged or not.
+    /// Time at which the publish ended, acknowledged or not.
     pub(super) over: Nanos,
 }
 
@@ -41,15 +41,15 @@ pub(super) struct Subscription {
     pub(super) filter: Text,
     pub(super) qos: u8,
     pub(super) since: Nanos,
-    /// Whether the SUBACK said that every node knows.
+    /// Whether the SUBACK reported that all peers were reached.
     pub(super) reached: bool,
-    /// From then on nothing is promised.
+    /// Time from which delivery is no longer guaranteed.
     pub(super) until: Nanos,
-    /// Whether the client has stopped to read for a while, so that its queue may have been full.
+    /// Whether the client stopped reading for a while, so that its queue may have overflowed.
     pub(super) lags: bool,
     /// When UNSUBACK came.
     pub(super) unsubscribed: Option<Nanos>,
-    /// When nothing may come any more because the connection or session is over, as the client knows.
+    /// The node at which the client connected last.
     pub(super) node: Node,
 }
 
@@ -62,7 +62,7 @@ pub(super) struct Met {
     /// When CONNECT was sent.
     pub(super) asked: Nanos,
     pub(super) connected: Option<Nanos>,
-    /// Whether its session was there.
+    /// The Session Present flag.
     pub(super) present: bool,
     pub(super) closed: Nanos,
 }
@@ -91,12 +91,13 @@ pub(super) struct Facts<'a> {
     pub(super) connections: HashMap<Connection, Met>,
     pub(super) arrivals: BTreeMap<Holder, Vec<Arrival>>,
     pub(super) outages: Outages,
-    /// The longest time for which this program could not go on.
+    /// The longest stall of the harness itself.
     pub(super) stall: Nanos,
     drained: bool,
     /// When each node last said that its store is damaged.
     damaged: BTreeMap<Node, Nanos>,
-    /// Subscriptions without wildcards by their topic, and the others. Those of groups are in neither.
+    /// Indexes of subscriptions: exact filters by topic, and wildcard filters. Shared subscriptions are in
+    /// neither.
     exact: HashMap<Text, Vec<usize>>,
     wild: Vec<usize>,
 }
@@ -211,7 +212,7 @@ impl<'a> Facts<'a> {
             }
             What::Will { connection, message, topic } => {
                 let Some(met) = self.connections.get(&connection) else { return };
-                // A message that nobody acknowledges.
+                // A Will counts as a publish without an acknowledgement.
                 let (qos, retain, erases, repeated, node) = (1, false, false, false, met.node);
                 let (invoked, acked, over) = (at, None, NEVER);
                 self.published.insert(
@@ -275,7 +276,7 @@ impl<'a> Facts<'a> {
         open.filter(|it| it.holder == holder && it.filter == filter && it.until == NEVER).for_each(change);
     }
 
-    /// A session that stays is where its client connected last.
+    /// Moves the subscriptions of a persistent session to the node where its client connected.
     fn move_session(&mut self, client: Client, node: Node) {
         let holder = Holder { client, connection: None };
         for subscription in &mut self.subscriptions {
@@ -285,7 +286,8 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// A session that a node has told to be damaged may be missing, and then the client begins a new one.
+    /// Ends the client's earlier subscriptions if the node reported a damaged store, which may have lost the
+    /// session.
     fn end_what_was_damaged(&mut self, client: Client, node: Node) {
         let Some(told) = self.damaged.get(&node).copied() else { return };
         let holder = Holder { client, connection: None };
@@ -297,7 +299,7 @@ impl<'a> Facts<'a> {
         let Some(met) = self.connections.get_mut(&connection) else { return };
         met.closed = at;
         let holder = Holder { client: met.client, connection: Some(connection) };
-        // Who closes after the drain has had everything.
+        // A client that closes after the final drain must have received everything.
         if met.clean && !self.drained {
             for subscription in self.subscriptions.iter_mut().rev().filter(|it| it.holder == holder) {
                 subscription.until = subscription.until.min(at);
@@ -305,7 +307,8 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// With a node the sessions in its memory are gone, unless they are promised to outlive it.
+    /// Ends the subscriptions at a dead node, except those of persistent sessions if they are guaranteed to
+    /// survive.
     fn on_died(&mut self, at: Nanos, node: Node) {
         let outlive = self.terms.sessions_outlive_nodes;
         for subscription in self.subscriptions.iter_mut().filter(|it| it.node == node) {
@@ -327,12 +330,12 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Whether a subscription is one of a group, of which one gets each message.
+/// Whether the filter is a shared subscription.
 pub(super) fn is_shared(filter: &str) -> bool {
     filter.starts_with("$share/")
 }
 
-/// Whether a filter, or that of a group, matches a topic name.
+/// Whether a filter matches a topic name, ignoring any `$share` prefix.
 pub(super) fn matches(filter: &str, topic: &str) -> bool {
     let filter = if is_shared(filter) { filter.splitn(3, '/').nth(2).unwrap_or_default() } else { filter };
     let (mut filters, mut levels) = (filter.split('/'), topic.split('/'));

@@ -1,4 +1,4 @@
-//! C9: a client whose session was two for a time gets what came to either.
+//! C9: after a session merge, the client receives the messages of both sessions.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -6,22 +6,23 @@ use super::facts::{Facts, Holder, NEVER, Published};
 use super::{Verdict, at};
 use crate::history::{Client, Message, Nanos, Node, SECOND, Severity, Text, What};
 
-/// Other nodes know of a subscription after that, without a fault.
+/// Time for a subscription to reach all nodes, without faults.
 const KNOWN_AFTER: Nanos = 3 * SECOND;
 
-/// A message has come from its node to that of the session after that, without a fault.
+/// Time for a message to reach the session's node, without faults.
 const COME_AFTER: Nanos = SECOND;
 
-/// Where a client's session is, from one connection to the next one.
+/// The location of a client's session between two connects.
 struct Home {
     node: Node,
     since: Nanos,
     until: Nanos,
-    /// With what filter, and since when.
+    /// The session's filters, each with its start time.
     subscribed: Vec<(Text, Nanos)>,
 }
 
-/// C9: what a node has put into a session arrives, wherever the client went meanwhile and whichever of its sessions goes on.
+/// C9: every message queued in a session arrives, regardless of takeovers and of which session survives a
+/// merge.
 pub(super) fn complete(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C9");
     let arrived: HashSet<(Client, Message)> = facts
@@ -32,7 +33,7 @@ pub(super) fn complete(facts: &Facts<'_>) -> Verdict {
         .collect();
     let homes = homes(facts);
     let mut during_fault = 0;
-    // What was sent at QoS 2 and not acknowledged may be left out of two sessions that become one.
+    // Only QoS 1 is checked: a session merge may drop QoS 2 messages in flight.
     for (message, published) in facts.published.iter().filter(|(_, published)| published.qos == 1) {
         let Some(acked) = published.acked else { continue };
         for (client, homes) in &homes {
@@ -57,7 +58,7 @@ pub(super) fn complete(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// The homes of each client with a session that stays.
+/// The successive locations of each persistent session.
 fn homes(facts: &Facts<'_>) -> BTreeMap<Client, Vec<Home>> {
     let mut homes: BTreeMap<Client, Vec<Home>> = BTreeMap::new();
     for event in &facts.log.events {

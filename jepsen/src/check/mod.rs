@@ -1,4 +1,5 @@
-//! From a history to a verdict. Plain functions: what they say of a run they say of a history that a test wrote by hand.
+//! Turns a history into verdicts. The checks are pure functions, so tests can run them on synthetic
+//! histories.
 
 mod availability;
 mod calm;
@@ -27,33 +28,33 @@ use serde::{Deserialize, Serialize};
 use crate::history::{Log, MS, Nanos, SECOND};
 use facts::Facts;
 
-/// What the checks of a cell go by: the promises are not the same for every kind of node.
+/// The parameters of a cell's checks. The guarantees depend on the kind of node.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Terms {
     /// The checks of the cell, by name.
     pub(crate) checks: Vec<String>,
-    /// Whether sessions outlive their node's process. Without, what was in them is lost with it.
+    /// Whether persistent sessions survive a crash of their node.
     pub(crate) sessions_outlive_nodes: bool,
-    /// How long a node is silent before others may give it up, with some time to spare.
+    /// Silence after which peers may declare a node down, with a safety margin.
     pub(crate) give_up_ms: u64,
-    /// How long all may take to agree once a fault is over.
+    /// Time limit for convergence after a fault.
     pub(crate) agree_ms: u64,
-    /// How long a client may wait at most between two answers of a node that no fault touches.
+    /// Maximum gap between two acknowledgements from a node without faults.
     pub(crate) gap_ms: u64,
-    /// How long two connections of one client may exist beside each other.
+    /// Maximum overlap of two connections of one client.
     pub(crate) overlap_ms: u64,
-    /// From a SUBACK that reached everybody until a message for it arrives, at a node that no fault touches.
+    /// Time limit from a SUBACK that reached all peers to the first delivery, at nodes without faults.
     pub(crate) visible_ms: u64,
-    /// How long a message may be on its way to a subscriber that goes away before the end.
+    /// Delivery time allowed for a subscriber that leaves before the end of the run.
     pub(crate) settle_ms: u64,
     /// Whether the wall clocks of the nodes are right.
     pub(crate) clocks_agree: bool,
-    /// Memory of a node: all clients, queues and routes of most cells are a small part of it.
+    /// Memory limit per node. Most cells need only a small part of it.
     pub(crate) resident_mib: u64,
-    /// How long a crowd of clients may take to connect for the first time.
+    /// Time limit for a crowd of clients to connect initially.
     pub(crate) crowd_ms: u64,
-    /// How long it may take, from the moment when a node dies, until all of the crowd are connected again.
+    /// Time limit from a node's death until the whole crowd has reconnected.
     pub(crate) back_ms: u64,
 }
 
@@ -90,17 +91,17 @@ impl Terms {
     }
 }
 
-/// Violations that a verdict tells of; there may be any number.
+/// Maximum number of violations that a verdict describes. All are counted.
 const TOLD_MAX: usize = 20;
 
-/// What one check says.
+/// The result of one check.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Verdict {
     pub(crate) check: String,
-    /// Things that it looked at. Nothing looked at proves nothing.
+    /// Number of items checked. A check of zero items proves nothing.
     pub(crate) checked: u64,
     pub(crate) violations: u64,
-    /// The first of them.
+    /// Descriptions of the first violations.
     pub(crate) told: Vec<String>,
     pub(crate) figures: BTreeMap<String, f64>,
 }
@@ -173,7 +174,7 @@ fn run(name: &'static str, facts: &Facts<'_>) -> Verdict {
     }
 }
 
-/// How a time is told.
+/// Formats a time in seconds.
 fn at(time: Nanos) -> String {
     format!("{:.3} s", time as f64 / SECOND as f64)
 }

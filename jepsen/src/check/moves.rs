@@ -1,20 +1,21 @@
-//! What the promises leave open where a session moves while something keeps nodes apart (docs/guarantees.md).
+//! Exceptions to the guarantees for takeovers during a partition (docs/guarantees.md).
 
 use super::facts::{Facts, Met, Published, Subscription};
 use crate::history::{Client, Nanos, SECOND};
 
-/// When it takes longer until a client is let in, its session may go on without what another node has yet to send.
+/// If a CONNECT takes longer than this, the session may have resumed without the late messages from another
+/// node.
 const COMPLETE_WITHIN: Nanos = SECOND;
 
-/// What a node has sent so shortly before it sees the end of a connection may not be acknowledged.
+/// Messages sent within this time of the end of a connection may be unacknowledged.
 const UNDER_WAY: Nanos = SECOND;
 
-/// All connections of a client with its session.
+/// All connections of the client that use its persistent session.
 fn with_session<'a>(facts: &'a Facts<'_>, client: Client) -> impl Iterator<Item = &'a Met> {
     facts.connections.values().filter(move |met| met.client == client && !met.clean)
 }
 
-/// Whether a message that came then may have come behind newer ones, because it was too late for a move of the session.
+/// Whether a message that arrived at `at` may follow newer ones, because it was late for a takeover.
 pub(super) fn comes_behind(facts: &Facts<'_>, client: Client, published: &Published, at: Nanos) -> bool {
     with_session(facts, client).any(|met| {
         let connected = met.connected.filter(|connected| connected - met.asked >= COMPLETE_WITHIN);
@@ -23,8 +24,8 @@ pub(super) fn comes_behind(facts: &Facts<'_>, client: Client, published: &Publis
     })
 }
 
-/// Whether a message may be missing because a client began a second session, and it was on its way in the first one: the
-/// client may have it, and of QoS 2 it gets nothing twice.
+/// Whether a QoS 2 message may be missing because it was in flight when the client started a second session.
+/// The client might already have the message, so the merge does not resend it.
 pub(super) fn is_left_out(
     facts: &Facts<'_>,
     published: &Published,

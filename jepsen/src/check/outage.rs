@@ -1,4 +1,5 @@
-//! When two nodes may lose messages for each other: what the promises leave open during and around a fault.
+//! Outages: the intervals during and around a fault in which the guarantees allow message loss between two
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,17 +7,17 @@ use super::Terms;
 use super::facts::NEVER;
 use crate::history::{Log, Nanos, Node, SECOND, Severity, What};
 
-/// A message that was acknowledged so short before a fault may have been on its way when it began.
+/// A message acknowledged within this time before a fault may still have been in flight.
 const ON_ITS_WAY: Nanos = SECOND;
 
-/// One time in which messages from one node to another may be lost.
+/// An interval in which messages from one node to another may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outage {
     pub(super) from: Node,
     pub(super) to: Node,
     pub(super) begin: Nanos,
     pub(super) end: Nanos,
-    /// The memory of one of them is lost, so nobody can count what was in it.
+    /// One of the nodes lost its memory, so the lost messages cannot be counted.
     pub(super) dead: bool,
 }
 
@@ -31,12 +32,12 @@ pub(super) struct Span {
     pub(super) end: Nanos,
 }
 
-/// All of them, and what follows from them.
+/// All faults of a run, and the resulting outages.
 #[derive(Debug, Default)]
 pub(super) struct Outages {
     pub(super) spans: Vec<Span>,
     pub(super) all: Vec<Outage>,
-    /// What a node thought of a peer, and since when.
+    /// Changes in each node's view of each peer, with their times.
     pub(super) views: BTreeMap<(Node, Node), Vec<(Nanos, String)>>,
     /// Every start of a node after the first.
     started: Vec<(Node, Nanos)>,
@@ -94,7 +95,8 @@ impl Outages {
         let dead = matches!(span.severity, Severity::Dead | Severity::Left);
         let outage = |(from, to)| {
             let end = healed.max(self.live_again((from, to), span.end));
-            // What a node that stops in order has sent arrives; what it takes in its next life before it is ready may not.
+            // Messages from a node that stops gracefully arrive. Messages that its next incarnation accepts
+            // before it is ready may not.
             let begin = if span.severity == Severity::Left && span.nodes.contains(&from) {
                 let starts = self.started.iter().filter(|(node, at)| *node == from && *at >= span.begin);
                 starts.map(|(_, at)| *at).min().unwrap_or(NEVER)
@@ -106,10 +108,11 @@ impl Outages {
         pairs.into_iter().map(outage).collect()
     }
 
-    /// What another fault has held up until then was on its way, too: since when that may be.
+    /// Moves `begin` back to the start of any other fault that was still delaying messages between the two
+    /// nodes.
     fn held_up_since(&self, fault: &Span, (from, to): (Node, Node), begin: Nanos) -> Nanos {
         let holds_up = |span: &&Span| {
-            // Resets are for all.
+            // A reset affects all pairs.
             let concerns =
                 span.kind == "reset" || span.pairs.contains(&(from, to)) || span.pairs.contains(&(to, from));
             concerns && !std::ptr::eq(*span, fault) && span.begin <= begin && begin <= span.end
@@ -117,19 +120,19 @@ impl Outages {
         self.spans.iter().filter(holds_up).map(|span| span.begin).min().unwrap_or(begin)
     }
 
-    /// Whether a node was started anew so short before that it may not know all the others.
+    /// Whether the node restarted so recently that it may not know all its peers.
     pub(super) fn is_young(&self, node: Node, at: Nanos, agree: Nanos) -> bool {
         self.started.iter().any(|(it, started)| *it == node && (*started..=*started + agree).contains(&at))
     }
 
-    /// When a node first called another one down in that time.
+    /// The first time in `begin..=end` at which a node declared its peer down.
     pub(super) fn gave_up(&self, pair: (Node, Node), begin: Nanos, end: Nanos) -> Option<Nanos> {
         let views = self.views.get(&pair)?;
         views.iter().find(|(at, state)| (begin..=end).contains(at) && state == "down").map(|(at, _)| *at)
     }
 
-    /// When a node called another one live again after a fault. Until then it is the fault that lasts, and another check
-    /// looks at how long that is.
+    /// The time at which a node saw its peer as live again after a fault. The outage lasts until then;
+    /// another check limits that time.
     fn live_again(&self, pair: (Node, Node), healed: Nanos) -> Nanos {
         let views = self.views.get(&pair).map_or(&[][..], Vec::as_slice);
         let then = views.iter().rev().find(|(at, _)| *at <= healed);
@@ -139,7 +142,8 @@ impl Outages {
         views.iter().find(|(at, state)| *at > healed && state == "live").map_or(healed, |(at, _)| *at)
     }
 
-    /// The outage from one node to another that touches this time, if any; one without death if there is a choice.
+    /// An outage from one node to another that overlaps the interval, if any. Prefers an outage in which a
+    /// node died.
     pub(super) fn touching(&self, from: Node, to: Node, begin: Nanos, end: Nanos) -> Option<Outage> {
         let touches = |it: &&Outage| it.from == from && it.to == to && it.begin <= end && begin <= it.end;
         self.all.iter().filter(touches).max_by_key(|it| it.dead).copied()

@@ -1,4 +1,4 @@
-//! C7: all nodes keep the same of each topic, and it is what was written last.
+//! C7: all nodes have the same retained message for each topic, and that message is the last write.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use super::facts::{Facts, Published};
 use super::{Verdict, at};
 use crate::history::{MS, Message, Nanos, Node, SECOND, Severity, Text, What};
 
-/// Two writes so close to each other have no order: clocks count milliseconds.
+/// Writes closer together than this have no defined order, because timestamps count milliseconds.
 const SAME_TIME: Nanos = 5 * MS;
 
-/// Other nodes have a retained message a moment after its acknowledgement; a node that dies before takes it along.
+/// Replication delay of a retained message after its acknowledgement. A crash within this time may lose the
+/// write.
 const COPIED_AFTER: Nanos = SECOND;
 
 /// C7.
@@ -42,9 +43,9 @@ pub(super) fn converged(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// What is wrong with keeping this, or nothing.
+/// Describes why `value` is not a valid final state. `None` if it is valid.
 fn wrong(facts: &Facts<'_>, writes: &[(Message, &Published)], value: Option<Message>) -> Option<String> {
-    // It may be what any of these has left.
+    // The writes that could have produced this value.
     let candidates: Vec<&(Message, &Published)> = match value {
         Some(message) => {
             let write = writes.iter().find(|it| it.0 == message);

@@ -1,4 +1,4 @@
-//! C8: a client is connected once.
+//! C8: a client has at most one connection.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(super) fn single(facts: &Facts<'_>) -> Verdict {
             let end = closed.min(other_closed).min(facts.log.end());
             let overlap = end.saturating_sub(connected);
             overlaps.push(overlap);
-            // The last fault in that time is what it is measured from.
+            // Measure from the end of the last fault during the overlap.
             let faults = facts.outages.spans.iter().filter(|span| {
                 let concerns = [node, other_node].iter().any(|it| {
                     span.nodes.contains(it) || span.pairs.iter().any(|(from, to)| from == it || to == it)

@@ -6,13 +6,14 @@ use super::facts::{Facts, Holder, NEVER, is_shared, matches};
 use super::{Verdict, at};
 use crate::history::{Message, Nanos, SECOND, Text};
 
-/// All nodes know of a member after that, without a fault.
+/// Time for a new member to be known at all nodes, without faults.
 const KNOWN_AFTER: Nanos = 3 * SECOND;
 
-/// C17: an acknowledged message comes to a member, and to another one only if the first one may not have kept it.
+/// C17: an acknowledged message reaches one member, and a second only if the first may not have acknowledged
+/// it.
 pub(super) fn each_to_one(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C17");
-    // Members who stay to the end, so that there is somebody for each message.
+    // Delivery is guaranteed only while the group has a member that stays until the end.
     let mut steady: BTreeMap<Text, Nanos> = BTreeMap::new();
     let mut members: BTreeMap<Text, BTreeSet<Holder>> = BTreeMap::new();
     for member in facts.subscriptions.iter().filter(|it| is_shared(facts.log.text(it.filter))) {
@@ -41,7 +42,7 @@ pub(super) fn each_to_one(facts: &Facts<'_>) -> Verdict {
                 let invoked = at(published.invoked);
                 verdict.violation(|| format!("{message:?} of {invoked} came to no member of {name}"));
             }
-            // Another one gets what a member may not have acknowledged before it went.
+            // A message is redispatched if a member left, possibly without acknowledging it.
             let gone = takers.iter().filter(|taker| went_before(facts, taker, published.invoked)).count();
             repeated += u32::from(takers.len() > 1);
             if takers.len() > 1 + gone {
@@ -53,7 +54,7 @@ pub(super) fn each_to_one(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// Whether a member went so early that it may not have acknowledged what was sent then.
+/// Whether the member left so soon after `sent` that it may not have acknowledged the message.
 fn went_before(facts: &Facts<'_>, member: &Holder, sent: Nanos) -> bool {
     let connection = member.connection.and_then(|connection| facts.connections.get(&connection));
     connection.is_some_and(|met| met.closed <= sent.saturating_add(facts.terms.settle()))

@@ -9,12 +9,12 @@ use crate::history::{Client, Nanos, SECOND, What};
 /// Reason codes of a CONNACK that says "not authorized", in MQTT 5 and before.
 const NOT_AUTHORIZED: [u8; 2] = [0x87, 5];
 
-/// C20: whoever takes the name of another user's client gets nothing of it. As long as no fault keeps a node from the session, they are
-/// refused as well.
+/// C20: a client that uses another user's Client Identifier receives nothing of that session. The client is
+/// also refused, unless a fault hides the session from the node.
 pub(super) fn kept_out(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C20");
     let (mut let_in, mut with_own) = (0, BTreeSet::new());
-    // Since when the client has had a session that outlives its connections.
+    // The time at which each client first had a persistent session.
     let mut owned: BTreeMap<Client, Nanos> = BTreeMap::new();
     for met in facts.connections.values().filter(|met| !met.clean) {
         if let Some(connected) = met.connected {
@@ -26,7 +26,7 @@ pub(super) fn kept_out(facts: &Facts<'_>) -> Verdict {
         let What::Trespass { client, node, asked, reason, present, came } = event.what else { continue };
         verdict.checked += 1;
         let (node, time) = (node + 1, at(asked));
-        // One who was let in may have a session of their own since: MQTT 3.1.1 keeps it.
+        // A stranger who was accepted earlier may have its own session, which MQTT 3.1.1 keeps.
         if 0 < came || present && !with_own.contains(&client) {
             verdict.violation(|| {
                 format!("a stranger who took the name of client {client} at n{node} at {time} got {came} messages of it")

@@ -30,7 +30,7 @@ fn c1_an_acknowledged_message_arrives() {
 }
 
 #[test]
-fn c1_a_message_of_qos_0_or_from_before_the_suback_or_after_the_unsubscribe_is_not_promised() {
+fn c1_excludes_qos_0_and_messages_outside_the_subscription() {
     let (mut told, publisher, subscriber) = two();
     let message = told.publish(200, publisher, 1, 1);
     told.deliver(210, subscriber, message, 1);
@@ -47,7 +47,7 @@ fn c1_a_message_of_qos_0_or_from_before_the_suback_or_after_the_unsubscribe_is_n
 }
 
 #[test]
-fn c1_a_subscriber_that_closed_had_time_or_nothing_is_promised() {
+fn c1_excludes_messages_sent_just_before_the_subscriber_closed() {
     let lost_before_close = |closed| {
         let (mut told, publisher, subscriber) = two();
         let message = told.publish(150, publisher, 1, 1);
@@ -62,7 +62,7 @@ fn c1_a_subscriber_that_closed_had_time_or_nothing_is_promised() {
 }
 
 #[test]
-fn c1_a_long_cut_excuses_what_was_lost_in_it_and_a_short_one_nothing() {
+fn c1_allows_loss_only_in_a_long_partition() {
     let cut = |length: u64, at: u64| {
         let (mut told, publisher, subscriber) = two();
         let message = told.publish(200, publisher, 1, 1);
@@ -93,7 +93,7 @@ fn c1_a_long_cut_excuses_what_was_lost_in_it_and_a_short_one_nothing() {
 }
 
 #[test]
-fn c1_what_resets_held_up_may_be_lost_in_the_cut_that_follows() {
+fn c1_allows_a_partition_to_lose_messages_delayed_by_resets() {
     let lost_at = |at: u64| {
         let (mut told, publisher, subscriber) = two();
         let message = told.publish(200, publisher, 1, 1);
@@ -116,7 +116,7 @@ fn c1_what_resets_held_up_may_be_lost_in_the_cut_that_follows() {
 }
 
 #[test]
-fn c1_what_a_node_has_sent_before_it_stops_in_order_arrives() {
+fn c1_requires_messages_sent_before_a_graceful_shutdown() {
     let stopped = |from: u8, severity| {
         let mut told = Told::default();
         let publisher = told.connect(0, 0, from, true);
@@ -154,7 +154,7 @@ fn c1_a_session_outlives_its_connections_and_its_node_only_if_promised() {
 }
 
 #[test]
-fn c1_what_waits_for_a_session_at_another_node_is_lost_with_nobody() {
+fn c1_requires_spooled_messages_to_survive_a_partition() {
     let cut = |keeps: bool, is_persistent: bool| {
         let mut told = Told::default();
         let publisher = told.connect(0, 0, 0, true);
@@ -169,9 +169,9 @@ fn c1_what_waits_for_a_session_at_another_node_is_lost_with_nobody() {
     assert_eq!([cut(false, true), cut(true, false), cut(true, true)], [0, 0, 1]);
 }
 
-/// Of a message that was on its way to the client at QoS 2 nobody knows whether it has arrived.
+/// After a session merge, the broker cannot know whether a QoS 2 message in flight reached the client.
 #[test]
-fn c1_what_was_on_its_way_may_be_left_out_of_two_sessions_that_become_one() {
+fn c1_allows_a_session_merge_to_drop_qos_2_in_flight() {
     for (qos, present, violations) in [(2, false, 0), (2, true, 1), (1, false, 1)] {
         let (mut told, publisher, _) = two();
         let first = told.connect(100, 7, 0, false);
@@ -187,7 +187,7 @@ fn c1_what_was_on_its_way_may_be_left_out_of_two_sessions_that_become_one() {
 }
 
 #[test]
-fn c2_what_is_lost_before_a_node_is_given_up_is_counted() {
+fn c2_losses_before_a_peer_is_declared_down_are_counted() {
     let lost = |counted| {
         let (mut told, publisher, _) = two();
         let fault = told.fault(5_000, Severity::Severed, &[(0, 1), (1, 0)], &[]);
@@ -217,7 +217,7 @@ fn c3_a_message_of_qos_2_comes_once() {
 }
 
 #[test]
-fn c3_with_its_node_a_session_forgets_what_it_had_unless_it_outlives_the_node() {
+fn c3_allows_duplicates_after_a_crash_only_for_volatile_sessions() {
     let kill = |sessions_outlive_nodes: bool| {
         let (mut told, publisher, subscriber) = two();
         let message = told.publish(200, publisher, 1, 2);
@@ -232,7 +232,7 @@ fn c3_with_its_node_a_session_forgets_what_it_had_unless_it_outlives_the_node() 
 }
 
 #[test]
-fn c3_a_session_that_goes_on_elsewhere_gets_nothing_again() {
+fn c3_forbids_duplicates_after_a_takeover() {
     let mut told = Told::default();
     let publisher = told.connect(0, 0, 0, true);
     let here = told.connect(0, 1, 1, false);
@@ -256,7 +256,7 @@ fn c4_messages_of_a_topic_come_in_their_order() {
 }
 
 #[test]
-fn c4_what_was_too_late_for_a_move_of_the_session_comes_behind() {
+fn c4_allows_late_messages_after_a_slow_takeover() {
     for (took_ms, violations) in [(300, 1), (1_500, 0)] {
         let (mut told, publisher, _) = two();
         let first = told.connect(100, 7, 0, false);
@@ -272,7 +272,7 @@ fn c4_what_was_too_late_for_a_move_of_the_session_comes_behind() {
 }
 
 #[test]
-fn c4_a_repetition_in_one_connection_says_that_it_is_one() {
+fn c4_duplicate_in_one_connection_needs_the_dup_flag() {
     let (mut told, publisher, subscriber) = two();
     let message = told.publish(200, publisher, 1, 1);
     told.deliver(300, subscriber, message, 1);
@@ -281,7 +281,7 @@ fn c4_a_repetition_in_one_connection_says_that_it_is_one() {
 }
 
 #[test]
-fn c5_only_what_was_published_and_asked_for_comes_as_it_was() {
+fn c5_detects_phantom_unsolicited_and_corrupt_messages() {
     let good = || {
         let (mut told, publisher, subscriber) = two();
         let message = told.publish(200, publisher, 1, 1);
@@ -330,7 +330,7 @@ fn c5_what_is_sent_long_after_an_unsuback_does_not_come() {
 }
 
 #[test]
-fn c6_what_follows_a_suback_comes_soon() {
+fn c6_publish_after_suback_arrives_in_time() {
     let came = |at: Option<u64>| {
         let (mut told, publisher, subscriber) = two();
         let message = told.publish(101, publisher, 1, 1);
@@ -346,7 +346,7 @@ fn c6_what_follows_a_suback_comes_soon() {
 }
 
 #[test]
-fn c7_all_nodes_keep_what_was_written_last() {
+fn c7_retained_messages_converge_to_the_last_write() {
     let kept = |values: [Option<u64>; 2]| {
         let mut told = Told::default();
         let (one, other) = (told.connect(0, 0, 0, true), told.connect(0, 1, 1, true));
@@ -361,17 +361,17 @@ fn c7_all_nodes_keep_what_was_written_last() {
         told
     };
     kept([Some(4), Some(4)]).check("C7", 0);
-    // Not the same; and one of them is not the last.
+    // The nodes differ, and one has a stale value.
     kept([Some(4), Some(2)]).check("C7", 2);
     kept([Some(2), Some(2)]).check("C7", 2);
     // Removed, and then written again.
     kept([None, None]).check("C7", 2);
-    // Nobody wrote it.
+    // A value that no client wrote.
     kept([Some(8), Some(8)]).check("C7", 2);
 }
 
 #[test]
-fn c7_what_was_removed_stays_away() {
+fn c7_removed_retained_message_does_not_return() {
     let kept = |value: Option<Message>| {
         let mut told = Told::default();
         let one = told.connect(0, 0, 0, true);
@@ -385,7 +385,7 @@ fn c7_what_was_removed_stays_away() {
 }
 
 #[test]
-fn c8_an_older_connection_ends_soon_after_a_newer_one_began() {
+fn c8_takeover_closes_the_older_connection_in_time() {
     let closed = |at, cut: bool| {
         let mut told = Told::default();
         let first = told.connect(0, 1, 0, false);
@@ -405,7 +405,7 @@ fn c8_an_older_connection_ends_soon_after_a_newer_one_began() {
 }
 
 #[test]
-fn c9_what_came_to_either_session_comes_to_the_client() {
+fn c9_session_merge_delivers_the_messages_of_both_sessions() {
     let divided = |came: &[u64], died: bool| {
         let mut told = Told::default();
         let (one, other) = (told.connect(0, 0, 0, true), told.connect(0, 2, 1, true));
@@ -427,7 +427,7 @@ fn c9_what_came_to_either_session_comes_to_the_client() {
         told.drained(60_000);
         told.judge_with("C9", Terms::default())
     };
-    // The second one was published where nobody knew of the subscription, behind the cut.
+    // The second message was published beyond the partition, so it is not checked.
     assert_eq!(divided(&[0, 2], false).checked, 2);
     assert_eq!(divided(&[0, 2], false).violations, 0);
     assert_eq!(divided(&[2], false).violations, 1);
@@ -436,7 +436,7 @@ fn c9_what_came_to_either_session_comes_to_the_client() {
 }
 
 #[test]
-fn c11_all_agree_soon_after_a_fault() {
+fn c11_nodes_converge_soon_after_a_fault() {
     let agreed = |at: Option<u64>| {
         let mut told = Told::default();
         told.agrees(0, &[0, 1], true);
@@ -452,12 +452,12 @@ fn c11_all_agree_soon_after_a_fault() {
     };
     agreed(Some(10_000)).check("C11", 0);
     agreed(Some(15_000)).check("C11", 1);
-    // At the end of the fault and at the end of the run.
+    // Two violations: at the end of the fault and at the end of the run.
     agreed(None).check("C11", 2);
 }
 
 #[test]
-fn c11_no_table_differs_from_its_owners() {
+fn c11_route_digest_mismatch_is_a_violation() {
     let mut told = Told::default();
     told.agrees(0, &[0, 1], true);
     told.note(100, What::Alarm { node: 0, count: 1 });
@@ -507,13 +507,14 @@ fn c12_a_will_comes_when_its_client_dies_with_its_node() {
     died(9_000, 17_000, 1).check("C12", 0);
     died(9_000, 17_000, 0).check("C12", 1);
     died(9_000, 17_000, 2).check("C12", 1);
-    // The others may not know of the Will yet, or may not have missed the node.
+    // The peers may not have the Will replica yet, or may not have detected the failure.
     died(11_500, 17_000, 0).check("C12", 0);
     died(9_000, 15_000, 0).check("C12", 0);
 }
 
-/// A device that the subscriber at n2 follows connects at these times, first to n1 and then to n3: with the message 1, the Will 2, the
-/// message 3 and so on. It says DISCONNECT each time, or never.
+/// A history in which a device connects at `times`, first to n1 and then to n3, with a subscriber at n2.
+/// Numbers alternate: message 1, Will 2, message 3 and so on. With `politely` each connection ends with
+/// DISCONNECT.
 fn device(times: &[u64], politely: bool) -> (Told, Who, Vec<Message>) {
     let (mut told, _, subscriber) = two();
     let mut numbers = Vec::new();
@@ -530,7 +531,7 @@ fn device(times: &[u64], politely: bool) -> (Told, Who, Vec<Message>) {
 }
 
 #[test]
-fn c18_what_was_said_by_a_client_that_is_gone_arrives_at_every_qos() {
+fn c18_pipelined_messages_arrive_after_the_client_has_closed() {
     let came = |count: usize, fault: Option<Severity>| {
         let (mut told, subscriber, numbers) = device(&[9_000, 9_100], true);
         for message in numbers.iter().step_by(2).take(count) {
@@ -565,7 +566,7 @@ fn c18_a_connect_is_answered_though_its_client_is_gone() {
 }
 
 #[test]
-fn c19_nothing_of_a_connection_comes_after_something_of_a_later_one() {
+fn c19_messages_and_wills_keep_their_order_across_connections() {
     let came = |places: &[usize], fault: bool| {
         let (mut told, subscriber, numbers) = device(&[9_000, 9_100], false);
         for place in places {
@@ -585,7 +586,7 @@ fn c19_nothing_of_a_connection_comes_after_something_of_a_later_one() {
 }
 
 #[test]
-fn c19_what_a_device_has_said_last_is_retained() {
+fn c19_last_message_of_a_device_is_retained() {
     let kept = |number: Option<u64>| {
         let (mut told, ..) = two();
         let device = told.connect(9_000, 7, 0, true);
@@ -621,7 +622,7 @@ fn c13_a_node_without_a_fault_answers_all_the_time() {
 }
 
 #[test]
-fn c13_nobody_is_given_up_without_a_fault() {
+fn c13_no_peer_is_declared_down_without_a_fault() {
     let (mut told, publisher, _) = two();
     told.publish(200, publisher, 1, 1);
     told.publish(300, publisher, 2, 1);
@@ -682,7 +683,7 @@ fn c15_a_damaged_store_says_what_it_has_lost() {
 }
 
 #[test]
-fn c15_a_session_that_the_client_begins_anew_after_damage_gets_what_is_sent_from_then_on() {
+fn c15_new_session_after_store_damage_gets_later_messages() {
     let mut told = Told::default();
     let publisher = told.connect(0, 0, 0, true);
     let before = told.connect(0, 1, 0, false);
@@ -701,7 +702,7 @@ fn c15_a_session_that_the_client_begins_anew_after_damage_gets_what_is_sent_from
 }
 
 #[test]
-fn c16_a_crowd_comes_in_and_comes_back() {
+fn c16_crowd_connects_and_reconnects_in_time() {
     let crowd = |first: u64, back: Option<u64>| {
         let mut told = Told::default();
         told.note(100, What::Crowd { connected: 0, wanted: 9 });
@@ -722,7 +723,7 @@ fn c16_a_crowd_comes_in_and_comes_back() {
 }
 
 #[test]
-fn c17_one_member_of_a_group_gets_each_message() {
+fn c17_shared_subscription_delivers_to_one_member() {
     let shared = |takers: &[usize], goes: bool| {
         let mut told = Told::default();
         let publisher = told.connect(0, 0, 0, true);
@@ -744,12 +745,12 @@ fn c17_one_member_of_a_group_gets_each_message() {
     shared(&[], false).check("C17", 1);
     shared(&[0, 1], false).check("C17", 1);
     shared(&[0, 1], true).check("C17", 0);
-    // A group is no subscriber of its own.
+    // C1 does not check shared subscriptions.
     assert_eq!(shared(&[0], false).judge_with("C1", Terms::default()).checked, 0);
 }
 
 #[test]
-fn a_client_that_does_not_read_may_miss_what_was_counted() {
+fn slow_subscriber_may_lose_messages_counted_as_queue_full() {
     let missed = |counted| {
         let (mut told, publisher, subscriber) = two();
         let message = told.publish(200, publisher, 1, 1);

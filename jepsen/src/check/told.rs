@@ -1,8 +1,8 @@
-//! Histories written by hand, in short words, for the tests of the checks.
+//! A builder of synthetic histories, for testing the checks.
 
 use crate::history::{Client, Connection, Event, Log, MS, Message, Node, Severity, What};
 
-/// A history that grows by what a test says; times are in milliseconds.
+/// A history under construction. Times are in milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct Told {
     pub(super) log: Log,
@@ -10,7 +10,7 @@ pub(super) struct Told {
     faults: u32,
 }
 
-/// A client that a test wrote about: where it is, and its connection.
+/// A client of the history and its connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Who {
     pub(super) client: Client,
@@ -44,7 +44,8 @@ impl Told {
         Who { client, connection }
     }
 
-    /// A client goes on with its session after so long, or with another one.
+    /// A client connects with a persistent session. The CONNACK arrives after `took_ms`, with Session Present
+    /// set to `present`.
     pub(super) fn connect_slowly(
         &mut self,
         at: u64,
@@ -154,7 +155,7 @@ impl Told {
         self.note(at, What::Drained);
     }
 
-    /// What a check says, with these terms.
+    /// Runs one check with the given terms.
     #[track_caller]
     pub(super) fn judge_with(&self, check: &str, mut terms: super::Terms) -> super::Verdict {
         terms.checks = vec![check.to_owned()];
@@ -162,7 +163,7 @@ impl Told {
         verdicts.into_iter().find(|verdict| verdict.check == check).expect("the check ran")
     }
 
-    /// Whether a check finds nothing, and so many violations otherwise.
+    /// Asserts that the check examined something and found exactly `violations` violations.
     #[track_caller]
     pub(super) fn check(&self, check: &str, violations: u64) {
         let verdict = self.judge_with(check, super::Terms::default());

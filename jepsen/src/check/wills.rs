@@ -1,5 +1,5 @@
-//! C12: a Will is published once when its client's connection ends without a word, and never when it ends politely;
-//! also when the node dies with the client's connection.
+//! C12: a Will is published once if the connection ends without DISCONNECT, including when its node dies, and
+//! never after a DISCONNECT.
 
 use std::collections::HashMap;
 
@@ -7,10 +7,10 @@ use super::facts::{Facts, Holder, Met, NEVER};
 use super::{Verdict, at};
 use crate::history::{Connection, Message, Nanos, SECOND, Severity, What};
 
-/// A Will that a client brought so short before its node's death may be unknown to the others.
+/// A Will registered within this time before its node's death may not be replicated yet.
 const TOLD_AFTER: Nanos = 2 * SECOND;
 
-/// When a node is away for so long, the others have taken it for dead, and have published the Wills of its clients.
+/// Downtime after which peers have declared a node down and published its clients' Wills.
 const DEAD_AFTER: Nanos = 4 * SECOND;
 
 /// C12.
@@ -88,7 +88,8 @@ pub(super) fn once(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// When the client's node died, if the others have to publish the Will for it: nothing else was wrong.
+/// The time at which the client's node died, if its peers must publish the Will because no other fault
+/// interfered.
 fn died_with_its_node(facts: &Facts<'_>, met: &Met) -> Option<Nanos> {
     let told = met.connected?.saturating_add(TOLD_AFTER);
     let spans = &facts.outages.spans;

@@ -9,7 +9,7 @@ pub(crate) enum Version {
     V5,
 }
 
-/// What a client asks for in CONNECT.
+/// The fields of a CONNECT.
 #[derive(Clone, Debug)]
 pub(crate) struct Connect {
     pub(crate) version: Version,
@@ -22,7 +22,7 @@ pub(crate) struct Connect {
     /// Receive Maximum; version 3.1.1 has none.
     pub(crate) receive_maximum: u16,
     pub(crate) will: Option<Will>,
-    /// User Name, and the password as well.
+    /// The User Name, also used as the password.
     pub(crate) user: Option<&'static str>,
 }
 
@@ -67,7 +67,7 @@ impl Ack {
     }
 }
 
-/// What a broker may send.
+/// A packet that a broker may send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Packet {
     Connack {
@@ -96,7 +96,7 @@ pub(crate) enum Packet {
     },
 }
 
-/// Bytes that are no packet of a broker.
+/// Bytes that are not a valid packet from a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed(pub(crate) &'static str);
 
@@ -211,7 +211,7 @@ fn text(bytes: &mut Vec<u8>, text: &[u8]) {
 
 // Reading.
 
-/// Takes the first packet from `bytes`: `None` until it is complete, else it and its length.
+/// Decodes the first packet of `bytes` and returns it with its length. `None` if the packet is incomplete.
 pub(crate) fn decode(version: Version, bytes: &[u8]) -> Result<Option<(Packet, usize)>, Malformed> {
     let Some(first) = bytes.first() else { return Ok(None) };
     let Some((size, header)) = variable(&bytes[1..])? else { return Ok(None) };
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_must_not_send_is_refused() {
+    fn malformed_broker_packets_are_refused() {
         check(Version::V5, &[0xc0, 0], Err(Malformed("no packet of a broker")));
         check(Version::V311, &[0xe0, 0], Err(Malformed("no packet of a broker")));
         check(Version::V311, &[0x36, 4, 0, 1, b'a', 0], Err(Malformed("QoS 3")));

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::codec::{self, Connect, Packet, Version};
 
-/// How long one write may take: a stopped node does not read.
+/// Timeout for one write, because a paused node does not read.
 const WRITE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A connection whose CONNECT was accepted.
@@ -40,7 +40,7 @@ impl std::fmt::Display for Refusal {
 }
 
 impl Link {
-    /// Connects and waits for CONNACK, so long at most. Also says whether the session was there.
+    /// Connects and waits up to `patience` for the CONNACK. Also returns Session Present.
     pub(crate) async fn open(
         address: SocketAddr,
         connect: &Connect,
@@ -65,7 +65,7 @@ impl Link {
         Ok(link)
     }
 
-    /// Waits for the CONNACK. Says whether the session was there.
+    /// Waits for the CONNACK and returns Session Present.
     pub(crate) async fn accepted(&mut self) -> Result<bool, Refusal> {
         match self.next().await.map_err(Refusal::Failed)? {
             Packet::Connack { present, reason: 0 } => Ok(present),
@@ -78,7 +78,7 @@ impl Link {
         self.version
     }
 
-    /// The next packet. Nothing is lost when the future is dropped.
+    /// Reads the next packet. Cancel-safe.
     pub(crate) async fn next(&mut self) -> io::Result<Packet> {
         loop {
             if let Some((packet, size)) = codec::decode(self.version, &self.received).map_err(invalid)? {
@@ -99,15 +99,15 @@ impl Link {
         }
     }
 
-    /// Ends the sending direction. What the node says is still read.
+    /// Shuts down the write half. The node's packets can still be read.
     pub(crate) async fn finish(&mut self) {
-        // It fails when the node has closed, and then there is nothing to end.
+        // An error means that the node has already closed the connection.
         _ = self.stream.shutdown().await;
     }
 
     /// DISCONNECT, then the end of the stream.
     pub(crate) async fn disconnect(mut self) {
-        // It is over, whether the node hears of it or not.
+        // Errors are ignored: the connection ends either way.
         let _ = self.send(&codec::DISCONNECT).await;
         let _ = timeout(Duration::from_millis(200), self.stream.shutdown()).await;
     }

@@ -1,4 +1,4 @@
-//! An MQTT client of our own. Nothing of it is shared with the broker, because a mistake that both share is never seen.
+//! An independent MQTT client. No code is shared with the broker, because a shared bug would go unnoticed.
 
 pub(crate) mod codec;
 pub(crate) mod connection;

@@ -1,8 +1,9 @@
-//! What a message carries: its number, and bytes that follow from it, so that a changed or mixed-up payload is seen.
+//! Message payloads: a message number followed by bytes derived from it, so that corruption and mix-ups are
+//! detected.
 
 use crate::history::Message;
 
-/// Bytes before the filling.
+/// Size of the header before the filler bytes.
 const HEAD: usize = 16;
 
 /// The payload of a message, of this size or a little more. `run` tells messages of different runs apart.
@@ -14,7 +15,8 @@ pub(crate) fn make(run: u64, message: Message, size: usize) -> Vec<u8> {
     bytes
 }
 
-/// The message of a payload, and whether every byte is as it was made. `None` when it is none of this run.
+/// Returns a payload's message number and whether all bytes are intact. `None` if the payload is not from
+/// this run.
 pub(crate) fn read(run: u64, bytes: &[u8]) -> Option<(Message, bool)> {
     let (head, rest) = bytes.split_at_checked(HEAD)?;
     let (number, of_run) = head.split_at(8);

@@ -1,4 +1,4 @@
-//! How each fault begins, goes on and ends.
+//! Starts, repeats and heals each kind of fault.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use crate::chance::Chance;
 use crate::history::{Node, What};
 use crate::net::Traffic;
 
-/// How long a node may take to stop in order.
+/// Timeout for a graceful stop.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
 
-/// Does it for the first time.
+/// Starts a fault.
 pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Chance) -> Result<()> {
     match &active.kind {
         Kind::Partition { traffic, .. } => field.network.cut(*traffic, &active.pairs)?,
@@ -27,7 +27,7 @@ pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Cha
             }
         }
         Kind::Power { .. } => {
-            // At one moment: who stands still acknowledges nothing that a dead disk has not got.
+            // Pause all nodes first, so that none acknowledges a message after its disk has lost power.
             for node in &active.nodes {
                 field.brokers.signal(*node, Signal::STOP)?;
             }
@@ -72,7 +72,7 @@ pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Cha
     Ok(())
 }
 
-/// The next blow of a fault that has many.
+/// Performs the next step of a repeating fault, if due.
 pub(super) fn repeat(active: &mut Active, field: &mut Field<'_>, chance: &mut Chance) -> Result<()> {
     let now = Instant::now();
     if now < active.next {
@@ -102,7 +102,7 @@ pub(super) fn repeat(active: &mut Active, field: &mut Field<'_>, chance: &mut Ch
     Ok(())
 }
 
-/// Ends it, and waits until its nodes are ready.
+/// Ends a fault and waits until its nodes are ready.
 pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
     match &active.kind {
         Kind::Partition { traffic, .. } => field.network.mend(*traffic)?,
@@ -150,7 +150,7 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// What has to be done before a node can be started again.
+/// Prepares a node for its restart.
 fn make_ready(kind: &Kind, node: Node, field: &mut Field<'_>) -> Result<()> {
     match kind {
         Kind::DiskDies => {
@@ -164,7 +164,7 @@ fn make_ready(kind: &Kind, node: Node, field: &mut Field<'_>) -> Result<()> {
     }
 }
 
-/// Has a node stop in order.
+/// Stops a node gracefully.
 fn stop(node: Node, how: Stop, field: &mut Field<'_>) -> Result<()> {
     let ended_well = field.brokers.stop(node, how, STOP_PATIENCE)?;
     field.history.note(What::Died { node });
@@ -175,8 +175,8 @@ fn stop(node: Node, how: Stop, field: &mut Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Starts a node whose store is damaged. One that says so, and does not start, gets what can be saved of its store, as an
-/// operator would do it.
+/// Starts a node with a damaged store. If the node refuses to start, recovers the store by export and import,
+/// as an operator would.
 fn start_damaged(node: Node, field: &mut Field<'_>) -> Result<()> {
     field.brokers.spawn(node)?;
     field.history.note(What::Started { node });

@@ -1,4 +1,4 @@
-//! Errors for what a process wants of its disk, from a tracer that answers in the place of the kernel.
+//! Injects errors into a process's disk system calls, using strace.
 
 use std::fs;
 use std::path::Path;
@@ -9,17 +9,17 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
-/// How long the tracer may take to hold all threads of a process, or to let them go.
+/// Timeout for strace to attach to or detach from all threads.
 const TRACER_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Journals that the store may begin while the errors last.
+/// Number of journal files to cover, including those that the store creates during the fault.
 const JOURNALS: u32 = 40;
 
-/// What fails.
+/// The system calls that fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Calls {
-    /// What was written cannot be synced.
+    /// Syncing the journal fails.
     Syncs,
     /// Nothing can be written to the journal.
     Writes,
@@ -37,7 +37,7 @@ impl Calls {
     }
 }
 
-/// Errors of one process; dropping it ends them.
+/// Active error injection for one process, ended on drop.
 #[derive(Debug)]
 pub(super) struct Errors {
     tracer: Child,
@@ -48,11 +48,11 @@ impl Errors {
     /// From now on these calls of the process fail for the journals of its store, in `data`.
     pub(super) fn new(traced: Pid, calls: Calls, data: &Path) -> Result<Self> {
         let mut command = Command::new("setpriv");
-        // As the nodes: it must not outlive this program.
+        // Like the nodes, strace must not outlive the harness.
         command.args(["--pdeathsig", "TERM", "strace", "-f", "-qqq", "-o", "/dev/null"]);
         command.arg("-e").arg(format!("trace={}", calls.names()));
         command.arg("-e").arg(format!("inject={}:error=EIO", calls.names()));
-        // Sockets and pipes go on as if nothing was.
+        // Restrict the errors to journal files, so that sockets and pipes keep working.
         for journal in 0..JOURNALS {
             command.arg("-P").arg(data.join(format!("store/{journal}.jnl")));
         }
@@ -63,7 +63,7 @@ impl Errors {
         Ok(errors)
     }
 
-    /// Waits until every thread is traced, or none. Whether that came.
+    /// Waits until the traced state of every thread equals `is_traced`. Returns false on timeout.
     fn wait(&self, is_traced: bool) -> Result<bool> {
         let deadline = Instant::now() + TRACER_PATIENCE;
         while Instant::now() < deadline {
@@ -78,7 +78,7 @@ impl Errors {
 
 impl Drop for Errors {
     fn drop(&mut self) {
-        // It lets the process go then; killed, it might leave a thread stopped.
+        // On SIGTERM strace detaches. SIGKILL might leave a thread stopped.
         let tracer = Pid::from_raw(self.tracer.id().cast_signed());
         let _ = tracer.map(|tracer| kill_process(tracer, Signal::TERM));
         let _ = self.tracer.wait();

@@ -1,4 +1,4 @@
-//! Damage to the files of a node that does not run: a bit that has changed, a sector that is lost, an end that is missing.
+//! Corrupts the files of a stopped node: a flipped bit, a zeroed sector or a truncation.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -8,11 +8,11 @@ use anyhow::{Result, ensure};
 
 use crate::chance::Chance;
 
-/// What a disk loses at once.
+/// The sector size: the unit that a disk loses.
 const SECTOR: usize = 512;
 
-/// Damages one file below a folder, at a place that has been written; with `only_ends` it is a journal whose end goes. Says
-/// which, and how.
+/// Corrupts the written part of one file under `folder`. With `only_ends`, truncates a journal. Returns a
+/// description of the damage.
 pub(super) fn damage(folder: &Path, only_ends: bool, chance: &mut Chance) -> Result<String> {
     let mut files = Vec::new();
     collect(folder, &mut files)?;
@@ -24,7 +24,7 @@ pub(super) fn damage(folder: &Path, only_ends: bool, chance: &mut Chance) -> Res
     ensure!(!files.is_empty(), "{} has no files to damage", folder.display());
     let path = &files[chance.below(files.len())];
     let mut bytes = fs::read(path)?;
-    // Journals are made longer than what is in them.
+    // Journals are preallocated, so skip the trailing zeros.
     let written = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
     let place = chance.below(written);
     let file = OpenOptions::new().write(true).open(path)?;

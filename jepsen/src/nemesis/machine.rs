@@ -1,4 +1,5 @@
-//! What can be done to a process from outside: its share of the processor, its descriptors, its wall clock, its port.
+//! Faults applied to a process from outside: CPU quota, descriptor limit, wall clock, and garbage at its
+//! port.
 
 use std::fs;
 use std::net::{TcpStream, UdpSocket};
@@ -14,7 +15,7 @@ use crate::history::Node;
 use crate::net;
 use crate::watch;
 
-/// So much of one processor for one process, until the group is dropped.
+/// Limits a process to `percent` of one CPU until the group is dropped.
 pub(super) fn slow_down(pid: Pid, percent: u64) -> Result<Group> {
     let limits = [("cpu.cfs_period_us", 100_000), ("cpu.cfs_quota_us", percent * 1_000)];
     let group = Group::new("cpu", &pid.as_raw_nonzero().to_string(), &limits)?;
@@ -38,9 +39,9 @@ fn set_descriptors(pid: Pid, current: Option<u64>) -> Result<()> {
     Ok(())
 }
 
-/// What libfaketime reads: an offset in seconds, and maybe a rate.
+/// Writes the libfaketime setting: an offset in seconds and an optional rate.
 pub(super) fn set_clock(file: &Path, text: &str) -> Result<()> {
-    // In one step, so that nobody reads half of it.
+    // Rename atomically, so that the node never reads a partial file.
     let next = file.with_extension("clock-next");
     fs::write(&next, format!("{text}\n"))?;
     Ok(fs::rename(next, file)?)

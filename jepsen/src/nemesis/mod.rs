@@ -1,4 +1,4 @@
-//! Who does things to nodes and lines: what, to whom and for how long follows from the seed.
+//! The nemesis injects faults into nodes and links. The seed determines kind, target and duration.
 
 mod deeds;
 mod errors;
@@ -26,25 +26,25 @@ pub(crate) use shape::Shape;
 pub(crate) struct Spec {
     #[serde(flatten)]
     pub(crate) kind: Kind,
-    /// How long it lasts.
+    /// Range of the fault's duration.
     pub(crate) hold_ms: [u64; 2],
 }
 
-/// What is done.
+/// The kinds of fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum Kind {
-    /// Ways between nodes are cut.
+    /// A network partition.
     Partition {
         shape: Shape,
         #[serde(default)]
         traffic: Traffic,
     },
-    /// Ways are cut and mended again and again, each for a time of this range.
+    /// A partition that is repeatedly cut and healed. Each phase lasts for a time in `each_ms`.
     Flap { shape: Shape, each_ms: [u64; 2] },
     /// All TCP connections between nodes are reset, again and again.
     Reset { each_ms: [u64; 2] },
-    /// Lines are bad.
+    /// Links lose, delay, duplicate or corrupt frames.
     Air {
         shape: Shape,
         #[serde(default)]
@@ -55,28 +55,28 @@ pub(crate) enum Kind {
         #[serde(default)]
         all: bool,
     },
-    /// The power of a node, or of all, fails: what its disk was not told to keep is lost. A new start at the end.
+    /// A power failure of one node or all, which loses unsynced data. The nodes restart at the end.
     Power {
         #[serde(default)]
         all: bool,
     },
     /// A node's disk is full.
     DiskFull,
-    /// A node's disk takes so many writes in a second.
+    /// A node's disk is limited to `writes_per_s` writes per second.
     DiskSlow { writes_per_s: u64 },
-    /// What a node wants of its disk fails, and works again at the end.
+    /// A node's disk system calls fail until the fault ends.
     DiskErrors { calls: Calls },
-    /// A node's disk dies while the node runs. At the end it gets it back with what was synced, and a new start.
+    /// A running node's disk fails. At the end the disk returns with its synced data, and the node restarts.
     DiskDies,
     /// SIGKILL, damage to a file of the node's store, and a new start at the end.
     Damage {
-        /// Whether it is always the end of a journal that is missing.
+        /// Whether the damage is always the truncation of a journal.
         #[serde(default)]
         only_ends: bool,
     },
     /// SIGTERM, and a new start at the end.
     Restart,
-    /// The same by the command `leave`.
+    /// The command `leave`, and a restart at the end.
     Leave,
     /// The command `drain`, and a new start at the end.
     Drain,
@@ -86,20 +86,20 @@ pub(crate) enum Kind {
     Upgrade,
     /// SIGSTOP, and SIGCONT at the end.
     Stop,
-    /// A node gets so much of a processor.
+    /// A node is limited to `percent` of one CPU.
     Cpu { percent: u64 },
     /// A node has no descriptors for further connections.
     Descriptors,
-    /// A node's wall clock jumps by so many seconds at most, either way, and back at the end.
+    /// A node's wall clock jumps by up to `jump_s` seconds in either direction, and back at the end.
     Clock { jump_s: i64 },
-    /// A node's wall clock runs so many times too fast.
+    /// A node's wall clock runs at `times` the normal rate.
     ClockRate { times: u64 },
     /// Garbage at a node's mesh port, by UDP and TCP.
     Garbage,
 }
 
 impl Kind {
-    /// The name that cells and reports have for it.
+    /// The fault's name in cells and reports.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Partition { .. } => "partition",
@@ -132,7 +132,7 @@ impl Kind {
         matches!(self, Self::Clock { .. } | Self::ClockRate { .. })
     }
 
-    /// What it means for messages when it is done to a node rather than to lines.
+    /// The fault's default effect on messages. For a full partition, the shape decides instead.
     fn severity(&self) -> Severity {
         match self {
             Self::Kill { .. } | Self::Power { .. } | Self::DiskDies | Self::Damage { .. } | Self::Replace => {
@@ -154,7 +154,7 @@ impl Kind {
     }
 }
 
-/// What faults are done to.
+/// The targets of faults, and the history that records them.
 pub(crate) struct Field<'a> {
     pub(crate) history: &'a History,
     pub(crate) network: &'a Network,
@@ -162,22 +162,22 @@ pub(crate) struct Field<'a> {
     pub(crate) nodes: Node,
 }
 
-/// A fault that goes on.
+/// An active fault.
 struct Active {
     id: u32,
     kind: Kind,
     until: Instant,
-    /// Of faults that do something again and again: when next.
+    /// Time of the next step of a repeating fault.
     next: Instant,
     is_cut: bool,
     pairs: Vec<(Node, Node)>,
     nodes: Vec<Node>,
-    /// Each ends when it is dropped.
+    /// Guards that end the CPU limit and the error injection on drop.
     quota: Option<Group>,
     errors: Option<Errors>,
 }
 
-/// The one who does it.
+/// The fault scheduler.
 pub(crate) struct Nemesis {
     specs: Vec<Spec>,
     at_once: usize,
@@ -185,7 +185,7 @@ pub(crate) struct Nemesis {
     chance: Chance,
     active: Vec<Active>,
     count: u32,
-    /// What each kind was used for so far, so that none is left out.
+    /// Number of uses of each spec so far, so that none is left out.
     used: BTreeMap<usize, u32>,
 }
 
@@ -195,7 +195,7 @@ impl Nemesis {
         Self { specs, at_once, pause_ms, chance, active: Vec::new(), count: 0, used: BTreeMap::new() }
     }
 
-    /// Does things for so long, then puts all right.
+    /// Injects faults for `time`, then heals them all.
     pub(crate) fn run(&mut self, field: &mut Field<'_>, time: Duration) -> Result<()> {
         let end = Instant::now() + time;
         let mut next = Instant::now() + self.pause();
@@ -229,7 +229,7 @@ impl Nemesis {
         Duration::from_millis(self.chance.within(self.pause_ms))
     }
 
-    /// One of the kinds that were used least and do not go on.
+    /// Chooses one of the least used specs whose kind is not active.
     fn choose(&mut self) -> Option<usize> {
         let goes_on = |it: &usize| {
             let kind = std::mem::discriminant(&self.specs[*it].kind);
@@ -283,7 +283,7 @@ impl Nemesis {
         if active.pairs.is_empty() && active.nodes.is_empty() && !matches!(kind, Kind::Reset { .. }) {
             active.nodes = vec![node];
         }
-        // Who does something to a node does it to all ways to it.
+        // A fault of a node affects all its links.
         let to_node = severity != Severity::Heard && active.pairs.is_empty();
         let mut pairs = active.pairs.clone();
         if to_node {

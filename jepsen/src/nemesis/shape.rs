@@ -1,4 +1,4 @@
-//! Which ways between nodes a fault is about.
+//! Selects the directed links between nodes that a fault affects.
 
 use serde::Deserialize;
 
@@ -15,7 +15,7 @@ pub(crate) enum Shape {
     One,
     /// Two nodes, which both reach all others.
     Pair,
-    /// What one node sends to one other.
+    /// Traffic from one node to one other node.
     OneWay,
     /// All that one node sends.
     Mute,
@@ -23,12 +23,12 @@ pub(crate) enum Shape {
     Deaf,
     /// Each node reaches its neighbours on a ring, which are a majority with it, and nobody sees the same majority.
     Ring,
-    /// All ways.
+    /// All links.
     All,
 }
 
 impl Shape {
-    /// The ways (from, to), and what a cut of them means for messages.
+    /// The affected directions (from, to), and the severity of cutting them.
     pub(crate) fn pairs(self, nodes: Node, chance: &mut Chance) -> (Vec<(Node, Node)>, Severity) {
         let mut order: Vec<Node> = (0..nodes).collect();
         chance.shuffle(&mut order);
@@ -52,7 +52,7 @@ impl Shape {
             Self::All => true,
         };
         let severity = match self {
-            // Gossip of the two goes through a third one, so they know that the other one lives.
+            // A third node relays gossip, so both nodes know that the other is alive.
             Self::Pair | Self::OneWay | Self::Ring if nodes > 2 => Severity::Heard,
             _ => Severity::Severed,
         };
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_cut_the_ways_that_they_are_called_after() {
+    fn partition_shapes_cut_the_expected_number_of_links() {
         check(Shape::Halves, 3, &[4]);
         check(Shape::Halves, 5, &[8, 12]);
         check(Shape::One, 5, &[8]);

@@ -1,8 +1,8 @@
-//! What a line is like: how many frames it loses, doubles, damages and delays.
+//! Link quality: loss, duplication, corruption and delay of frames.
 
 use serde::Deserialize;
 
-/// One direction of the line between two nodes.
+/// The quality of one direction of the link between two nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Air {
@@ -12,12 +12,12 @@ pub(crate) struct Air {
     pub(crate) twice: f64,
     /// Share of frames with one bit changed.
     pub(crate) damage: f64,
-    /// Every frame is late by so much.
+    /// Fixed delay of every frame.
     pub(crate) delay_ms: u64,
-    /// And by up to so much more, each by itself, so that frames overtake each other.
+    /// Maximum additional random delay per frame, which reorders frames.
     pub(crate) jitter_ms: u64,
-    /// So many kilobytes go through in a second; 0 for any number.
+    /// Bandwidth limit in kilobytes per second; 0 for unlimited.
     pub(crate) kbytes_per_s: u64,
-    /// Of UDP only; TCP goes through untouched.
+    /// Whether only UDP is affected.
     pub(crate) udp_only: bool,
 }

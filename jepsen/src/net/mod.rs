@@ -1,8 +1,8 @@
-//! A network of our own: every node in a namespace, with two cards.
+//! A private network: each node has a namespace with up to two interfaces.
 //!
-//! Clients reach a node through `eth0`, which hangs on a bridge, whatever is cut. Nodes reach each other through the same
-//! bridge, where nft can cut any way between two of them; or, when a cell asks for a bad line rather than none, through
-//! `mesh0`, behind which is a switch in this process.
+//! Clients reach a node through `eth0`, which is attached to a bridge, regardless of partitions. Nodes reach
+//! each other through the same bridge, where nft can block any direction between two nodes. If a cell needs
+//! degraded links, nodes use `mesh0` instead, which is attached to a switch in this process.
 
 pub(crate) mod air;
 mod namespaces;

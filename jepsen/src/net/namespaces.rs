@@ -12,10 +12,10 @@ use super::air::Air;
 use super::switch::Switch;
 use crate::history::Node;
 
-/// All namespaces of this program begin so, then comes its process id.
+/// Prefix of all namespace names, followed by the harness's PID.
 const PREFIX: &str = "jepsen";
 
-/// What a cut or a reset is for.
+/// The kind of traffic that a fault blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Traffic {
@@ -23,7 +23,7 @@ pub(crate) enum Traffic {
     All,
     Udp,
     Tcp,
-    /// Frames that are longer than a line with an MTU that nobody knows of lets through, and so most of what TCP sends.
+    /// Large frames, as in an MTU black hole. Affects most TCP data.
     Large,
 }
 
@@ -58,7 +58,8 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Makes the namespaces. The calling thread, and each that it starts, is in the clients' one afterwards.
+    /// Creates the namespaces. Afterwards the calling thread, and every thread that it starts, is in the
+    /// clients' namespace.
     pub(crate) fn new(nodes: Node, has_switch: bool, seed: u64) -> Result<Self> {
         remove_stale();
         let name = format!("{PREFIX}{}", std::process::id());
@@ -116,8 +117,8 @@ impl Network {
         let path = format!("/run/netns/{}", self.name);
         let file = fs::File::open(&path).context(path)?;
         move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
-        // The system takes every other port first, and searches for long when those are used up: with its usual range that is
-        // after 14,000 clients of one node.
+        // The kernel first uses every second ephemeral port and gets slow when those run out. With the
+        // default range that happens at 14,000 clients per node.
         fs::write("/proc/sys/net/ipv4/ip_local_port_range", "1024 65535").context("ports for clients")
     }
 
@@ -129,7 +130,7 @@ impl Network {
         run("ip", &["netns", "exec", &self.name, "nft", command])
     }
 
-    /// From now on nothing of this kind that the first of a pair sends reaches the second. All at once.
+    /// Blocks `traffic` for all (from, to) pairs atomically.
     pub(crate) fn cut(&self, traffic: Traffic, pairs: &[(Node, Node)]) -> Result<()> {
         if pairs.is_empty() {
             return Ok(());
@@ -155,7 +156,7 @@ impl Network {
         Ok(String::from_utf8_lossy(&output.stdout).lines().count())
     }
 
-    /// What the line between each two nodes is like. Needs the switch.
+    /// Sets the link quality for the given pairs. Requires the switch.
     pub(crate) fn set_air(&self, pairs: &[(Node, Node)], air: Option<Air>) -> Result<()> {
         let Some(switch) = &self.switch else { bail!("the cell has no switch: set switch = true") };
         switch.set(pairs, air);
@@ -167,28 +168,28 @@ impl Drop for Network {
     fn drop(&mut self) {
         self.switch = None;
         for namespace in (0..self.nodes).map(|node| self.namespace(node)).chain([self.name.clone()]) {
-            // Some of them may never have been made.
+            // Some namespaces may never have been created.
             let _ = run("ip", &["netns", "del", &namespace]);
         }
     }
 }
 
-/// Where clients reach a node. Addresses up to .127 are nodes.
+/// The address at which clients reach a node. Addresses up to .127 are nodes.
 pub(crate) fn client_address(node: Node) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, node + 1)
 }
 
-/// Where other nodes reach a node.
+/// The address at which peers reach a node.
 pub(crate) fn mesh_address(node: Node, has_switch: bool) -> Ipv4Addr {
     if has_switch { Ipv4Addr::new(10, 78, 0, node + 1) } else { client_address(node) }
 }
 
-/// Where a node takes MQTT clients.
+/// The address of a node's MQTT listener.
 pub(crate) fn mqtt(node: Node) -> SocketAddr {
     (client_address(node), 1883).into()
 }
 
-/// Why namespaces cannot be made here, if they cannot.
+/// Checks that namespaces can be created on this machine.
 pub(crate) fn available() -> Result<()> {
     let name = format!("{PREFIX}{}probe", std::process::id());
     run("nft", &["--version"])?;
@@ -198,7 +199,7 @@ pub(crate) fn available() -> Result<()> {
     works
 }
 
-/// Removes what runs left behind that were ended before they could clean up: namespaces of processes that are gone.
+/// Removes the namespaces of earlier runs whose process died before cleaning up.
 fn remove_stale() {
     let Ok(entries) = fs::read_dir("/run/netns") else { return };
     for entry in entries.flatten() {
@@ -207,7 +208,7 @@ fn remove_stale() {
         let owner: String = rest.chars().take_while(char::is_ascii_digit).collect();
         let is_over = !owner.is_empty() && !fs::exists(format!("/proc/{owner}")).unwrap_or(true);
         if is_over && run("ip", &["netns", "del", &name]).is_err() {
-            // One that was mounted for that process alone: the name is all that is left.
+            // The namespace was mounted privately for that process, so only its file is left.
             let _ = fs::remove_file(entry.path());
         }
     }

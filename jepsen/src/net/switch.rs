@@ -19,13 +19,13 @@ use super::air::Air;
 use crate::chance::Chance;
 use crate::history::Node;
 
-/// Frames that wait for their time; more are lost, as in any switch.
+/// Maximum number of delayed frames. Further frames are dropped, as in a real switch.
 const WAITING_MAX: usize = 100_000;
 
-/// How long a frame waits at most for its turn on a narrow line; later ones are lost.
+/// Maximum queueing delay on a bandwidth-limited link. Frames that would wait longer are dropped.
 const TURN_MAX: Duration = Duration::from_millis(200);
 
-/// The lines by (from, to); who is not there has a perfect line.
+/// Link quality by (from, to). Pairs without an entry have a perfect link.
 type Lines = BTreeMap<(Node, Node), Air>;
 
 /// The running switch; dropping it ends it.
@@ -37,7 +37,7 @@ pub(crate) struct Switch {
 }
 
 impl Switch {
-    /// Makes a card `mesh0` in each namespace and connects them.
+    /// Creates a TAP interface `mesh0` in each namespace and connects them.
     pub(crate) fn start(namespaces: &[String], seed: u64) -> Result<Self> {
         let cards: Result<Vec<OwnedFd>> = namespaces.iter().map(|name| card_in(name)).collect();
         let (lines, over) = (Arc::<Mutex<Lines>>::default(), Arc::new(AtomicBool::new(false)));
@@ -70,22 +70,22 @@ impl Drop for Switch {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A panic of it was printed.
+            // A panic of the thread has already been printed.
             let _ = thread.join();
         }
     }
 }
 
-/// A frame that waits: until when, its place, to whom, its bytes.
+/// A delayed frame: due time, sequence number, destination, bytes.
 type Waiting = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
 struct Board {
     cards: Vec<OwnedFd>,
     lines: Arc<Mutex<Lines>>,
-    /// Behind which card each hardware address is.
+    /// The interface index of each learned MAC address.
     homes: BTreeMap<[u8; 6], usize>,
     waiting: BinaryHeap<Waiting>,
-    /// When a narrow line has sent what it has taken.
+    /// The time at which each bandwidth-limited link becomes idle.
     free: BTreeMap<(usize, usize), Instant>,
     count: u64,
     chance: Chance,
@@ -98,7 +98,7 @@ impl Board {
             let readable = self.wait();
             self.send_due();
             for card in readable {
-                // A bounded number of each, so that one busy card does not hold up the others.
+                // Bound the reads per interface, so that a busy interface does not starve the others.
                 for _ in 0..64 {
                     match rustix::io::read(&self.cards[card], &mut frame) {
                         Ok(size) if size >= 14 => self.on_frame(card, &frame[..size]),
@@ -109,7 +109,7 @@ impl Board {
         }
     }
 
-    /// Waits for frames, or until the next one that waits is due. Returns the cards that have some.
+    /// Waits for new frames or for the next delayed frame to become due. Returns the readable interfaces.
     fn wait(&self) -> Vec<usize> {
         let longest = Duration::from_millis(50);
         let pause = self
@@ -136,7 +136,7 @@ impl Board {
     }
 
     fn send(&self, to: usize, frame: &[u8]) {
-        // A card whose queue is full loses the frame, as a real one does.
+        // An interface with a full queue drops the frame, as a real one does.
         let _ = rustix::io::write(&self.cards[to], frame);
     }
 
@@ -160,7 +160,8 @@ impl Board {
         }
     }
 
-    /// When a frame has gone through the line; `None` when it is lost because too many wait for their turn.
+    /// The time at which the link finishes sending a frame. `None` if the queue is full and the frame is
+    /// dropped.
     fn turn(&mut self, line: (usize, usize), now: Instant, size: usize, air: Air) -> Option<Instant> {
         if air.kbytes_per_s == 0 {
             return Some(now);
@@ -179,7 +180,7 @@ impl Board {
         let copies = if self.chance.happens(air.twice) { 2 } else { 1 };
         for _ in 0..copies {
             let mut frame = frame.to_vec();
-            // Behind the headers of Ethernet and IP, so that it arrives.
+            // Corrupt only bytes after the Ethernet and IP headers, so that the frame still arrives.
             if frame.len() > 34 && self.chance.happens(air.damage) {
                 let place = 34 + self.chance.below(frame.len() - 34);
                 frame[place] ^= 1 << self.chance.below(8);
@@ -196,7 +197,8 @@ impl Board {
     }
 }
 
-/// When a line that takes so many bytes in a second has sent a frame, if it takes it at all.
+/// The time at which a link of `kbytes_per_s` finishes sending a frame. `None` if the frame would wait too
+/// long.
 fn turn(free: Option<Instant>, now: Instant, size: usize, kbytes_per_s: u64) -> Option<Instant> {
     let begin = free.map_or(now, |free| free.max(now));
     let takes = Duration::from_micros(size as u64 * 1_000 / kbytes_per_s.max(1));
@@ -212,7 +214,7 @@ fn is_udp(frame: &[u8]) -> bool {
     frame.get(12..14) == Some(&[8, 0]) && frame.get(23) == Some(&17)
 }
 
-/// A new card in a namespace. It is gone when it is closed.
+/// Creates a TAP interface in a namespace. Closing the descriptor removes the interface.
 fn card_in(namespace: &str) -> Result<OwnedFd> {
     let here = File::open("/proc/thread-self/ns/net")?;
     let path = format!("/run/netns/{namespace}");
@@ -257,7 +259,7 @@ mod tests {
     use super::{TURN_MAX, turn};
 
     #[test]
-    fn a_narrow_line_sends_one_frame_after_the_other_and_loses_what_waits_too_long() {
+    fn bandwidth_limit_serializes_frames_and_drops_on_overflow() {
         let now = Instant::now();
         let (mut free, mut taken) = (None, 0);
         while let Some(next) = turn(free, now, 1_000, 100) {

@@ -1,4 +1,4 @@
-//! What a run leaves: a summary as JSON, a page with a timeline, and the whole history when something was wrong.
+//! The output of a run: a JSON summary, an HTML page with a timeline, and the full history after a failure.
 
 mod page;
 

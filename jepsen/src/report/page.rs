@@ -1,4 +1,4 @@
-//! The page of a run: what it says, and a timeline of operations, latencies and faults, as one file without anything else.
+//! The self-contained HTML report of a run: verdicts, and a timeline of operations, latencies and faults.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;

@@ -1,5 +1,4 @@
-//! Thousands of clients that are only connected. They live in processes of their own, since a process has no more
-//! descriptors than the system lets it have.
+//! Thousands of idle clients. They run in separate processes because of the per-process descriptor limit.
 
 use std::cell::Cell;
 use std::io::{BufRead, BufReader, Write};
@@ -25,10 +24,11 @@ const CLIENTS_MAX: usize = 10_000;
 /// CONNECTs of one process that wait for their answer.
 const CONNECTING_MAX: usize = 128;
 
-/// How long a CONNACK may take. A node without descriptors for more clients lets them wait, and they have to go elsewhere.
+/// Timeout for a CONNACK. A node that is out of descriptors does not answer, and the client must try another
+/// node.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Pause between two looks at how many are connected.
+/// Interval for reporting the number of connected clients.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The processes of a crowd. Dropping it ends them.
@@ -39,14 +39,14 @@ pub(crate) struct Crowd {
 }
 
 impl Crowd {
-    /// Sends so many clients to each node. How many are connected goes into the history.
+    /// Connects `at_each` clients to each node, and records the connected count in the history.
     pub(crate) fn gather(history: &Arc<History>, nodes: Node, at_each: usize) -> Result<Self> {
         let all = at_each * usize::from(nodes);
         let mut crowd = Self { processes: Vec::new(), wanted: all as u64 };
         let connected = Arc::new(Mutex::new(vec![0; all.div_ceil(CLIENTS_MAX)]));
         for (place, first) in (0..all).step_by(CLIENTS_MAX).enumerate() {
             let clients = CLIENTS_MAX.min(all - first);
-            // It must not outlive this program, whatever happens.
+            // The process must never outlive the harness.
             let mut command = Command::new("setpriv");
             command.args(["--pdeathsig", "KILL"]).arg(std::env::current_exe()?);
             command.args(["idle", &nodes.to_string(), &first.to_string(), &clients.to_string()]);
@@ -69,7 +69,7 @@ impl Crowd {
 impl Drop for Crowd {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = process.kill();
             let _ = process.wait();
         }
@@ -100,7 +100,7 @@ pub(crate) fn idle(arguments: &[String]) -> Result<bool> {
     })
 }
 
-/// One client, which is connected as much as it can.
+/// Runs one client, which reconnects whenever its connection ends.
 async fn stay(client: usize, nodes: usize, connected: Rc<Cell<usize>>, connecting: Rc<Semaphore>) {
     let mut chance = Chance::new(client as u64, "crowd");
     let connect = Connect {
@@ -117,7 +117,7 @@ async fn stay(client: usize, nodes: usize, connected: Rc<Cell<usize>>, connectin
     let mut node = (client % usize::from(nodes)) as Node;
     loop {
         let opened = {
-            // It is never closed.
+            // The semaphore is never closed.
             let Ok(_turn) = connecting.acquire().await else { return };
             Link::open(net::mqtt(node), &connect, PATIENCE).await
         };

@@ -1,5 +1,5 @@
-//! A client that publishes its status, with a Will for the time when it cannot, and does not wait: it is gone before the node has
-//! answered, and back at once, mostly at another node.
+//! A device: a client with a Will that publishes its status without waiting. The device leaves before the
+//! node has answered and reconnects at once, usually at another node.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(8);
 #[derive(Clone, Debug)]
 pub(crate) struct Device {
     pub(crate) client: Client,
-    /// The node where it begins.
+    /// The node of the first connection.
     pub(crate) node: Node,
     pub(crate) qos: u8,
     /// Whether its messages are retained.
@@ -132,7 +132,7 @@ impl Device {
         let Some(mut link) = self.begin(world, node, &batch, &bytes).await else { return };
         world.history.note(What::Leaves { connection: batch.connection, politely: true });
         link.finish().await;
-        // Two CONNECTs without an answer would have no order.
+        // Wait for the answer: two concurrent CONNECTs would have no defined order.
         let (world, client) = (world.clone(), self.client);
         let hearing = tokio::spawn(async move { listen(&world, &mut link, client, &batch).await });
         _ = timeout(PATIENCE, hearing).await;

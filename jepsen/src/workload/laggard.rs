@@ -1,4 +1,4 @@
-//! A subscriber that stops to read for seconds, goes on, and stops again.
+//! A slow subscriber that repeatedly stops reading for seconds.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use super::{Identity, Phase, World};
 use crate::client::connection::Link;
 use crate::history::{Client, Node, What};
 
-/// What one such client does.
+/// The settings of one slow subscriber.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Laggard {
     pub(crate) client: Client,
     pub(crate) node: Node,
-    /// How long it reads, and how long it does not.
+    /// Range of the durations of reading and stalling.
     pub(crate) stay_ms: [u64; 2],
 }
 
@@ -53,7 +53,7 @@ impl Laggard {
     }
 }
 
-/// Receives until then, or until everything is over.
+/// Receives packets until `until` or the end of the run.
 async fn read(link: &mut Link, receiver: &Receiver, until: Instant) -> Result<(), Option<u8>> {
     loop {
         let next = tokio::select! {

@@ -1,4 +1,4 @@
-//! Clients that do something all the time and write down what they do and see.
+//! Workloads: clients that run throughout a test and record their requests and responses in the history.
 
 pub(crate) mod crowd;
 mod device;
@@ -25,20 +25,20 @@ use crate::client::connection::Link;
 use crate::history::{Client, Connection, History, Message, Node, What};
 use crate::net;
 
-/// What clients have to do now.
+/// The current phase of a run, as seen by clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// Everybody works.
+    /// All clients run their workload.
     Work,
-    /// Publishers stop and wait for what is unacknowledged; subscribers go on.
+    /// Publishers stop and wait for their acknowledgements; subscribers continue.
     Drain,
-    /// Those who look at the outcome do so.
+    /// Readers record the final retained messages.
     Look,
-    /// Everybody closes.
+    /// All clients disconnect.
     Over,
 }
 
-/// What a cell says about its clients.
+/// The workload settings of a cell.
 #[derive(Clone, Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Load {
@@ -46,24 +46,25 @@ pub(crate) struct Load {
     pub(crate) kind: String,
     /// Publishers at each node.
     pub(crate) publishers: u16,
-    /// Messages that each publisher sends in a second, unless acknowledgements stay away.
+    /// Messages per second per publisher, unless missing acknowledgements block it.
     pub(crate) rate: u32,
-    /// The cell is about a limit that this rate is made for: `--rate` does not change it.
+    /// The cell tests a limit that depends on this exact rate, so `--rate` does not change it.
     pub(crate) is_exact: bool,
     /// Subscribers at each node.
     pub(crate) subscribers: u16,
     pub(crate) qos: u8,
     /// Topics that each publisher takes in turn.
     pub(crate) topics: usize,
-    /// Bytes of each payload; 0 for some of all sizes.
+    /// Payload size in bytes; 0 for mixed sizes.
     pub(crate) bytes: usize,
     /// Clients that publish their status and do not wait, at all nodes together.
     pub(crate) devices: usize,
-    /// Others who take the names of clients: then all clients have a user name.
+    /// Number of clients of another user that connect with the regular clients' identifiers. If nonzero, all
+    /// clients authenticate.
     pub(crate) strangers: u16,
-    /// Further clients at each node that are only connected.
+    /// Additional idle clients per node.
     pub(crate) crowd: usize,
-    /// How long a client that hops or comes and goes stays where it is.
+    /// Range of the time that a reconnecting client stays at one node.
     pub(crate) stay_ms: [u64; 2],
 }
 
@@ -97,7 +98,7 @@ impl Load {
     }
 }
 
-/// What all clients of a run share.
+/// State shared by all clients of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) history: Arc<History>,
@@ -106,7 +107,7 @@ pub(crate) struct World {
     pub(crate) seed: u64,
     pub(crate) nodes: Node,
     pub(crate) phase: watch::Receiver<Phase>,
-    /// As whom its clients connect; `None`: anonymously.
+    /// The user name of the run's clients; `None` for anonymous.
     pub(crate) user: Option<&'static str>,
 }
 
@@ -122,7 +123,7 @@ impl World {
         let _ = phases.wait_for(|now| *now >= phase).await;
     }
 
-    /// Waits so long, or until everything is over.
+    /// Sleeps for `time`, or until the run ends.
     async fn pause(&self, time: Duration) {
         tokio::select! {
             () = tokio::time::sleep(time) => {}
@@ -135,23 +136,23 @@ impl World {
     }
 }
 
-/// A Client Identifier and what goes with it at every connection.
+/// A Client Identifier and the settings used for all its connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) client: Client,
-    /// Whether each connection begins a new session, and its end ends it.
+    /// Whether each connection has a clean session.
     pub(crate) clean: bool,
     pub(crate) version: Version,
 }
 
 impl Identity {
-    /// Both versions of the protocol take part.
+    /// Even client numbers use MQTT 5, odd ones MQTT 3.1.1.
     fn new(client: Client, clean: bool) -> Self {
         let version = if client.is_multiple_of(2) { Version::V5 } else { Version::V311 };
         Self { client, clean, version }
     }
 
-    /// Its CONNECT.
+    /// Builds the client's CONNECT.
     fn request(&self, world: &World, will: Option<Will>) -> Connect {
         Connect {
             version: self.version,
@@ -165,7 +166,7 @@ impl Identity {
         }
     }
 
-    /// Connects to a node and writes down how that went. Returns the link, its number and whether the session was there.
+    /// Connects to a node and records the outcome. Returns the link, its number and Session Present.
     async fn connect(&self, world: &World, node: Node) -> Option<(Link, Connection, bool)> {
         self.connect_with(world, node, None).await
     }
@@ -243,25 +244,25 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
     };
     use subscriber::Habit;
     let (publishers, subscribers) = match load.kind.as_str() {
-        // Subscribers that stay where they are, with sessions that end with their connections.
+        // Subscribers with clean sessions that stay at one node.
         "at_least_once" | "order" => {
             (publishers(&mut next, false), subscribers(&mut next, Habit::Stays, true))
         }
-        // The same; publishers resume their sessions, and send again what was not acknowledged.
+        // As above, but publishers resume their sessions and retransmit unacknowledged messages.
         "qos2" => (publishers(&mut next, true), subscribers(&mut next, Habit::Stays, true)),
-        // A group, of which at each node some members stay, and as many come and go.
+        // A shared subscription. At each node half of the members stay, and half come and go.
         "shared" => {
             let mut members = subscribers(&mut next, Habit::Stays, true);
             members.extend(subscribers(&mut next, Habit::ComesAndGoes, true));
             (publishers(&mut next, false), members)
         }
-        // Subscribers with sessions, which go to another node all the time, often without leaving the one before.
+        // Persistent subscribers that keep moving to another node, often without closing the old connection.
         "session" => (publishers(&mut next, true), subscribers(&mut next, Habit::Hops, false)),
-        // Publishers with sessions, which do so.
+        // Persistent publishers that keep moving to another node.
         "publishers_hop" => (publishers(&mut next, true), subscribers(&mut next, Habit::Stays, true)),
         // Subscribers with sessions, which come and go at one node.
         "durable" => (publishers(&mut next, false), subscribers(&mut next, Habit::ComesAndGoes, false)),
-        // Beside subscribers that read others that stop to read, again and again.
+        // Normal subscribers, plus slow ones that repeatedly stop reading.
         "lagging" => {
             for node in 0..world.nodes {
                 for _ in 0..load.subscribers {

@@ -1,4 +1,4 @@
-//! A client with a Will, which ends every connection politely or without a word.
+//! A client with a Will that ends each connection either with or without DISCONNECT.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use crate::client::codec::{self, Will};
 use crate::client::payload;
 use crate::history::{Client, Message, Node, What};
 
-/// What one such client does.
+/// The settings of one client with a Will.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mortal {
     pub(crate) client: Client,
     pub(crate) node: Node,
-    /// How long each connection lasts.
+    /// Range of the duration of each connection.
     pub(crate) stay_ms: [u64; 2],
 }
 
@@ -40,7 +40,7 @@ impl Mortal {
             let is_broken = tokio::select! {
                 () = reading => true,
                 () = sleep(stay) => false,
-                // So that its Will comes before everybody goes.
+                // Close now, so that the Will arrives before the subscribers leave.
                 () = world.until(Phase::Drain) => false,
             };
             let client = self.client;
@@ -49,7 +49,7 @@ impl Mortal {
                 world.history.note(What::Leaves { connection, politely });
             }
             if politely {
-                // Until the node has closed: then it has read the DISCONNECT.
+                // Wait for the node to close, which proves that it has read the DISCONNECT.
                 let goodbye = async {
                     link.send(&codec::DISCONNECT).await?;
                     while link.next().await.is_ok() {}

@@ -1,4 +1,4 @@
-//! A client that connects, subscribes, and is gone; then once more.
+//! A client that connects, subscribes and disconnects in a loop.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::subscriber::subscribe;
 use super::{Identity, Phase, World};
 use crate::history::{Client, Node, What};
 
-/// What one such client does.
+/// The settings of one short-lived client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Passer {
     pub(crate) client: Client,
@@ -29,7 +29,7 @@ impl Passer {
             let outcome = subscribe(&mut link, &receiver, 1, &filter, 1).await;
             let (by_client, reason) = (outcome.is_ok(), outcome.err().flatten());
             world.history.note(What::Closed { client, connection, reason, by_client });
-            // Half of them say goodbye.
+            // Half of the connections end with DISCONNECT.
             if chance.happens(0.5) {
                 link.disconnect().await;
             }

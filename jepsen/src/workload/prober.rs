@@ -12,11 +12,11 @@ use crate::client::connection::Link;
 use crate::client::payload;
 use crate::history::{Client, Connection, Message, Node, What};
 
-/// How long a probe waits for its message before it goes on; whether it comes is for the checks to say.
+/// Time that a probe waits for its message. The checks decide whether a missing message is a violation.
 const DELIVERY_PATIENCE: Duration = Duration::from_secs(4);
 const ACK_PATIENCE: Duration = Duration::from_secs(12);
 
-/// How long after the UNSUBACK a message is published that must not arrive.
+/// Delay between the UNSUBACK and the publish that must not be delivered.
 pub(crate) const FORGOTTEN_AFTER: Duration = Duration::from_millis(1_500);
 
 /// Two clients that work together.
@@ -24,7 +24,7 @@ pub(crate) const FORGOTTEN_AFTER: Duration = Duration::from_millis(1_500);
 pub(crate) struct Prober {
     pub(crate) subscriber: Client,
     pub(crate) publisher: Client,
-    /// Where the subscriber is. The publisher goes from node to node.
+    /// The subscriber's node. The publisher moves between nodes.
     pub(crate) node: Node,
 }
 
@@ -51,7 +51,7 @@ impl Prober {
             };
             round += 1;
             let topic = format!("p/{}/{round}", self.subscriber);
-            // Now and then it is also seen that the subscription has ended.
+            // Every eighth round also checks that the subscription has ended.
             let looks_at_end = round.is_multiple_of(8);
             let probed = probe(&world, &mut subscriber, &mut publisher, &topic, &mut messages, looks_at_end);
             let result = probed.await;
@@ -82,7 +82,7 @@ impl Prober {
 }
 
 async fn open(world: &World, client: Client, node: Node) -> Option<End> {
-    // Version 5, because its SUBACK says who was reached.
+    // Use MQTT 5, whose SUBACK reports whether all nodes were reached.
     let identity = Identity { client, clean: true, version: Version::V5 };
     let (link, connection, _) = identity.connect(world, node).await?;
     Some(End { link, connection, client })
@@ -117,7 +117,7 @@ async fn probe(
     Ok(())
 }
 
-/// Receives until a message for the topic comes, so long at most.
+/// Receives until a message for the topic arrives or `patience` has passed.
 async fn receive(
     link: &mut Link,
     receiver: &Receiver,

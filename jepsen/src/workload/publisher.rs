@@ -14,26 +14,27 @@ use crate::history::{Connection, Message, Node, What};
 /// Messages that may be unacknowledged.
 const UNACKED_MAX: usize = 50;
 
-/// A connection on which the oldest message has waited so long is given up.
+/// The connection is abandoned if a message stays unacknowledged this long.
 const ACK_PATIENCE: Duration = Duration::from_secs(12);
 
-/// How long a publisher waits for its last acknowledgements.
+/// Time that a publisher waits for its last acknowledgements.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(15);
 
-/// What one publisher does.
+/// The settings of one publisher.
 #[derive(Clone, Debug)]
 pub(crate) struct Publisher {
-    /// With a session that stays, what was not acknowledged is sent again in the next connection, if the node still has it.
+    /// With a persistent session, unacknowledged messages are retransmitted on the next connection if the
+    /// session is present.
     pub(crate) identity: Identity,
-    /// Where it begins.
+    /// The node of the first connection.
     pub(crate) node: Node,
-    /// How long it stays at a node before it goes to another one, without a word; `None` for one that stays.
+    /// Time at one node before moving to another without DISCONNECT. `None` for a publisher that stays.
     pub(crate) stay_ms: Option<[u64; 2]>,
     pub(crate) topics: Vec<String>,
     pub(crate) qos: u8,
     /// Messages in a second.
     pub(crate) rate: u32,
-    /// Bytes of each payload; 0 for some of all sizes.
+    /// Payload size in bytes; 0 for mixed sizes.
     pub(crate) bytes: usize,
 }
 
@@ -181,7 +182,7 @@ impl Work {
         }
     }
 
-    /// What was not acknowledged, in its order, as the standard wants it in a session that goes on.
+    /// Retransmits unacknowledged packets in order, as the standard requires for a resumed session.
     async fn send_again(&mut self, link: &mut Link, connection: Connection) -> Result<(), Option<u8>> {
         for place in 0..self.unacked.len() {
             self.unacked[place].since = Instant::now();

@@ -1,4 +1,4 @@
-//! What every client does with what it is sent: writes it down and acknowledges it.
+//! The receive path of every client: records and acknowledges messages.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,7 @@ use crate::history::{Client, Connection, What};
 pub(crate) struct Unreleased(Arc<Mutex<BTreeSet<u16>>>);
 
 impl Unreleased {
-    /// Whether the identifier was not there.
+    /// Returns whether the identifier is new.
     fn insert(&self, id: u16) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id)
     }
@@ -39,13 +39,13 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    /// For a connection that begins its session.
+    /// Creates the receiver for a new session.
     pub(crate) fn new(world: &World, client: Client, connection: Connection) -> Self {
         Self { world: world.clone(), client, connection, unreleased: Unreleased::default() }
     }
 
-    /// Deals with a packet; others than messages and their acknowledgements it gives back. An error means that the
-    /// connection is of no more use, with the reason that the node gave, if any.
+    /// Handles PUBLISH and PUBREL, and returns other packets to the caller. An error means that the
+    /// connection is unusable, and holds the node's DISCONNECT reason code, if any.
     pub(crate) async fn on_packet(
         &self,
         link: &mut Link,

@@ -1,4 +1,4 @@
-//! Clients that retain and remove at every node, and clients that look at the end at what is kept.
+//! Writers that set and remove retained messages at every node, and readers that record the final state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl Writer {
     }
 }
 
-/// Subscribes at one node when everything is over, and writes down what is kept there.
+/// Subscribes at one node at the end of the run and records its retained messages.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader {
     pub(crate) client: Client,
@@ -120,7 +120,7 @@ impl Reader {
         }
     }
 
-    /// What a new subscriber is sent, by topic. `None` when the connection broke.
+    /// The retained messages that a new subscriber receives, by topic. `None` if the connection broke.
     async fn look(&self, world: &World) -> Option<BTreeMap<String, Message>> {
         let (mut link, connection, _) = Identity::new(self.client, true).connect(world, self.node).await?;
         link.send(&codec::subscribe(link.version(), 1, self.filter, 0)).await.ok()?;

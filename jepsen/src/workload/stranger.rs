@@ -1,4 +1,4 @@
-//! Somebody else, with a user name of their own, who takes the names of clients again and again.
+//! A client of another user that repeatedly connects with the regular clients' identifiers.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::net;
 /// The time that a stranger stays connected after being let in.
 const STAY: Duration = Duration::from_millis(50);
 
-/// One of them.
+/// One stranger.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stranger {
     pub(crate) number: u16,
-    /// The clients below this number are those whose names are taken.
+    /// The stranger uses the identifiers of the clients below this number.
     pub(crate) names: Client,
 }
 
@@ -31,7 +31,7 @@ impl Stranger {
             let client = chance.below(usize::from(self.names)) as Client;
             let node = chance.below(usize::from(world.nodes)) as Node;
             let own = Identity::new(client, chance.below(2) == 0).request(&world, None);
-            // A session that begins here ends with the connection, but for MQTT 3.1.1.
+            // A session started by the stranger ends with the connection, except in MQTT 3.1.1.
             let connect = Connect { user: Some(STRANGER), expiry_s: 0, ..own };
             let asked = world.history.now();
             let opened = Link::open(net::mqtt(node), &connect, Duration::from_secs(4)).await;

@@ -11,38 +11,38 @@ use crate::client::codec::{self, Packet, Version};
 use crate::client::connection::Link;
 use crate::history::{Node, What};
 
-/// How long a SUBACK or a PINGRESP may take before the connection is given up.
+/// Timeout for a SUBACK or PINGRESP, after which the connection is abandoned.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Pause between two PINGREQ.
 const PING_PAUSE: Duration = Duration::from_secs(3);
 
-/// What a subscriber does beside receiving.
+/// The reconnect behaviour of a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Habit {
     Stays,
-    /// Goes to another node: after it has said goodbye, or without a word, or while the old connection is still open.
+    /// Moves to another node: after a DISCONNECT, without one, or with the old connection still open.
     Hops,
     /// Goes away for a while and comes back to the same node.
     ComesAndGoes,
 }
 
-/// What one subscriber does.
+/// The settings of one subscriber.
 #[derive(Clone, Debug)]
 pub(crate) struct Subscriber {
     pub(crate) identity: Identity,
-    /// The node where it begins.
+    /// The node of the first connection.
     pub(crate) node: Node,
     pub(crate) habit: Habit,
     pub(crate) filters: Vec<(String, u8)>,
     pub(crate) stay_ms: [u64; 2],
 }
 
-/// How a connection went that has ended or is to be left.
+/// The reason why a connection ends.
 enum End {
-    /// The node, or the network, ended it; with the reason of a DISCONNECT.
+    /// The node or the network closed the connection. Holds the DISCONNECT reason code, if any.
     Broken(Option<u8>),
-    /// Its time is up.
+    /// The subscriber's time at this node is over.
     TimeUp,
     Over,
 }
@@ -137,7 +137,7 @@ impl Subscriber {
                 world.history.note(What::Closed { client, connection, reason: None, by_client: true });
                 drop(link);
             }
-            // It stays open while the client is at another node already; that one has to end it.
+            // Leave the connection open. The takeover at the next node must close it.
             _ => {
                 tokio::spawn(linger(link, receiver));
             }
@@ -163,7 +163,7 @@ async fn linger(mut link: Link, receiver: Receiver) {
     world.history.note(What::Closed { client, connection, reason, by_client });
 }
 
-/// SUBSCRIBE and what comes until SUBACK. Whether every node was reached.
+/// Sends SUBSCRIBE and receives until the SUBACK. Returns whether every node was reached.
 pub(crate) async fn subscribe(
     link: &mut Link,
     receiver: &Receiver,
@@ -181,14 +181,14 @@ pub(crate) async fn subscribe(
     });
     let (reasons, user) = answer.await?;
     let granted = reasons.first().copied().unwrap_or(0x80);
-    // Version 3.1.1 has no property that could say that somebody was not reached.
+    // An MQTT 3.1.1 SUBACK cannot report unreached nodes.
     let is_told = link.version() == Version::V5;
     let reached = is_told && !user.iter().any(|(key, _)| key == "flockmq-reached");
     world.history.note(What::Subscribed { client, connection, filter: text, granted, reached });
     Ok(reached)
 }
 
-/// UNSUBSCRIBE and what comes until UNSUBACK.
+/// Sends UNSUBSCRIBE and receives until the UNSUBACK.
 pub(crate) async fn unsubscribe(
     link: &mut Link,
     receiver: &Receiver,

@@ -21,7 +21,7 @@ fn rights(authorizer: &Authorizer, client_id: &str, user: Option<&str>, address:
     authorizer.rights(&client_id, user.as_ref(), address.parse().ok()).expect("there are rules")
 }
 
-/// What the rules say to an act, written `pub TOPIC`, `retain TOPIC` or `sub FILTER`, with the key that decides.
+/// The verdict and deciding key for an action written as `pub TOPIC`, `retain TOPIC` or `sub FILTER`.
 fn said(rights: &Rights, act: &str, qos: u8) -> String {
     let verdict = match act.split_once(' ').unwrap() {
         ("sub", filter) => rights.to_subscribe(&TopicFilter::parse(filter).unwrap(), qos),
@@ -33,7 +33,7 @@ fn said(rights: &Rights, act: &str, qos: u8) -> String {
 use Permission::{Allow, Deny};
 
 #[test]
-fn the_first_rule_that_fits_decides() {
+fn first_matching_acl_rule_decides() {
     let all = authorizer(
         [
             RuleSettings { users: names(&["admin"]), ..RuleSettings::new(Allow) },
@@ -64,7 +64,7 @@ fn the_first_rule_that_fits_decides() {
 }
 
 #[test]
-fn a_refused_topic_refuses_every_filter_that_would_bring_it() {
+fn denied_topic_denies_every_filter_that_matches_it() {
     let all = authorizer([rule(Deny, Action::All, &["a/secret"])], Some(Allow));
     let rights = rights(&all, "c1", None, "127.0.0.1");
     for (act, expected) in [
@@ -83,7 +83,7 @@ fn a_refused_topic_refuses_every_filter_that_would_bring_it() {
 }
 
 #[test]
-fn one_text_can_be_meant_and_not_what_it_matches() {
+fn topics_eq_compares_the_filter_literally() {
     let eq = vec![RuleSettings::topic("#").unwrap()];
     let all = authorizer([RuleSettings { topics_eq: eq, ..RuleSettings::new(Deny) }], Some(Allow));
     let rights = rights(&all, "c1", None, "127.0.0.1");
@@ -92,9 +92,9 @@ fn one_text_can_be_meant_and_not_what_it_matches() {
     assert_eq!(said(&rights, "pub a", 0), "yes by auth.no_match");
 }
 
-/// A client chooses its identifier, and may choose it for the rules.
+/// A client chooses its own identifier, and could craft it to exploit the rules.
 #[test]
-fn a_name_with_wildcards_or_levels_gets_nothing_by_a_rule_and_escapes_none() {
+fn client_id_with_wildcards_cannot_exploit_acl_placeholders() {
     let own = authorizer([rule(Allow, Action::All, &["d/%c", "d/%c/#"])], None);
     let others = authorizer([rule(Deny, Action::All, &["d/%c"])], Some(Allow));
     for id in ["+", "#", "a/b", "+/#", "a/#"] {
@@ -107,7 +107,7 @@ fn a_name_with_wildcards_or_levels_gets_nothing_by_a_rule_and_escapes_none() {
 }
 
 #[test]
-fn a_rule_is_for_those_it_names() {
+fn acl_rule_matches_by_address_user_and_client_id() {
     let networks = vec!["10.0.0.0/8".parse().unwrap(), "2001:db8::/32".parse().unwrap()];
     let allowed = |rule: RuleSettings, client_id, user, address, expected| {
         let all = authorizer([rule.clone()], None);
@@ -148,9 +148,9 @@ fn a_rule_can_ask_for_qos_and_retain() {
     }
 }
 
-/// What was queued at one QoS may have been asked for at another.
+/// A message may be queued at a different QoS than the subscription requested.
 #[test]
-fn a_message_may_be_had_that_may_be_had_at_some_qos() {
+fn delivery_is_authorized_if_any_qos_is_allowed() {
     let fast = RuleSettings { qos: vec![2], ..rule(Deny, Action::All, &["a/#"]) };
     let slow = RuleSettings { qos: vec![1], ..rule(Allow, Action::Subscribe, &["a/+"]) };
     let all = authorizer([fast, slow], None);
@@ -160,7 +160,7 @@ fn a_message_may_be_had_that_may_be_had_at_some_qos() {
 }
 
 #[test]
-fn without_rules_everything_is_allowed_unless_somebody_says_no() {
+fn without_rules_everything_is_allowed_unless_no_match_denies() {
     let check = |no_match, expected: Option<&str>| {
         let all = authorizer([], no_match);
         assert_eq!(all.is_on(), expected.is_some(), "{no_match:?}");
@@ -193,7 +193,7 @@ fn a_star_stands_for_any_text() {
     assert_eq!(RuleSettings::name(""), Err(NamePatternError::Empty));
 }
 
-/// Every subscription that is allowed brings only what is allowed, whatever the rules are.
+/// For any rules, an allowed subscription matches only allowed topics.
 #[test]
 fn an_allowed_filter_matches_no_refused_topic() {
     let words = ["a", "b", "%c", "+"];
@@ -232,9 +232,9 @@ fn an_allowed_filter_matches_no_refused_topic() {
     assert!(allowed > 500, "{allowed}");
 }
 
-/// Nobody has noted where a client was that has gone: a network that may do something is taken to have been its own.
+/// An offline client's address is not recorded, so it is assumed to be in any network that has permission.
 #[test]
-fn what_any_network_may_do_a_client_that_has_gone_may() {
+fn offline_client_has_the_rights_of_every_network() {
     let near = |rule: RuleSettings| RuleSettings { addresses: vec!["10.0.0.0/8".parse().unwrap()], ..rule };
     let all = authorizer(
         [

@@ -1,4 +1,4 @@
-//! The mechanism against the RFC's example, wrong messages, and anything at all.
+//! Tests SCRAM against the RFC's example, malformed messages and arbitrary bytes.
 
 use std::num::NonZeroU32;
 
@@ -59,7 +59,7 @@ fn client_final(binding: &str, bare: &str, server_first: &str, password: &[u8]) 
 
 /// RFC 7677 section 3.
 #[test]
-fn the_example_of_the_standard_succeeds() {
+fn scram_example_of_rfc_7677_succeeds() {
     let mut server = server();
     assert_eq!(continued(server.step(CLIENT_FIRST.as_bytes())), SERVER_FIRST);
     let user = UserName::parse("user").unwrap();
@@ -148,7 +148,7 @@ fn a_wrong_final_message_is_denied() {
     };
     check(CLIENT_FINAL, "");
     check(CLIENT_FINAL, CLIENT_FIRST);
-    // "y,," and nothing instead of "n,,": somebody changed the header under way.
+    // "y,," or nothing instead of "n,,": the header was altered in transit.
     check("biws", "eSws");
     check("biws", "");
     check("c=biws,", "");
@@ -190,7 +190,7 @@ fn each_exchange_has_a_nonce_of_its_own() {
     assert_ne!(first([1; RANDOM_BYTES]), first([2; RANDOM_BYTES]));
 }
 
-/// Messages that come close to right ones, and bytes that do not.
+/// Small mutations of valid messages, and random bytes.
 fn message() -> impl Strategy<Value = Vec<u8>> {
     let near = (any::<bool>(), 0..120usize, proptest::collection::vec(any::<u8>(), 0..3), 0..3usize);
     let near = near.prop_map(|(is_first, at, with, gone)| {
@@ -207,9 +207,9 @@ fn message() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest::proptest! {
-    /// Whatever is sent, nothing panics, and nobody enters except by the right messages.
+    /// No input causes a panic, and only the correct messages authenticate.
     #[test]
-    fn any_bytes_are_taken_and_only_the_right_ones_help(
+    fn scram_survives_any_bytes_and_accepts_only_valid_messages(
         messages in proptest::collection::vec(message(), 1..5),
     ) {
         let mut server = server();

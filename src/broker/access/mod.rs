@@ -1,7 +1,7 @@
-//! What clients may do: the rules of `[auth]` where something comes in from a client.
+//! Authorization: applies the rules of `[auth]` to client requests.
 //!
-//! They see topics as others see them: behind a Topic Alias, a rewrite and a delay, and filters without what stands in
-//! front. What peers forward was allowed where it was published.
+//! The rules see the final topic (after resolving Topic Alias, rewrite and delay) and filters without their
+//! prefix. Messages forwarded by peers were authorized on the publishing node.
 
 mod ownership;
 
@@ -45,14 +45,15 @@ impl Access {
         }
     }
 
-    /// What a client may do that is about to get its session; `None` when everything.
+    /// Returns the rights of a connecting client; `None` means unrestricted.
     pub(super) fn rights(&self, negotiated: &Negotiated) -> Option<Arc<Rights>> {
         let Negotiated { client_id, user, address, .. } = negotiated;
         self.authorizer.load().rights(client_id, user.as_ref(), *address).map(Arc::new)
     }
 
     /// # Errors
-    /// 0x87: the client may not publish its Will. One that goes nowhere in any case is left to that.
+    /// 0x87: the client may not publish its Will. A Will without a valid destination passes, since it is
+    /// dropped anyway.
     pub(super) fn authorize_will(&self, negotiated: &Negotiated) -> Result<(), ReasonCode> {
         let (Some(will), Some(rights)) = (negotiated.will(), self.rights(negotiated)) else { return Ok(()) };
         let (topic, qos, retain) = will.heading();
@@ -65,11 +66,10 @@ impl Access {
         Err(ReasonCode::NotAuthorized)
     }
 
-    /// Lets a message pass that its client may publish by its `rights`; another one is counted. `None` stands for all
-    /// rights.
+    /// Checks a publish against the client's `rights` and counts a refusal. `None` means unrestricted.
     ///
     /// # Errors
-    /// 0x87: the client may not.
+    /// 0x87: the client may not publish the message.
     pub(super) fn authorize_publish<'a>(
         &self,
         client: &Client,
@@ -88,8 +88,8 @@ impl Access {
         Err(ReasonCode::NotAuthorized)
     }
 
-    /// Whether the rules allow what a client had given to the node earlier: its Will, or a message for later. They may be others
-    /// since. `author` is its User Name, empty for an anonymous client; without one nobody is asked.
+    /// Whether the current rules, which may have changed, still allow a client's Will or delayed message.
+    /// `author` is the User Name, empty for an anonymous client; `None` skips the check.
     pub(super) fn may_still_publish(&self, author: Option<&Arc<str>>, publication: &Publication<'_>) -> bool {
         let authorizer = self.authorizer.load();
         let (Some(author), Some(client), true) = (author, publication.publisher, authorizer.is_on()) else {
@@ -106,7 +106,7 @@ impl Access {
         rights.is_none_or(|it| it.to_publish(topic, publication.qos as u8, publication.retain).is_allowed)
     }
 
-    /// Refuses the filters among these to which the client may not subscribe, with the code 0x87.
+    /// Replaces each filter that the client may not subscribe to with reason code 0x87.
     pub(super) fn authorize_filters(
         &self,
         client: &Client,
@@ -127,8 +127,8 @@ impl Access {
         }
     }
 
-    /// What the client of this name may do, connected or not, and how sure that is. `None` when everybody may do
-    /// everything.
+    /// Returns the rights of a client, connected or not, with a caveat if they are only an estimate. `None`
+    /// means unrestricted.
     pub(super) fn look_up_rights(&self, client_id: &str) -> Option<(Arc<Rights>, &'static str)> {
         if !self.authorizer.load().is_on() {
             return None;
@@ -143,8 +143,8 @@ impl Access {
         Some((Arc::new(rights), " (it has not connected here: its user name and address may change that)"))
     }
 
-    /// Drops what a client that was let in may not have of a session that joins its own. Whoever comes to the session later is asked
-    /// about then.
+    /// Removes the subscriptions and messages that an admitted client may not have from a session that is
+    /// merged into its own. A client that connects later is checked at that time.
     pub(super) fn withhold_from(&self, client: &Client, arrived: &mut Snapshot) {
         let Some(rights) = client.rights() else { return };
         let mut subscriptions: Vec<_> = arrived.subscriptions.drain(..).map(Ok).collect();
@@ -181,7 +181,8 @@ impl Access {
 pub(super) fn may_have(rights: Option<&Rights>, subscription: &Subscription) -> Result<(), ReasonCode> {
     let (filter, qos) = (&subscription.filter.filter, subscription.options.qos as u8);
     let is_allowed = rights.is_none_or(|rights| {
-        // A message of a group must not be lost because its member may not have it.
+        // Never filter a shared subscription: the group would lose the messages that one member may not
+        // receive.
         let is_filtered = rights.filters_messages() && subscription.filter.share().is_none();
         let is_whole = rights.to_subscribe(filter, qos).is_allowed;
         is_whole || is_filtered && rights.to_subscribe_in_part(filter).is_allowed
@@ -189,7 +190,7 @@ pub(super) fn may_have(rights: Option<&Rights>, subscription: &Subscription) -> 
     if is_allowed { Ok(()) } else { Err(ReasonCode::NotAuthorized) }
 }
 
-/// Where a message is published in the end.
+/// Returns the topic on which the message is finally published.
 fn final_topic<'a>(destination: Destination<'a>, topic: TopicRef<'a>) -> TopicRef<'a> {
     match destination {
         Destination::Now => topic,

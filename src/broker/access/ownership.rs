@@ -1,5 +1,6 @@
-//! A session belongs to the user as whom its client has proven itself [MQTT5-5.4.2]: nobody else who takes the client's name gets,
-//! ends or disturbs it. One of an anonymous client belongs to nobody, as does one of a user who has no credentials any more.
+//! Session ownership: a session belongs to the user that its client authenticated as [MQTT5-5.4.2]. No other
+//! user can resume, end or disturb it with the same Client Identifier. The session of an anonymous client, or
+//! of a user whose credentials were removed, has no owner.
 
 use std::sync::Arc;
 
@@ -28,18 +29,19 @@ impl Access {
         state.is_here() && self.is_kept_from(state.session.user(), negotiated.user.as_deref())
     }
 
-    /// Whether a session of this owner is not for somebody who is `user`.
+    /// Whether `user` is denied a session that belongs to `owner`.
     pub(in crate::broker) fn is_kept_from(&self, owner: Option<&Arc<str>>, user: Option<&str>) -> bool {
         owner
             .is_some_and(|owner| user != Some(&**owner) && self.authenticator.load().binds_sessions_of(owner))
     }
 
-    /// The same, asked by another node. One that does not say for whom it asks gets the session.
+    /// Whether a peer's claim is denied a session that belongs to `owner`. A claim that does not state its
+    /// user is granted.
     pub(in crate::broker) fn is_kept_from_applicant(&self, owner: Option<&Arc<str>>, by: &Applicant) -> bool {
         *by != Applicant::Unsaid && self.is_kept_from(owner, by.user().map(|user| &**user))
     }
 
-    /// The words in which other nodes are told who wants a session, or has one.
+    /// Converts the user who claims or owns a session into the form sent to peers.
     pub(in crate::broker) fn applicant(&self, user: Option<&Arc<str>>) -> Applicant {
         if !self.authenticator.load().binds_sessions() {
             return Applicant::Unsaid;
@@ -47,7 +49,7 @@ impl Access {
         user.map_or(Applicant::Anonymous, |user| Applicant::User(Arc::clone(user)))
     }
 
-    /// To whom the client's session here belongs.
+    /// Returns the owner of the client's local session.
     pub(in crate::broker) fn owner_of_session(&self, client: &Client) -> Applicant {
         client.with_state(|state| self.applicant(state.session.user()))
     }

@@ -1,4 +1,4 @@
-//! Other users and rules, while clients are connected.
+//! Reloading of credentials and authorization rules while clients are connected.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ impl AccessReload {
         Self { access: Arc::clone(access), subscribe: Arc::clone(subscribe) }
     }
 
-    /// Proves clients by these credentials from now on, and holds them to these rules. Those who are connected are held to them by
-    /// [`AccessReload::hold_to_access`]. Returns the users who have other credentials now.
+    /// Replaces the credentials and rules. [`AccessReload::hold_to_access`] applies them to connected
+    /// clients. Returns the users whose credentials changed.
     pub fn renew_access(&self, authenticator: Authenticator, rules: RulesSettings) -> BTreeSet<String> {
         let changed = authenticator.changed_since(&self.access.authenticator());
         self.access.set_authenticator(authenticator);
@@ -30,8 +30,9 @@ impl AccessReload {
         changed
     }
 
-    /// Sends a client away that would not be let in now, and takes from others the subscriptions that they may not have any more, with
-    /// the messages that wait. `changed` are the users who have to prove anew who they are.
+    /// Applies the current credentials and rules to a connected client: disconnects it if it would now be
+    /// refused, otherwise removes the subscriptions and queued messages that it may no longer have. Users in
+    /// `changed` must authenticate again.
     pub fn hold_to_access(
         &self,
         now: Instant,

@@ -22,43 +22,43 @@ pub struct Announcement {
     qos: Qos,
     retain: bool,
     message_expiry: Option<u32>,
-    /// As they travel, without the expiry.
+    /// Properties in wire format, without the Message Expiry Interval.
     properties: Vec<u8>,
 }
 
 /// MQTT 5 properties of an [`Announcement`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Properties<'a> {
-    /// Whether the payload is called UTF-8 text.
+    /// Payload Format Indicator: whether the payload is declared to be UTF-8.
     pub is_utf8: bool,
-    /// Seconds after which it is worth nothing.
+    /// Message Expiry Interval, in seconds.
     pub message_expiry: Option<u32>,
-    /// Where an answer is awaited.
+    /// Response Topic.
     pub response_topic: Option<&'a str>,
-    /// What the answer is to carry.
+    /// Correlation Data.
     pub correlation_data: Option<&'a [u8]>,
-    /// What the payload is.
+    /// Content Type.
     pub content_type: Option<&'a str>,
-    /// Names and values.
+    /// User Properties, as names and values.
     pub user: &'a [(&'a str, &'a str)],
 }
 
-/// Why there is no such message.
+/// The reason why a message is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnnouncementError {
-    /// The text is no Topic Name.
+    /// The topic is not a valid Topic Name.
     #[error("topic: {0}")]
     Topic(NameError),
-    /// There is no such QoS.
+    /// The QoS is not 0, 1 or 2.
     #[error("qos: a QoS is 0, 1 or 2")]
     Qos,
-    /// The text is no Topic Name.
+    /// The Response Topic is not a valid Topic Name.
     #[error("response_topic: {0}")]
     ResponseTopic(NameError),
-    /// The payload is called text and is none.
+    /// The payload is declared to be UTF-8 but is not.
     #[error("payload_format is \"utf8\" and the payload is not UTF-8")]
     NotUtf8,
-    /// They do not fit a packet.
+    /// The properties do not fit in a packet.
     #[error("properties: {0}")]
     Properties(String),
 }
@@ -72,31 +72,31 @@ pub enum Refused {
     /// A limit of `[retained]` or `[delayed]` is reached.
     #[error("there is no room for it: see the limits under [retained] and [delayed]")]
     Full,
-    /// The disk has to take the message, and cannot.
+    /// The message must be persisted, but the store cannot accept it.
     #[error("the data directory cannot be written: {0}")]
     Storage(String),
 }
 
-/// What became of a message.
+/// The result of publishing a message.
 #[derive(Clone)]
 pub struct Announced {
-    /// Where it went, after `[[rewrite]]`.
+    /// The topic after `[[rewrite]]`.
     pub topic: String,
     /// Copies for clients of this node.
     pub copies: usize,
     /// Peers that got a copy for their clients.
     pub nodes: usize,
-    /// Seconds until it is published; then there are no copies yet.
+    /// The delay of a delayed message, in seconds. Such a message has no copies yet.
     pub delay_seconds: Option<u64>,
-    /// What has to be safe before anybody is told that the message was published.
+    /// The copies that must be durable before the publish is acknowledged.
     pub durability: PublishDurability,
 }
 
 impl Announcement {
-    /// A message with QoS 0 that is not retained.
+    /// Creates a QoS 0 message that is not retained.
     ///
     /// # Errors
-    /// `topic` is no Topic Name.
+    /// `topic` is not a valid Topic Name.
     pub fn new(topic: &str, payload: Vec<u8>) -> Result<Self, AnnouncementError> {
         Ok(Self {
             topic: TopicName::parse(topic).map_err(AnnouncementError::Topic)?,
@@ -108,24 +108,24 @@ impl Announcement {
         })
     }
 
-    /// Says at which QoS it is published, by its number.
+    /// Sets the QoS.
     ///
     /// # Errors
-    /// There is no such QoS.
+    /// The number is not 0, 1 or 2.
     pub fn at_qos(self, qos: u8) -> Result<Self, AnnouncementError> {
         Ok(Self { qos: Qos::from_u8(qos).ok_or(AnnouncementError::Qos)?, ..self })
     }
 
-    /// Says whether it is kept for later subscribers.
+    /// Sets the RETAIN flag.
     #[must_use]
     pub fn retained(self, retain: bool) -> Self {
         Self { retain, ..self }
     }
 
-    /// Gives it properties.
+    /// Sets the MQTT 5 properties.
     ///
     /// # Errors
-    /// They contradict the message, or do not fit a packet.
+    /// The properties contradict the message or do not fit in a packet.
     pub fn with_properties(self, properties: &Properties<'_>) -> Result<Self, AnnouncementError> {
         if properties.is_utf8 && simdutf8::basic::from_utf8(&self.payload).is_err() {
             return Err(AnnouncementError::NotUtf8);
@@ -176,7 +176,8 @@ impl AdminPublisher {
         }
     }
 
-    /// Waits until there is room for the message on its way to other nodes, as a client's message does.
+    /// Waits until the links to peers have room for the message: the same backpressure as for a client's
+    /// message.
     pub async fn room_for(&self, announcement: &Announcement) {
         let Announcement { topic, qos, retain, .. } = announcement;
         let rewritten = self.topics.look_up_rewrite(None, topic.as_ref()).ok().flatten();
@@ -186,11 +187,11 @@ impl AdminPublisher {
         }
     }
 
-    /// Publishes a message as a client without a name would: by the rules of `[[rewrite]]`, `$delayed/` and `$`
-    /// topics, here and at the peers.
+    /// Publishes a message on this node and its peers, like a client without a Client Identifier. The rules
+    /// for `[[rewrite]]`, `$delayed/` and `$` topics apply.
     ///
     /// # Errors
-    /// Why it is not published; nothing was done then.
+    /// The reason for the refusal; nothing was published.
     pub fn publish(&self, now: Instant, announcement: &Announcement) -> Result<Announced, Refused> {
         let _transaction = self.context.transaction();
         let asked = announcement.topic.as_ref();
@@ -245,8 +246,8 @@ impl AdminPublisher {
         Ok(Announced { topic, copies: here, nodes: peers, delay_seconds: None, durability })
     }
 
-    /// The answer is an acknowledgement at every QoS. So what is kept at QoS 0 as well, retained and delayed messages, needs
-    /// the disk at QoS 0 as well.
+    /// Refuses a message that must be persisted while the store cannot accept it. The caller is acknowledged
+    /// at every QoS, so retained and delayed messages need the disk even at QoS 0.
     fn check_disk(&self, publication: &Publication<'_>, is_delayed: bool) -> Result<(), Refused> {
         let qos = if publication.retain || is_delayed { Qos::AtLeastOnce } else { publication.qos };
         if !self.publish.lacks_disk(None, &Publication { qos, ..*publication }, is_delayed) {
@@ -257,7 +258,7 @@ impl AdminPublisher {
         Err(Refused::Storage(obstacle.unwrap_or_else(|| "it does not keep up".to_owned())))
     }
 
-    /// For what was published in this turn.
+    /// Returns the durability handle for the publishes of the current transaction.
     fn durability(&self, durability_wait: DurabilityWait) -> PublishDurability {
         PublishDurability::new(self.context.store.as_ref(), self.context.ticket(), durability_wait)
     }

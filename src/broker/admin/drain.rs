@@ -1,7 +1,8 @@
-//! Draining: this node sends its clients away and gives everything that only it has to its peers, before it leaves.
+//! Draining: before it leaves, the node redirects its clients and hands all state that only it holds to its
+//! peers.
 //!
-//! What is left is found by looking, again and again: so nothing is forgotten that arrives while the node is drained,
-//! and what a peer did not take is offered to the next one.
+//! The remaining state is found by repeated scans. State that arrives during the drain is therefore not
+//! missed, and anything that one peer did not take is offered to the next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,19 +20,20 @@ use crate::codec::ReasonCode;
 use crate::metrics::Metrics;
 use crate::session::ClientId;
 
-/// How long after its client's departure a session waits for it to come for it elsewhere, before it is offered.
+/// Time that a disconnected client has to claim its session from another node before the session is offered
+/// to a peer.
 const RETURN_MAX: Duration = Duration::from_secs(1);
 
-/// Sessions that are offered and still here.
+/// Maximum number of outstanding session offers.
 const OFFERED_MAX: usize = 256;
 
-/// How long a peer may take to begin to fetch a session; then the next one is asked.
+/// Timeout for a peer to start fetching an offered session; then the next peer is asked.
 const OFFER_MAX: Duration = Duration::from_secs(5);
 
-/// The pause between two looks at all clients.
+/// Interval between scans of all clients.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// The order to drain a node, and how far that has come: shared by those who give it, do it and tell of it.
+/// The request to drain a node and its progress, shared by the tasks that request, run and report the drain.
 #[derive(Debug, Default)]
 pub struct DrainOrder {
     given: CancellationToken,
@@ -39,32 +41,32 @@ pub struct DrainOrder {
     end_is_known: CancellationToken,
 }
 
-/// How far a node is drained.
+/// The progress of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DrainReport {
     /// Nothing is left that lives only on this node.
     pub done: bool,
-    /// Live peers that take something over.
+    /// Number of live peers that can take over state.
     pub peers: usize,
-    /// What is still here.
+    /// The state still on this node.
     #[serde(flatten)]
     pub remains: Remains,
 }
 
-/// What a node has that no other one has.
+/// Counts of the state that only this node holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Remains {
     /// Clients that are connected.
     pub connections: u64,
     /// Sessions, those of connected clients included.
     pub sessions: u64,
-    /// Sessions whose move is not complete, if there are any.
+    /// Whether any session is still moving.
     pub moving: bool,
-    /// Messages that wait for their time.
+    /// Delayed messages.
     pub delayed: u64,
     /// Messages on their way to live peers that they have not acknowledged.
     pub unacknowledged: u64,
-    /// Retained messages, as long as no peer has said that it has the same.
+    /// Retained messages, until a peer confirms that it has the same set.
     pub retained: u64,
 }
 
@@ -77,53 +79,53 @@ impl Remains {
 }
 
 impl DrainOrder {
-    /// Whether a second time or not.
+    /// Requests the drain. Idempotent.
     pub fn give(&self) {
         self.given.cancel();
     }
 
-    /// Waits for the order.
+    /// Waits until the drain is requested.
     pub async fn given(&self) {
         self.given.cancelled().await;
     }
 
-    /// Says how far it is.
+    /// Updates the progress.
     pub fn set_report(&self, report: DrainReport) {
         *self.report.lock() = Some(report);
     }
 
-    /// How far it is; `None` before it began.
+    /// Returns the progress; `None` before the drain starts.
     #[must_use]
     pub fn report(&self) -> Option<DrainReport> {
         self.report.lock().clone()
     }
 
-    /// Whoever gave the order knows that it is done: nobody else has to be waited for.
+    /// Records that the requester has seen the drain complete, so the node need not wait any longer.
     pub fn on_end_known(&self) {
         self.end_is_known.cancel();
     }
 
-    /// Waits for that.
+    /// Waits until the requester has seen the drain complete.
     pub async fn end_known(&self) {
         self.end_is_known.cancelled().await;
     }
 }
 
-/// A node that is being drained. Whoever has it calls [`Drain::turn`] every few milliseconds.
+/// A running drain. Its owner calls [`Drain::turn`] every few milliseconds.
 pub struct Drain {
     metrics: Arc<Metrics>,
     clients: Arc<Clients>,
     delayed: Arc<DelayedMessages>,
     cluster: Arc<Cluster>,
-    /// Time in which nobody was sent away yet; each client takes its part of a second.
+    /// Time credit of the rate limiter; each redirected client uses a fraction of a second.
     unused: Duration,
     turned_at: Instant,
-    /// Clients that were connected at the last look and have not been sent away.
+    /// Clients that were connected at the last scan and have not been redirected yet.
     connected: Vec<Arc<Client>>,
     looked_at: Option<Instant>,
-    /// Whom sessions were offered to, and when.
+    /// The offered sessions and the time of each offer.
     offered: BTreeMap<ClientId, Instant>,
-    /// Counts up, so that peers take turns.
+    /// Round-robin counter for choosing peers.
     next: usize,
     retained_is_elsewhere: bool,
 }
@@ -168,7 +170,8 @@ impl Drain {
         DrainReport { done: remains.is_nothing(), peers: heirs.len(), remains }
     }
 
-    /// Finds clients that are connected, unless some are known, and returns the sessions that can be offered.
+    /// Scans the clients: refills the list of connected ones if it is empty, and returns the sessions that
+    /// can be offered.
     fn look(&mut self, now: Instant) -> Vec<(ClientId, Stamp)> {
         let needs_connected = self.connected.is_empty();
         let mut offline = Vec::new();
@@ -190,7 +193,7 @@ impl Drain {
         offline
     }
 
-    /// Offers as many sessions as may be under way, to the peers in turn.
+    /// Offers sessions to the peers round-robin, up to the limit of outstanding offers.
     fn offer(&mut self, now: Instant, offline: Vec<(ClientId, Stamp)>, heirs: &[NodeId]) {
         self.offered.retain(|client, _| self.clients.get(client.as_str()).is_some());
         if heirs.is_empty() {
@@ -248,7 +251,7 @@ impl Drain {
         let metrics = &self.metrics;
         let connections = gauge(metrics.connections.get());
         let retained = gauge(metrics.retained.get());
-        // Whatever clients of this node have retained, they have by now.
+        // With no connections left, this node's clients cannot add retained messages.
         let may_be_elsewhere =
             connections == 0 && (retained == 0 || self.cluster.retained().retained_is_elsewhere());
         self.retained_is_elsewhere |= may_be_elsewhere;

@@ -1,10 +1,10 @@
-//! How much passes per minute: exponentially weighted averages over one, five and fifteen minutes.
+//! Rates per minute, as exponentially weighted averages over one, five and fifteen minutes.
 
 use std::time::Duration;
 
 const MINUTE: f64 = 60.0;
 
-/// The averages of one count that only grows.
+/// The load averages of one monotonic counter.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     last: u64,
@@ -12,7 +12,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// How long the averages look back, as the names under `$SYS` have it.
+    /// The averaging periods, with their names under `$SYS`.
     pub(super) const SPANS: [(&'static str, f64); 3] =
         [("1min", MINUTE), ("5min", 5.0 * MINUTE), ("15min", 15.0 * MINUTE)];
 
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stops_fades() {
+    fn load_average_decays_when_the_counter_stops() {
         let mut load = Load::default();
         load.update(600, Duration::from_secs(60));
         let [before, ..] = load.per_minute();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn no_time_changes_nothing() {
+    fn load_average_ignores_zero_elapsed_time() {
         let mut load = Load::default();
         load.update(600, Duration::ZERO);
         assert_eq!(load.per_minute(), [0.0; 3]);

@@ -1,7 +1,7 @@
-//! What the node says of itself under `$SYS`: the usual names of other brokers, and the cluster's.
+//! The node's `$SYS` topics: the names that other brokers use, plus cluster topics.
 //!
-//! Values are texts, kept like retained messages on this node and sent again when they change. They never leave
-//! the node.
+//! Values are text, stored as retained messages on this node and republished when they change. They are never
+//! forwarded to peers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::message::Publication;
 use crate::metrics::Metrics;
 use crate::topic::TopicRef;
 
-/// What is remembered from one publishing of the values to the next.
+/// State kept between two updates of `$SYS`.
 #[derive(Debug)]
 struct SysHistory {
     started: Instant,
@@ -30,7 +30,7 @@ struct SysHistory {
 /// Reads a count that only grows.
 type Count = fn(&Metrics) -> u64;
 
-/// The counts whose load is told, by the names under `$SYS/broker/load/`.
+/// The counters that have load averages, with their names under `$SYS/broker/load/`.
 const LOADS: [(&str, Count); 9] = [
     ("sockets", |metrics| metrics.sockets.get()),
     ("connections", |metrics| metrics.connects.get()),
@@ -48,7 +48,7 @@ impl SysHistory {
         Self { started: now, published: None, connected_max: 0, loads: [Load::default(); LOADS.len()] }
     }
 
-    /// The values that need a memory, if values are due at `now`.
+    /// Returns the values that depend on earlier updates, if an update is due at `now`.
     fn take(&mut self, now: Instant, interval: Duration, metrics: &Metrics) -> Option<Vec<(String, String)>> {
         let is_due = self.published.is_none_or(|at| now.saturating_duration_since(at) >= interval);
         if interval.is_zero() || !is_due {
@@ -116,7 +116,7 @@ impl SysTopics {
     }
 
     fn publish_sys_value(&self, now: Instant, topic: &str, value: &str, burst: &mut Burst) {
-        // A node's name may hold what a topic may not.
+        // A node's name may contain characters that are invalid in a topic.
         let Ok(topic) = TopicRef::parse(topic) else { return };
         let publication = Publication {
             topic,
@@ -134,8 +134,7 @@ impl SysTopics {
         self.fan_out.publish_here(now, &publication, burst);
     }
 
-    /// Messages that this node keeps: those that wait for clients, for subscribers to come, and for their time. With
-    /// the bytes that their limits count.
+    /// Returns the number of queued, retained and delayed messages, and their bytes as counted by the limits.
     fn kept_messages(&self) -> (i64, i64) {
         let metrics = &self.context.metrics;
         let others = self.retained.bytes() + self.delayed.bytes();

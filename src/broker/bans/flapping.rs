@@ -1,4 +1,4 @@
-//! Clients that connect again and again. Sans-io: time comes in.
+//! Detects flapping clients, which reconnect too often. Sans-io: time is an argument.
 
 use std::time::Instant;
 
@@ -7,11 +7,11 @@ use foldhash::HashMap;
 use super::who::Banned;
 use crate::broker::settings::FlappingSettings;
 
-/// Clients that are counted at a time. With more, newcomers are not looked at before the next window.
+/// Maximum number of clients tracked per window. Further clients are ignored until the next window.
 const CLIENTS_MAX: usize = 100_000;
 
-/// Counts the connects of each client since the present window began. Clients of the same name but another user or address are counted
-/// apart, so that nobody gets a client banned by taking its name.
+/// Counts each client's connects in the current window. Clients that share a Client Identifier but differ in
+/// user or address are counted separately, so that an impostor cannot get a client banned.
 #[derive(Default)]
 pub(super) struct Flapping {
     began: Option<Instant>,
@@ -19,7 +19,7 @@ pub(super) struct Flapping {
 }
 
 impl Flapping {
-    /// Whether this CONNECT is one too many. The client begins anew then.
+    /// Counts a CONNECT. Returns true, and resets the client's count, if it exceeds the limit.
     pub(super) fn on_connect(&mut self, now: Instant, client: &Banned, settings: &FlappingSettings) -> bool {
         if self.began.is_none_or(|began| settings.window <= now.saturating_duration_since(began)) {
             self.began = Some(now);

@@ -25,17 +25,17 @@ pub use table::TooManyBans;
 use table::{BanEntry, BanTable};
 pub use who::{Banned, BannedError};
 
-/// What a node says that stands alone is older than everything that a flock says.
+/// The timestamp of a standalone node's bans: older than any timestamp issued in a cluster.
 const ALONE: Stamp = Stamp { time: 1, node: NodeId::new(0) };
 
-/// A ban, as people read it.
+/// A ban as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BanListing {
     /// The text of a [`Banned`].
     pub who: String,
-    /// How long it lasts from now on; `None`: for ever.
+    /// Remaining duration; `None` for a permanent ban.
     pub seconds_left: Option<u64>,
-    /// What the operator has said.
+    /// The reason given by the operator.
     pub reason: String,
 }
 
@@ -43,7 +43,7 @@ pub struct BanListing {
 pub struct Bans {
     context: Context,
     clients: Arc<Clients>,
-    /// Who may not connect.
+    /// The ban table.
     table: Mutex<BanTable>,
     flapping_settings: FlappingSettings,
     flapping: Mutex<Flapping>,
@@ -64,11 +64,11 @@ impl Bans {
         }
     }
 
-    /// Bans somebody for so long, or for ever, in place of an earlier ban; at every node of the flock. Returns how many
-    /// clients of this node were disconnected.
+    /// Bans a target on every node, for `time` or permanently, replacing any earlier ban. Returns the number
+    /// of clients disconnected on this node.
     ///
     /// # Errors
-    /// There is no room for one more.
+    /// The ban table is full.
     pub fn ban(
         &self,
         now: Instant,
@@ -90,14 +90,14 @@ impl Bans {
         if self.table.lock().get(who).is_none() {
             return false;
         }
-        // It takes the place of the ban.
+        // A tombstone replaces the ban.
         let is_set = self.set_ban(who.clone(), BanEntry::lifted(now, self.stamp_of_ban())).is_ok();
         info!(%who, "not banned any more");
         self.tell_bans();
         is_set
     }
 
-    /// All bans, in the order of whom they are for.
+    /// Lists all bans, sorted by target.
     #[must_use]
     pub fn list(&self, now: Instant) -> Vec<BanListing> {
         let bans = self.table.lock();
@@ -137,7 +137,7 @@ impl Bans {
         }
     }
 
-    /// Counts a CONNECT, and bans its client for a while when that is one too many.
+    /// Counts a CONNECT and temporarily bans the client if it is flapping.
     pub(super) fn count_connect(&self, now: Instant, negotiated: &Negotiated) {
         let settings = &self.flapping_settings;
         if settings.connects_max == 0 {
@@ -149,14 +149,14 @@ impl Bans {
             return;
         }
         let reason = format!("flapping: more than {} connects", settings.connects_max);
-        // One whose name is too long for a ban is left alone.
+        // Skip a client whose identifier is too long for a ban.
         let Ok(who) = who.to_string().parse() else { return };
         if let Err(error) = self.ban(now, who, Some(settings.ban_time), &reason) {
             warn!(%client, %error, "a client connects again and again, and cannot be banned");
         }
     }
 
-    /// Forgets bans that are over; `in_doubt` none that was read from the disk.
+    /// Removes expired bans. With `in_doubt` (the wall clock is not trusted), keeps those loaded from disk.
     pub(super) fn expire(&self, now: Instant, in_doubt: bool) {
         let over = self.table.lock().expire(now, in_doubt);
         if let Some(store) = &self.context.store {
@@ -164,7 +164,7 @@ impl Bans {
         }
     }
 
-    /// What the disk had.
+    /// Restores the bans loaded from disk.
     pub(super) fn recover(&self, bans: Vec<storage::Ban>) {
         let mut table = self.table.lock();
         for ban in bans {
@@ -172,12 +172,12 @@ impl Bans {
             let mut stamp = Stamp { time: stamp.time, node: NodeId::new(stamp.node) };
             if let Some(cluster) = &self.context.cluster {
                 if stamp == ALONE {
-                    // No two nodes say the same, should they have stood alone both.
+                    // Keep the timestamps of two formerly standalone nodes distinct.
                     stamp.node = cluster.identity().id;
                 }
                 stamp = cluster.context().recover_stamp(stamp);
             }
-            // What a later release has banned means nothing to this one.
+            // Ignore kinds of target that only a later release knows.
             if let Ok(who) = who.parse() {
                 _ = table.set(who, BanEntry { stamp, until, reason, is_lifted });
             }
@@ -200,7 +200,7 @@ impl Bans {
         };
         bans.set(who, word)?;
         if let Some(store) = &self.context.store {
-            // With the lock held, so that the last word is the last on the disk.
+            // Push under the lock, so that the disk sees changes in the same order as the table.
             store.push(Write::Banned(ban));
         }
         Ok(())
@@ -212,7 +212,7 @@ impl Bans {
         }
     }
 
-    /// Disconnects whom a ban is for. DISCONNECT has no code of its own for that.
+    /// Disconnects the clients that match a ban. DISCONNECT has no reason code for bans.
     fn send_banned_away(&self, who: &Banned) -> usize {
         let clients: Vec<Arc<Client>> = match who {
             Banned::Client(id)

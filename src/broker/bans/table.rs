@@ -1,4 +1,4 @@
-//! All bans that a node knows, with those that were lifted. Sans-io: time comes in.
+//! All bans that a node knows, including tombstones of lifted ones. Sans-io: time is an argument.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,29 +10,29 @@ use super::who::Banned;
 use crate::broker::clock_jump::Jump;
 use crate::cluster::{Ban, Stamp};
 
-/// Bans and lifted ones together.
+/// Maximum number of entries, including lifted bans.
 const BANS_MAX: usize = 10_000;
 
-/// How long it is remembered that a ban was lifted. A node that was away for longer may bring it back.
+/// Lifetime of a lifted ban's tombstone. A node that was down for longer may bring the ban back.
 const LIFTED_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// There are as many bans as there may be.
+/// The ban table is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("there are {BANS_MAX} bans, and there may be no more: ban a network, or lift some")]
 pub struct TooManyBans;
 
-/// The last word on one.
+/// The latest entry for a target: a ban or its tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BanEntry {
     pub(super) stamp: Stamp,
-    /// When it is over; `None`: never.
+    /// Expiry time; `None` means never.
     pub(super) until: Option<Instant>,
     pub(super) reason: String,
     pub(super) is_lifted: bool,
 }
 
 impl BanEntry {
-    /// What lifts a ban.
+    /// Creates the tombstone that lifts a ban.
     pub(super) fn lifted(now: Instant, stamp: Stamp) -> Self {
         Self { stamp, until: now.checked_add(LIFTED_MAX), reason: String::new(), is_lifted: true }
     }
@@ -41,17 +41,17 @@ impl BanEntry {
 #[derive(Default)]
 pub(super) struct BanTable {
     words: BTreeMap<Banned, (BanEntry, u64)>,
-    /// Whom each change was about, but for those that have changed again since.
+    /// Targets, indexed by the number of their latest change.
     changes: BTreeMap<u64, Banned>,
     last_change: u64,
-    /// Nothing is over before.
+    /// Lower bound of the next expiry.
     not_before: Option<Instant>,
-    /// Up to this change all were read from the disk.
+    /// Changes up to this number were loaded from disk.
     read_through: u64,
 }
 
 impl BanTable {
-    /// Replaces the word on somebody, whatever it was.
+    /// Replaces a target's entry, regardless of timestamps.
     pub(super) fn set(&mut self, who: Banned, word: BanEntry) -> Result<(), TooManyBans> {
         if BANS_MAX <= self.words.len() && !self.words.contains_key(&who) {
             return Err(TooManyBans);
@@ -65,12 +65,12 @@ impl BanTable {
         Ok(())
     }
 
-    /// Whether a word with this stamp is newer than what is known.
+    /// Whether an entry with this timestamp is newer than the known one.
     pub(super) fn is_news(&self, who: &Banned, stamp: Stamp) -> bool {
         self.words.get(who).is_none_or(|(word, _)| word.stamp < stamp)
     }
 
-    /// What was banned and is not over.
+    /// Returns the active ban on a target.
     pub(super) fn get(&self, who: &Banned) -> Option<&BanEntry> {
         self.words.get(who).map(|(word, _)| word).filter(|word| !word.is_lifted)
     }
@@ -79,10 +79,10 @@ impl BanTable {
         self.words.iter().map(|(who, (word, _))| (who, word)).filter(|(_, word)| !word.is_lifted)
     }
 
-    /// The network among those that are banned in which the address is, if there is one.
+    /// Returns a banned network that contains the address, if any.
     pub(super) fn find_address(&self, address: IpAddr) -> Option<&Banned> {
         let address = IpNet::from(address.to_canonical());
-        // There is one network of each length in which it can be.
+        // For each prefix length, exactly one network contains the address.
         let networks = (0..=address.max_prefix_len()).filter_map(|len| IpNet::new(address.addr(), len).ok());
         let mut found = networks.map(|network| Banned::Address(network.trunc()));
         found.find_map(|who| {
@@ -95,7 +95,7 @@ impl BanTable {
         self.words.is_empty()
     }
 
-    /// The next changes behind `told`, and up to where these go.
+    /// Returns up to `max` changes after `told`, and the number of the last one.
     pub(super) fn since(&self, now: Instant, told: u64, max: usize) -> (Vec<Ban>, u64) {
         let mut through = told;
         let mut bans = Vec::new();
@@ -113,19 +113,19 @@ impl BanTable {
         (bans, through)
     }
 
-    /// All that are known were read from the disk.
+    /// Marks all current entries as loaded from disk.
     pub(super) fn on_read(&mut self) {
         self.read_through = self.last_change;
     }
 
-    /// The wall clock has jumped: what was read from the disk is over at other times.
+    /// Reschedules the expiry of entries loaded from disk after a wall clock jump.
     pub(super) fn on_jump(&mut self, jump: Jump) {
         let read = self.words.values_mut().filter(|(_, change)| *change <= self.read_through);
         read.for_each(|(word, _)| word.until = word.until.map(|until| jump.plan(until)));
         self.not_before = self.words.values().filter_map(|(word, _)| word.until).min();
     }
 
-    /// Forgets what is over; `in_doubt` nothing that was read from the disk. Returns whom it was about.
+    /// Removes expired entries and returns their targets. With `in_doubt`, keeps entries loaded from disk.
     pub(super) fn expire(&mut self, now: Instant, in_doubt: bool) -> Vec<Banned> {
         if self.not_before.is_none_or(|at| now < at) {
             return Vec::new();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_found_in_every_network_around_it() {
+    fn network_ban_matches_every_address_in_the_network() {
         let mut table = BanTable::default();
         for text in ["address:10.0.0.0/8", "address:192.168.1.7", "address:2001:db8::/32"] {
             table.set(who(text), word(1, None)).unwrap();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_once_and_the_last_word_only() {
+    fn only_the_latest_change_of_a_ban_is_replicated_once() {
         let (mut table, now) = (BanTable::default(), clock::now());
         table.set(who("client:a"), word(1, None)).unwrap();
         table.set(who("client:b"), word(2, Some(now + Duration::from_secs(5)))).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_only_so_many() {
+    fn full_ban_table_refuses_new_targets() {
         let mut table = BanTable::default();
         for number in 0..BANS_MAX {
             table.set(Banned::Client(number.to_string()), word(1, None)).unwrap();

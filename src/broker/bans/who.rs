@@ -1,4 +1,4 @@
-//! Whom a ban is for.
+//! The target of a ban: Client Identifier, user name or address.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,15 +8,16 @@ use ipnet::IpNet;
 
 use crate::cluster::BANNED_BYTES_MAX;
 
-/// Whom a ban is for: `client:ID`, `user:NAME`, or `address:ADDRESS`, where that may be a network. With `client-of:NAME:ID` and
-/// `client-at:ADDRESS:ID` it is for one client of a user or an address, so that nobody else who takes its name is meant.
+/// The target of a ban: `client:ID`, `user:NAME` or `address:ADDRESS`, which may be a network.
+/// `client-of:NAME:ID` and `client-at:ADDRESS:ID` target one client of a user or address, sparing others with
+/// the same Client Identifier.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Banned {
     /// The client of this Client Identifier.
     Client(String),
-    /// Whoever connects as this user, by whatever name its clients have.
+    /// Every client that connects as this user.
     User(String),
-    /// Whoever comes from there.
+    /// Every client that connects from this address or network.
     Address(IpNet),
     /// The client of this Client Identifier when it connects as this user.
     ClientOf {
@@ -25,9 +26,9 @@ pub enum Banned {
         /// The client.
         client: String,
     },
-    /// The client of this Client Identifier when it comes from there.
+    /// The client with this Client Identifier when it connects from this address.
     ClientAt {
-        /// The address, an IPv4 one as such.
+        /// The address in canonical form: never IPv4-mapped.
         address: IpAddr,
         /// The client.
         client: String,
@@ -35,7 +36,7 @@ pub enum Banned {
 }
 
 impl Banned {
-    /// One client, as far as can be told who it is.
+    /// Returns the most specific target that identifies one client.
     pub(super) fn one(client: &str, user: Option<&str>, address: Option<IpAddr>) -> Self {
         let client = client.to_owned();
         match (user, address) {
@@ -46,16 +47,16 @@ impl Banned {
     }
 }
 
-/// The text does not say whom.
+/// The text is not a valid ban target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BannedError {
-    /// It has none of the known forms.
+    /// The text has none of the known forms.
     #[error("expected client:ID, user:NAME, address:ADDRESS, client-of:USER:ID or client-at:ADDRESS:ID")]
     Form,
-    /// What follows `address:` is none.
+    /// The text after `address:` is not an address or network.
     #[error("expected an IP address such as 10.0.0.7, or a network such as 10.0.0.0/8")]
     Address,
-    /// It is longer than anybody is told of.
+    /// The text is too long to be replicated to peers.
     #[error("it has more than {BANNED_BYTES_MAX} bytes")]
     TooLong,
 }
@@ -107,7 +108,7 @@ impl fmt::Display for Banned {
                 write!(f, "address:{}", network.addr())
             }
             Self::Address(network) => write!(f, "address:{network}"),
-            // A colon ends the name.
+            // Escape colons, since a colon ends the user name.
             Self::ClientOf { user, client } => {
                 write!(f, "client-of:{}:{client}", user.replace('%', "%25").replace(':', "%3A"))
             }
@@ -126,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_a_ban_is_for_is_read_and_written() {
+    fn ban_target_is_parsed_and_displayed() {
         let check = |text: &str, expected: Result<&str, BannedError>| {
             let parsed = text.parse::<Banned>();
             assert_eq!(parsed.map(|it| it.to_string()), expected.map(str::to_owned), "{text:?}");

@@ -6,8 +6,8 @@ use super::client::Client;
 use crate::broker::context::Context;
 use crate::cluster;
 
-/// The work of one burst. One client's packets are at most so much ahead of those of others, and a subscriber's
-/// copies are written together as far as this goes.
+/// The work budget of one burst. Bounds how long one client can delay the others, and how many of a
+/// subscriber's copies are batched into one write.
 const WORK_MAX: usize = 32 << 10;
 
 /// Bytes of a packet that count as one unit of work.
@@ -16,13 +16,13 @@ const BYTES_PER_WORK: usize = 64;
 /// A flush of so many clients takes about a tenth of a millisecond.
 const CLIENTS_AT_ONCE: usize = 16;
 
-/// Whom a run of messages has touched; each is flushed once at its end. It has to end when so much work is done
-/// that others should get their turn.
+/// The clients and links touched by a batch of messages; each is flushed once at the end. A burst must end
+/// when its work budget is spent.
 #[derive(Default)]
 pub struct Burst {
     clients: Vec<Arc<Client>>,
     links: cluster::Touched,
-    /// What was done, in units of about a tenth of a microsecond.
+    /// Work done, in units of about 0.1 microseconds.
     work: usize,
     /// Messages that clients have published, and the bytes of their payloads: counted for the node at the end.
     received: (u64, u64),
@@ -34,7 +34,7 @@ impl Burst {
         &mut self.links
     }
 
-    /// A packet of so many bytes was taken.
+    /// Charges the work of processing a packet of this size.
     pub fn on_taken(&mut self, bytes: usize) {
         self.spend(1 + bytes / BYTES_PER_WORK);
     }
@@ -45,7 +45,7 @@ impl Burst {
         self.work >= WORK_MAX
     }
 
-    /// Whether flushing takes so long that others should have their turn before.
+    /// Whether the flush will take long enough that other connections should run first.
     #[must_use]
     pub fn is_large(&self) -> bool {
         CLIENTS_AT_ONCE < self.clients.len() || self.is_spent()
@@ -57,12 +57,12 @@ impl Burst {
         self.received.1 += payload_bytes as u64;
     }
 
-    /// So many copies were made, or subscriptions looked at.
+    /// Charges work: one unit per copy made or subscription examined.
     pub(in crate::broker) fn spend(&mut self, work: usize) {
         self.work = self.work.saturating_add(work);
     }
 
-    /// Sees to it that the client is flushed with the others.
+    /// Schedules the client for the flush at the end of the burst.
     pub(in crate::broker) fn touch(&mut self, client: &Arc<Client>) {
         self.clients.push(Arc::clone(client));
     }

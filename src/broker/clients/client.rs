@@ -1,4 +1,4 @@
-//! A client as the broker knows it: its session, the bytes that wait for its socket, and who writes them.
+//! A client as the broker sees it: its session, its pending output and the right to write to its socket.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -20,11 +20,11 @@ use crate::session::{
     Subscription,
 };
 
-/// So many bytes are written before others are gathered: a larger write is hardly cheaper, and its bytes are in no cache
-/// any more.
+/// Pending output that triggers a write before the burst ends. A larger write is hardly cheaper, and its
+/// bytes would have left the CPU cache.
 pub(super) const WRITE_BYTES: usize = 64 << 10;
 
-/// The connection has been closed or taken over: its owner must let go.
+/// The connection has been closed or taken over; its task must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gone;
 
@@ -36,35 +36,35 @@ pub trait Wire: Send + Sync + 'static {
     /// `WouldBlock` when the socket is full, anything else when the connection is broken.
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize>;
 
-    /// The same for bytes that lie in several pieces.
+    /// Vectored write; does not block.
     ///
     /// # Errors
-    /// The same.
+    /// `WouldBlock` when the socket is full, anything else when the connection is broken.
     fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         pieces.first().map_or(Ok(0), |first| self.try_write(first))
     }
 
-    /// Counts what is being written.
+    /// Counts the packets being written.
     fn count(&self, _contents: Contents) {}
 
-    /// Asks the owner of the connection to look at it again: output is blocked, or it is to be closed.
+    /// Wakes the connection task, because output is blocked or the connection must close.
     fn wake(&self);
 
-    /// Whether the owner of the connection knows [`Duty::TakeLastPackets`].
+    /// Whether the connection task supports [`Duty::TakeLastPackets`].
     fn takes_last_packets(&self) -> bool {
         false
     }
 
-    /// How the client came, for people who ask; `None` when nobody has said it.
+    /// Returns the connection's details for admin queries, if they were recorded.
     fn arrival(&self) -> Option<Arrival> {
         None
     }
 }
 
-/// How a client came to its connection.
+/// Details of a client's connection, recorded at CONNECT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// Where it is; behind a balancer, as that says.
+    /// The client's address; behind a load balancer, the one that the balancer reports.
     pub address: SocketAddr,
     /// When its CONNECT was accepted.
     pub at: Instant,
@@ -86,56 +86,56 @@ impl Generation {
     }
 }
 
-/// One client: connected, or away with a session that is kept.
+/// One client: connected, or offline with a persistent session.
 pub struct Client {
     id: ClientId,
-    /// Whether the client has `replays`, for those who look without the lock. Written with the lock held.
+    /// Whether the client has `replays`. Read without the lock, written with it.
     pub(in crate::broker) has_replays: AtomicBool,
-    /// Something waits that this client could have, once it has room: see `Dispatcher::answer_call`.
+    /// Shared subscription messages are waiting for this client to have room: see `Dispatcher::answer_call`.
     pub(in crate::broker) is_called: AtomicBool,
-    /// Something waits for the disk before it may be said to the client: see [`Client::settle`].
+    /// Some output is held until a commit is on disk: see [`Client::settle`].
     pub(in crate::broker) is_held: AtomicBool,
-    /// Messages are being read for the client: see `Clients::send_read`.
+    /// Spilled messages are being read from disk for the client: see `Clients::send_read`.
     pub(in crate::broker) is_reading: AtomicBool,
-    /// The checkpoint that covers what the client has published last to other nodes; 0 when there is none. See
+    /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
-    /// Written with the lock held, whenever something has changed.
+    /// The client's load as a shared subscription member. Updated under the lock after every change.
     pub(in crate::broker) load_cell: LoadCell,
     pub(in crate::broker) state: Mutex<ClientState>,
 }
 
-/// A client in numbers.
+/// A summary of a client, for admin queries.
 pub(in crate::broker) struct Survey {
     pub(in crate::broker) user: Option<Arc<str>>,
     pub(in crate::broker) overview: Overview,
     /// Whether it has a connection that is not about to be closed.
     pub(in crate::broker) is_connected: bool,
     pub(in crate::broker) arrival: Option<Arrival>,
-    /// Since when the client is away, where that is known.
+    /// The disconnect time, if known.
     pub(in crate::broker) away_since: Option<Instant>,
-    /// When the session of a client that is away ends; `None` when it is kept for ever.
+    /// The session expiry time of an offline client; `None` if the session never expires.
     pub(in crate::broker) ends_at: Option<Instant>,
     pub(in crate::broker) epoch: Stamp,
 }
 
-/// What became of an offer.
+/// The result of offering a message to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::broker) enum Offered {
-    /// The message can go to somebody else.
+    /// The client did not take the message; another member may.
     Refused,
-    /// The client has it.
+    /// The client took the message.
     Taken {
-        /// Whether the caller must see to it that the client is flushed.
+        /// Whether the caller must flush the client.
         must_flush: bool,
     },
 }
 
-/// What would become of one more message.
+/// The predicted outcome of delivering one more message.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::broker) struct Prospect {
     pub(in crate::broker) outlook: Outlook,
-    /// The same, as an offer would find it.
+    /// The room that an offer would find.
     pub(in crate::broker) room: Room,
     pub(in crate::broker) backlog: Backlog,
     pub(in crate::broker) is_connected: bool,
@@ -146,24 +146,24 @@ pub(in crate::broker) struct Prospect {
     pub(in crate::broker) is_ended: bool,
 }
 
-/// What the owner of a connection has to do.
+/// The next action of a connection task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty {
     /// Wait for the client, or for a wake-up.
     Wait,
-    /// Handle all packets that have arrived, without reading more than has: between [`Client::take_newcomers`] and
-    /// [`Client::let_in`]. Another connection is to take the place of this one, or nothing can be said to the client any more.
+    /// Process the packets that have already arrived, and no more, between [`Client::take_newcomers`] and
+    /// [`Client::let_in`]. Either another connection is taking over, or the socket can no longer be written.
     TakeLastPackets,
     /// Wait for room in the socket as well, then call [`Broker::on_writable`](crate::broker::Broker::on_writable).
     AwaitRoom,
-    /// The same, and read nothing until then: the client sends without reading, so each of its packets would add
-    /// an answer to those that wait already.
+    /// Wait for room in the socket and read nothing until then. The client sends without reading, so each
+    /// packet would add another response to the backlog.
     AwaitRoomOnly,
-    /// Wait for a wake-up, and read nothing until then: so much is to be said that has to wait for the disk, or the client's
-    /// next message has to wait for room behind this node.
+    /// Wait for a wake-up and read nothing until then: too much output is held for the disk, or the client is
+    /// paused by backpressure.
     AwaitWakeUp,
-    /// The connection is to be closed, but what was said last is not written yet. Wait for a wake-up and, with
-    /// `room`, for room in the socket as well, for as long as that client is worth; then close.
+    /// The connection is closing but still has unwritten output. Wait a limited time for a wake-up and, with
+    /// `room`, for room in the socket; then close.
     Part {
         /// Whether the socket was full: then call [`Broker::on_writable`](crate::broker::Broker::on_writable).
         room: bool,
@@ -214,7 +214,7 @@ impl Client {
         })
     }
 
-    /// Like [`Client::with_connection`], for what is not the session's.
+    /// Like [`Client::with_connection`], but passes the whole client state.
     pub(in crate::broker) fn with_connected<T>(
         &self,
         generation: Generation,
@@ -231,12 +231,12 @@ impl Client {
         Some(result)
     }
 
-    /// Which of its connections the client has, or had last.
+    /// Returns the generation of the current or last connection.
     pub(in crate::broker) fn generation(&self) -> Generation {
         self.state.lock().generation
     }
 
-    /// Runs `act` on everything.
+    /// Runs `act` on the client's state, under the lock.
     pub(in crate::broker) fn with_state<T>(&self, act: impl FnOnce(&mut ClientState) -> T) -> T {
         let mut state = self.state.lock();
         state.look_at_room();
@@ -246,19 +246,19 @@ impl Client {
         result
     }
 
-    /// What the client may do; `None` where everybody may do everything.
+    /// Returns the client's rights; `None` means unrestricted.
     pub(in crate::broker) fn rights(&self) -> Option<Arc<Rights>> {
         self.state.lock().rights.clone()
     }
 
-    /// Notes where a message would go, if anybody asks for that.
+    /// Updates the client's member load, if a shared subscription watches it.
     pub(in crate::broker) fn note(&self, state: &ClientState) {
         if self.load_cell.is_watched() {
             self.load_cell.set(state.member_load());
         }
     }
 
-    /// Takes a copy of a message. True when the caller must see to it that the client is flushed.
+    /// Delivers a copy of a message. Returns true if the caller must flush the client.
     pub(in crate::broker) fn deliver(
         &self,
         now: Instant,
@@ -288,10 +288,11 @@ impl Client {
         self.on_copy(state, has_queued)
     }
 
-    /// A copy was taken. True when the caller must see to it that the client is flushed.
+    /// Does the bookkeeping for an accepted copy. Returns true if the caller must flush the client.
     fn on_copy(&self, mut state: MutexGuard<'_, ClientState>, has_queued: bool) -> bool {
         let must_flush = state.touch();
-        // A copy that was sent at once and leaves nothing to write down is counted by the flush, with all of its burst.
+        // A copy that was sent at once and needs no persistence is counted by the flush, with the rest of its
+        // burst.
         let is_counted_later =
             state.touched && !has_queued && state.kept.is_none() && state.outbox.has_sent_all();
         if !is_counted_later {
@@ -305,7 +306,7 @@ impl Client {
         must_flush
     }
 
-    /// Takes a copy of a message if its place is `least` or better.
+    /// Delivers a copy of a message only if the client's room is `least` or better.
     pub(in crate::broker) fn offer(
         &self,
         now: Instant,
@@ -328,7 +329,8 @@ impl Client {
         Offered::Taken { must_flush: self.on_copy(state, has_queued) }
     }
 
-    /// What [`Client::deliver`] would do with one more message that costs `bytes` in a queue. Changes nothing.
+    /// Predicts the outcome of [`Client::deliver`] for a message that takes `bytes` in a queue. Changes
+    /// nothing.
     pub(in crate::broker) fn prospect(&self, qos: Qos, bytes: usize, ahead: &Ahead) -> Prospect {
         let mut state = self.state.lock();
         state.look_at_room();
@@ -345,7 +347,7 @@ impl Client {
         }
     }
 
-    /// The client in numbers; `None` once its session has ended.
+    /// Returns a summary of the client; `None` once its session has ended.
     pub(in crate::broker) fn survey(&self) -> Option<Survey> {
         let state = self.state.lock();
         (!state.ended).then(|| Survey {
@@ -365,7 +367,7 @@ impl Client {
         if state.ended { Vec::new() } else { state.session.subscriptions().collect() }
     }
 
-    /// Writes what waits, unless somebody else is at it or the socket is full. Never waits.
+    /// Writes pending output, unless another thread is writing or the socket is full. Never blocks.
     pub fn flush(&self) {
         loop {
             let (packets, wire, generation) = {
@@ -403,11 +405,11 @@ impl Client {
             }
             let must_wake = match outcome {
                 Ok(()) => {
-                    // The owner of a connection that closes may have looked while the last bytes were being
-                    // written.
+                    // The task of a closing connection may have checked while the last bytes were being
+                    // written, so wake it.
                     let was_last = state.closing && state.outbox.is_empty();
-                    // The outbox was full, so messages may wait for room in it, and perhaps for no
-                    // acknowledgement: the owner goes on with them as after a full socket.
+                    // The outbox was full, so messages may be queued with no acknowledgement due to trigger
+                    // them. The connection task sends them, as it does after a full socket.
                     let was_full = !state.closing && state.session.outbox_bytes_max() <= state.outbox.len();
                     state.outbox.on_written();
                     state.output = if was_full { Output::Blocked } else { Output::Idle };
@@ -419,7 +421,7 @@ impl Client {
                         state.outbox.restore(packets, written);
                     } else {
                         state.output = Output::Broken;
-                        // What has come of the client is handled where its owner sees to that.
+                        // Stay open if the connection task can still process the packets that have arrived.
                         state.closing |= !wire.takes_last_packets();
                         state.outbox.clear();
                         state.on_loss();
@@ -448,12 +450,12 @@ impl Client {
             self.note(&state);
         }
         self.flush();
-        // What waited in the session for room in the outbox follows.
+        // Send the queued messages that waited for room in the outbox.
         self.with_connection(generation, |session, outbox| session.on_drained(now, outbox));
         self.flush();
     }
 
-    /// What the connection's owner has to do next.
+    /// Returns the next action of the connection task.
     #[must_use]
     pub fn duty(&self, generation: Generation) -> Duty {
         let mut state = self.state.lock();
@@ -471,7 +473,7 @@ impl Client {
             (true, output, _) => Duty::Part { room: output == Output::Blocked },
             (false, Output::Blocked, _) if state.is_waiting => Duty::AwaitRoomOnly,
             (false, ..) if state.is_waiting => Duty::AwaitWakeUp,
-            // Deliveries stop at the limit; answers alone go beyond it.
+            // Deliveries stop at the outbox limit; only responses exceed it.
             (false, Output::Blocked, _) if state.has_too_many_answers() => Duty::AwaitRoomOnly,
             (false, Output::Blocked, _) => Duty::AwaitRoom,
             (false, Output::Idle, _) if state.outbox.is_held() && state.has_too_many_answers() => {
@@ -481,12 +483,13 @@ impl Client {
         }
     }
 
-    /// The client is about to be in a shared subscription, whose members are chosen by their standing.
+    /// Starts tracking the client's load, before it joins a shared subscription.
     pub(in crate::broker) fn be_watched(&self) {
         self.with_state(|_| self.load_cell.watch());
     }
 
-    /// Where a message would go as far as is known without the lock. Only of clients that are in a shared subscription.
+    /// Returns the client's last recorded load without locking. Valid only for members of a shared
+    /// subscription.
     pub(in crate::broker) fn member_load(&self) -> MemberLoad {
         self.load_cell.get()
     }

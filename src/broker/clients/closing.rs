@@ -25,12 +25,12 @@ use crate::session::{ClientId, Packets};
 /// Connections that are asked for their last packets at once when the node stops.
 const ASKED_MAX: usize = 1_024;
 
-/// What few clients have, and only for moments.
+/// Short-lived state of a connection that is ending.
 #[derive(Default)]
 pub(super) struct Ending {
-    /// The last words of a connection that was taken away while somebody was writing to it.
+    /// The final packets of a connection that was detached while another thread was writing to it.
     parting: Option<Parting>,
-    /// Those who want to take the place of the present connection, or of the last one.
+    /// Connections waiting to take over from the current or last one.
     newcomers: Newcomers,
     /// The Will of the last connection is being published.
     has_will: bool,
@@ -38,7 +38,7 @@ pub(super) struct Ending {
     pub(super) notice: Option<LeaveNotice>,
 }
 
-/// What the writer of a connection that is gone has to write at the end.
+/// The final packets that the writer of a detached connection must still send.
 pub(super) struct Parting {
     generation: Generation,
     packets: Packets,
@@ -51,23 +51,23 @@ pub struct LastPackets {
     handled: oneshot::Receiver<()>,
 }
 
-/// Newcomers that wait for the last packets of a connection. Dropping it lets them go on.
+/// New connections waiting for the last packets of an old one. Dropping this releases them.
 #[derive(Default)]
 pub struct Newcomers(Vec<oneshot::Sender<()>>);
 
-/// Why a client is to leave, and where it can go.
+/// The reason code and Server Reference of a pending DISCONNECT.
 pub(super) struct LeaveNotice {
     reason: ReasonCode,
     server_reference: Option<Box<str>>,
 }
 
 impl Client {
-    /// Says goodbye with `reason` and asks the owner to close the connection.
+    /// Sends DISCONNECT with `reason` and asks the connection task to close.
     pub(in crate::broker) fn close(&self, generation: Generation, reason: ReasonCode) {
         self.close_because(generation, reason, &"");
     }
 
-    /// The same; `detail` says more in the log.
+    /// Closes the connection with `reason` and adds `detail` to the log.
     pub(in crate::broker) fn close_because(
         &self,
         generation: Generation,
@@ -81,7 +81,7 @@ impl Client {
         }
     }
 
-    /// Tells people of the client's trouble.
+    /// Records an incident for this client.
     pub(in crate::broker) fn tell(&self, kind: Kind, reason: &'static str, detail: &dyn fmt::Display) {
         let (metrics, user, address) = self.with_state(|state| {
             let metrics = Arc::clone(state.queue_metrics.account().metrics());
@@ -91,7 +91,7 @@ impl Client {
         metrics.incidents.tell(kind, who, reason, detail);
     }
 
-    /// The same, and says where else the client can go.
+    /// Closes the connection with `reason` and an optional Server Reference.
     fn send_away(&self, generation: Generation, reason: ReasonCode, server_reference: Option<&str>) {
         let wire = {
             let mut state = self.state.lock();
@@ -108,8 +108,8 @@ impl Client {
         }
     }
 
-    /// Writes the last words of a connection that was taken away during a write; what is left of that write itself
-    /// cannot be followed by anything.
+    /// Writes the final packets of a connection that was detached during a write. Skips them if that write
+    /// was incomplete, since they would corrupt the stream.
     pub(super) fn write_parting(&self, wire: &dyn Wire, generation: Generation, was_all_written: bool) {
         let packets = self.with_state(|state| {
             state.parting(generation).map(|parting| std::mem::take(&mut parting.packets))
@@ -118,18 +118,19 @@ impl Client {
         if was_all_written {
             _ = write_all(wire, &packets);
         }
-        // Only now may its owner close it.
+        // Only now may the connection task close the socket.
         self.with_state(|state| state.end_parting(generation));
         wire.wake();
     }
 
-    /// The owner of this connection begins to handle what has arrived. Newcomers that come from now on ask anew.
+    /// Takes the waiting newcomers as the connection task starts on the packets that have arrived. Later
+    /// newcomers trigger another round.
     #[must_use]
     pub fn take_newcomers(&self, generation: Generation) -> Newcomers {
         self.with_connected(generation, ClientState::take_newcomers).unwrap_or_default()
     }
 
-    /// Everything that had arrived on this connection is handled, or as much as is handled at all.
+    /// Releases the newcomers, now that the last packets have been processed up to the limit.
     pub fn let_in(&self, generation: Generation, newcomers: Newcomers) {
         let notice = self.with_connected(generation, |state| {
             state.end_if_broken();
@@ -170,13 +171,13 @@ impl ClientState {
         self.wire.clone()
     }
 
-    /// Whoever is writing to the present connection, which ends now, writes this behind it.
+    /// Leaves the final packets of the ending connection to the thread that is writing to it.
     pub(super) fn leave_to_writer(&mut self, packets: Packets) {
         let parting = Parting { generation: self.generation, packets };
         self.ending.get_or_insert_default().parting = Some(parting);
     }
 
-    /// What this connection's writer has yet to write, if the connection is gone.
+    /// Returns the unwritten final packets of a detached connection.
     pub(super) fn parting(&mut self, generation: Generation) -> Option<&mut Parting> {
         let parting = self.ending.as_mut()?.parting.as_mut();
         parting.filter(|parting| parting.generation == generation)
@@ -189,7 +190,7 @@ impl ClientState {
         self.ending.take_if(|ending| ending.is_over());
     }
 
-    /// Whether the client has a connection on which something may have arrived, other than the one that was `heard`.
+    /// Whether the client has a connection, other than `heard`, that may have unprocessed packets.
     pub(in crate::broker) fn has_last_packets(
         &self,
         client: &Arc<Client>,
@@ -199,13 +200,13 @@ impl ClientState {
         !is_heard && self.open_wire().is_some()
     }
 
-    /// The present connection, if what arrives on it is still handled.
+    /// Returns the current connection if its incoming packets are still processed.
     fn open_wire(&self) -> Option<&Arc<dyn Wire>> {
         let is_over = self.closing || seeded_bugs::has(Bug::LastPacketsForgotten);
         self.wire.as_ref().filter(|wire| !is_over && wire.takes_last_packets())
     }
 
-    /// `None` when nothing that arrives on the connection is handled any more, or there is none.
+    /// Registers a newcomer. Returns `None` if there are neither last packets nor a Will to wait for.
     fn await_last_packets(&mut self) -> Option<oneshot::Receiver<()>> {
         let has_will = self.ending.as_ref().is_some_and(|ending| ending.has_will);
         match self.open_wire() {
@@ -223,8 +224,8 @@ impl ClientState {
         self.ending.get_or_insert_default().has_will = true;
     }
 
-    /// The end of the last connection leaves nothing more to do: newcomers go on, unless there is a new connection that sees to
-    /// them.
+    /// Finishes the cleanup of the last connection. Returns the newcomers to release, unless a new connection
+    /// is responsible for them.
     pub(in crate::broker) fn end_will(&mut self) -> Newcomers {
         if let Some(ending) = &mut self.ending {
             ending.has_will = false;
@@ -243,7 +244,7 @@ impl ClientState {
         notice
     }
 
-    /// Nothing that arrives on the present connection is handled from here on, or it is being handled.
+    /// Takes the waiting newcomers, because the last packets are now being processed or never will be.
     pub(in crate::broker) fn take_newcomers(&mut self) -> Newcomers {
         let newcomers = self.ending.as_mut().map(|ending| std::mem::take(&mut ending.newcomers));
         self.ending.take_if(|ending| ending.is_over());

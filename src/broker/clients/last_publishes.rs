@@ -1,13 +1,14 @@
-//! Order over the connections of one client: another node lets it in only when all peers have received what the client had
-//! published here, and its Will. The cluster waits for that; the broker says whose connection ends, and what was last.
+//! Message order across a client's connections: another node accepts the client only after all peers have
+//! received its publishes and Will from this node. The cluster does the waiting; the broker reports which
+//! connection ends and its last checkpoint.
 
 use std::sync::atomic::Ordering;
 
 use super::client::Client;
 use crate::cluster::Cluster;
 
-/// A connection or a session of the client ends while this exists, and its Will may be published. Take it before the session is
-/// looked at, and drop it behind the burst: another node that asks for the client is answered after that.
+/// Guard held while a client's connection or session ends and its Will may be published. Take it before
+/// inspecting the session and drop it after flushing the burst; claims for the client are answered only then.
 pub(in crate::broker) struct LastPublishes<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) client: &'a Client,

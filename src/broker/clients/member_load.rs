@@ -1,4 +1,4 @@
-//! What is known of a client without its lock: where a message would go, and how much it has to get through.
+//! Member load: a client's room and backlog, readable without its lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
@@ -10,30 +10,30 @@ use super::roster::{MemberName, Roster, Rosters};
 use crate::codec::Qos;
 use crate::session::Room;
 
-/// True when it was noted; whoever acts on it asks the client itself again.
+/// A snapshot of a client's room and load. May be stale, so delivery checks again under the client's lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::broker) struct MemberLoad {
-    /// Where a QoS 0 message would go.
+    /// Room for a QoS 0 message.
     pub(in crate::broker) unacknowledged: Room,
-    /// Where a QoS 1 or 2 message would go.
+    /// Room for a QoS 1 or 2 message.
     pub(in crate::broker) acknowledged: Room,
     pub(in crate::broker) is_connected: bool,
     /// QoS 1 and 2 messages that wait or are unacknowledged.
     pub(in crate::broker) load: u32,
 }
 
-/// Where a client notes its standing. One at a time does, while others read it.
+/// The atomic cell that holds a client's load. One writer at a time, many readers.
 #[derive(Default)]
 pub(in crate::broker) struct LoadCell {
     word: AtomicU64,
-    /// The rosters that want to know of it. Few clients are in any, so this has a pointer's size.
+    /// The rosters to notify of changes. Pointer-sized, since few clients are in any.
     rosters: ArcSwapOption<Mutex<Rosters>>,
 }
 
 /// The bits of [`LoadCell`] that rosters have: all but the load, which changes with each message.
 const ROSTER_BITS: u64 = 0xff;
 
-/// The bit that says that somebody asks.
+/// The bit set once a shared subscription watches this client.
 const WATCHED: u64 = 1 << 5;
 
 impl MemberLoad {
@@ -46,13 +46,13 @@ impl MemberLoad {
 }
 
 impl LoadCell {
-    /// Whether anybody asks for what is noted here. Few clients are chosen by it, and to find it out for each message costs others
-    /// something.
+    /// Whether a shared subscription watches this client. Most clients are unwatched and skip the per-message
+    /// cost of computing their load.
     pub(super) fn is_watched(&self) -> bool {
         self.word.load(Ordering::Relaxed) & WATCHED != 0
     }
 
-    /// From now on somebody does. Like [`LoadCell::set`], one call at a time.
+    /// Marks the client as watched. Like [`LoadCell::set`], must not be called concurrently.
     pub(super) fn watch(&self) {
         self.word.fetch_or(WATCHED, Ordering::Relaxed);
     }
@@ -66,7 +66,8 @@ impl LoadCell {
             | member_load.unacknowledged as u64;
         self.word.store(bits, Ordering::Relaxed);
         if (before ^ bits) & ROSTER_BITS != 0 {
-            // Either this sees the first roster that is just being entered, or that one sees what was noted here.
+            // Either this thread sees the first roster being added, or the thread adding it sees the new
+            // value.
             fence(Ordering::SeqCst);
             if let Some(rosters) = &*self.rosters.load() {
                 rosters.lock().iter().for_each(|roster| self.tell(roster));
@@ -83,8 +84,8 @@ impl LoadCell {
         std::ptr::from_ref(self).addr()
     }
 
-    /// Keeps a roster up from now on. `granted` is the QoS of the subscription; a second call changes it. One call at a time
-    /// enters or leaves.
+    /// Adds the client to a roster and keeps its entry up to date. `granted` is the subscription's QoS; a
+    /// second call changes it. Calls that enter or leave must not run concurrently.
     pub(in crate::broker) fn enter(&self, roster: &Arc<Roster>, granted: Qos) {
         roster.add(self.name(), granted);
         let rosters = self.rosters.load_full().unwrap_or_default();
@@ -96,11 +97,11 @@ impl LoadCell {
         }
         self.rosters.store(Some(rosters));
         fence(Ordering::SeqCst);
-        // Whatever has changed before the roster was there is read now.
+        // Pick up changes made before the roster was registered.
         self.tell(roster);
     }
 
-    /// Ends that.
+    /// Removes the client from a roster.
     pub(in crate::broker) fn leave(&self, roster: &Arc<Roster>) {
         if let Some(rosters) = self.rosters.load_full() {
             let mut rosters = rosters.lock();
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_standing_is_read_as_it_was_noted() {
+    fn member_load_round_trips_through_its_atomic() {
         let load_cell = LoadCell::default();
         assert_eq!(load_cell.get(), MemberLoad::default());
         let rooms = [Room::Full, Room::Away, Room::Queue, Room::Now];

@@ -46,7 +46,7 @@ pub struct Clients {
     context: Context,
     by_id: DashMap<ClientId, Arc<Client>, RandomState>,
     settings: SessionsSettings,
-    /// Of sessions whose clients have never been connected here.
+    /// The limits for sessions whose clients have never connected to this node.
     away_limits: Arc<session::Settings>,
     timers: Mutex<Timers>,
 }
@@ -137,7 +137,7 @@ impl Clients {
         clients.into_iter().filter(|client| client.with_state(|state| state.is_connected())).collect()
     }
 
-    /// For a session that is here and has never had a connection here.
+    /// Sets the Will and expiry timers of a session that has never had a connection on this node.
     pub(super) fn set_timers(&self, client: &Arc<Client>, generation: Generation) {
         let (will_at, ends_at) = client.with_state(|state| (state.will_at(), state.ends_at));
         let mut timers = self.timers.lock();
@@ -154,7 +154,7 @@ impl Clients {
         self.refuse_because(client, generation, reason, &"");
     }
 
-    /// The same; `detail` says more in the log.
+    /// Closes a connection for a protocol error and adds `detail` to the log.
     pub fn refuse_because(
         &self,
         client: &Arc<Client>,
@@ -167,14 +167,14 @@ impl Clients {
         client.close_because(generation, reason, detail);
     }
 
-    /// `None` where clients do not come to other nodes.
+    /// Returns the guard; `None` if sessions do not move between nodes.
     pub(super) fn last_publishes<'a>(&'a self, client: &'a Client) -> Option<LastPublishes<'a>> {
         let cluster = self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())?;
         cluster.publish_order().begin_parting(client.id());
         Some(LastPublishes { cluster, client })
     }
 
-    /// The client has published something, which is on the links of `burst` if it is for other nodes.
+    /// Records the checkpoint that covers the client's publish, if `burst` has forwarded anything to peers.
     pub(super) fn note_publish(&self, client: &Client, burst: &mut Burst) {
         if let Some(cluster) = &self.context.cluster
             && !burst.links().is_empty()

@@ -8,44 +8,46 @@ use crate::cluster::MoveId;
 use crate::message::MessageId;
 use crate::session::{Expiry, Remains, Snapshot};
 
-/// A session that has moved, or is about to. What is noted here is a part of its queue, and as bounded as that.
+/// The state of a session's move. The counts refer to parts of the session's queue, whose limits bound them.
 #[derive(Debug)]
 pub(in crate::broker) enum Moving {
     /// On its way elsewhere.
     Leaving {
         id: MoveId,
-        /// How many messages were queued since.
+        /// Number of messages queued since the move began.
         since: usize,
-        /// The move is off, but the other node may not know that yet.
+        /// The move was aborted, but the other node may not know yet.
         is_off: bool,
     },
-    /// Elsewhere, and known to be. What still comes here is collected for it. The client may have another session here.
+    /// The new node has confirmed the session. Messages that still arrive here are collected for it. The
+    /// client may meanwhile have another session on this node.
     Withdrawn {
-        /// How many messages were queued that have not been sent there.
+        /// Number of queued messages not yet sent to the new node.
         since: usize,
-        /// What was sent there since, the disk here has as long as somebody holds this.
+        /// Guard that keeps the messages already sent to the new node on the local disk.
         remains: Option<Arc<dyn Remains>>,
     },
-    /// Here, but its tail is not.
+    /// Installed on this node and waiting for its tail.
     Arriving {
-        /// How many messages came here directly and were queued.
+        /// Number of queued messages that arrived here directly.
         direct: usize,
     },
-    /// Elsewhere, and nothing is collected any more. What is still sent here has been sent there, too.
+    /// The move is complete and collecting has ended. Messages that still arrive here were also sent to the
+    /// new node.
     Gone,
 }
 
-/// Messages of the tail whose other copy has not come here directly yet. It will soon, and is not to be delivered.
+/// Messages from the tail whose direct copy has not arrived yet and must be dropped when it does.
 #[derive(Debug)]
 pub(super) struct Expected {
     pub(super) names: BTreeSet<MessageId>,
     pub(super) until: Instant,
 }
 
-/// How long a second copy is expected: longer than a peer that lives can hold it up.
+/// Time for which a duplicate is expected: longer than a live peer can delay it.
 pub(super) const EXPECTED_MAX: Duration = Duration::from_secs(30);
 
-/// When the session ends if its client does not come.
+/// Returns the session's expiry time, should its client not connect.
 pub(in crate::broker) fn end_of(now: Instant, snapshot: &Snapshot) -> Option<Instant> {
     match (snapshot.ends_in, snapshot.expiry) {
         (Some(left), _) => now.checked_add(left),

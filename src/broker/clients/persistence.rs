@@ -20,39 +20,40 @@ use crate::message::{DurabilityWait, Message};
 use crate::session::{Outbox, Packets, ReadCopy, Remains, Snapshot};
 use crate::storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 
-/// What is read for a client at first, in bytes of a queue. A client that takes it before more has come gets twice as much the
-/// next time, as far as its share of memory goes.
+/// Initial read-ahead, in queue bytes. Doubles, up to the session's share of memory, whenever the client
+/// drains its queue before the next read completes.
 const READ_AHEAD_MIN: usize = 256 << 10;
 
-/// The part of the memory for all queues that one session may have.
+/// One session may use the memory limit for all queues divided by this number.
 const SHARE: usize = 16;
 
-/// How one client's session is kept.
+/// The persistence state of one client's session.
 pub(in crate::broker) struct Kept {
     pub(in crate::broker) store: Arc<Store>,
-    /// Its number there; `None` for a session that ends with its connection.
+    /// The session's number in the store; `None` if it ends with its connection.
     pub(in crate::broker) session: Option<u64>,
-    /// The number of its Will there, when that is in no session.
+    /// The number of the Will's own record, used when the session is not stored.
     last_will: Option<u64>,
-    /// The broker has the client in its list, so nobody else gets its place.
+    /// Whether the client is in the broker's client map, so that it can no longer lose the race for its
+    /// identifier.
     is_listed: bool,
-    /// The session is another one besides its subscriptions and messages.
+    /// Whether the session's head (everything but subscriptions and messages) has changed.
     has_other_head: bool,
-    /// What the newest change is written with.
+    /// The ticket of the latest change.
     latest: Ticket,
-    /// The wire is to be woken with this one.
+    /// The latest ticket whose commit wakes the connection.
     awaited: Ticket,
-    /// The copies elsewhere of the newest message of the client that had any.
+    /// The durability wait of the client's latest message that had copies on peers.
     durability_wait: DurabilityWait,
-    /// Whether the wire is to be woken when another copy elsewhere is safe.
+    /// Whether the connection is registered to wake when another peer's copy becomes durable.
     awaits_peers: Arc<AtomicBool>,
-    /// What is being read for the present connection.
+    /// The pending read of spilled messages for the current connection.
     reading: Option<ReadSlot>,
-    /// How much is read for it at once, in bytes of the queue.
+    /// Size of one read, in queue bytes.
     read_ahead: usize,
     /// Memory for the queues of all sessions, in bytes.
     pub(in crate::broker) queue_memory_max: usize,
-    /// The messages in places up to here were queued under other rights, and are only on the disk.
+    /// Spilled messages up to this queue position were queued under different rights.
     pub(super) withheld_through: u64,
 }
 
@@ -61,11 +62,11 @@ struct OnDisk {
     session: u64,
 }
 
-/// Where the store puts what was read.
+/// The slot in which the store returns the result of a read.
 pub(in crate::broker) type ReadSlot = Arc<Mutex<Option<Vec<ReadCopy>>>>;
 
 impl Kept {
-    /// A session that the store has under its `session` number already, or may have to begin.
+    /// `session` is the number of a session that is already stored; `None` if it is not stored yet.
     pub(in crate::broker) fn new(store: &Arc<Store>, session: Option<u64>, queue_memory_max: usize) -> Self {
         let (latest, awaited) = (Ticket::default(), Ticket::default());
         let is_listed = session.is_some();
@@ -86,12 +87,12 @@ impl Kept {
         }
     }
 
-    /// Whether the Will may have changed since this was asked last, of a session that is not kept itself.
+    /// Whether the Will of a non-persisted session may have changed since the last call.
     fn takes_last_will(&mut self) -> bool {
         self.session.is_none() && self.is_listed && std::mem::take(&mut self.has_other_head)
     }
 
-    /// Has the wire woken when the copies elsewhere are safe that the first of what is held waits for.
+    /// Arranges to wake the connection when the peer copies that block the first held packet become durable.
     fn await_peers(&self, outbox: &Outbox, wire: &Arc<dyn Wire>) {
         let Some((_, durability_wait)) = outbox.first_held() else { return };
         if durability_wait.is_kept() || self.awaits_peers.swap(true, Ordering::AcqRel) {
@@ -113,14 +114,14 @@ impl ClientState {
         }
     }
 
-    /// Something has changed that is neither a subscription nor a message.
+    /// Marks the session's head (everything but subscriptions and messages) as changed.
     pub(in crate::broker) fn on_other_head(&mut self) {
         if let Some(kept) = &mut self.kept {
             kept.has_other_head = true;
         }
     }
 
-    /// The client has a new connection, and the one that was to be woken is gone.
+    /// Resets the pending wake-ups and reads, which belonged to the previous connection.
     pub(super) fn on_other_wire(&mut self) {
         if let Some(kept) = &mut self.kept {
             kept.awaited = Ticket::default();
@@ -129,18 +130,18 @@ impl ClientState {
         }
     }
 
-    /// Whether the session outlives the node.
+    /// Whether the session is persisted.
     pub(in crate::broker) fn is_kept(&self) -> bool {
         self.kept.as_ref().is_some_and(|kept| kept.session.is_some())
     }
 
-    /// Where the session is kept, and its number there.
+    /// Returns the store and the session's number in it.
     pub(in crate::broker) fn stored(&self) -> Option<(&Arc<Store>, u64)> {
         let kept = self.kept.as_ref()?;
         Some((&kept.store, kept.session?))
     }
 
-    /// The session has ended here, and the disk has it for as long as somebody holds what [`on_disk`] gave.
+    /// Stops persisting an ended session but leaves it on disk while a guard from [`on_disk`] exists.
     pub(in crate::broker) fn leave_on_disk(&mut self) {
         self.session.stop_changes();
         if let Some(kept) = &mut self.kept {
@@ -148,7 +149,7 @@ impl ClientState {
         }
     }
 
-    /// What of the outbox may be written.
+    /// Takes the part of the outbox that is no longer held.
     pub(super) fn take_free(&mut self) -> Packets {
         let Some(kept) = &self.kept else { return self.outbox.take_free(|_| true) };
         let free = self.outbox.take_free(|ticket| kept.store.has_written(Ticket::of_number(ticket)));
@@ -174,7 +175,7 @@ impl ClientState {
         }
     }
 
-    /// What was read for the present connection, once.
+    /// Takes the result of the current connection's read, if it has completed.
     fn take_answer(&mut self) -> Option<Vec<ReadCopy>> {
         let kept = self.kept.as_mut()?;
         let copies = kept.reading.as_ref()?.lock().take()?;
@@ -185,7 +186,7 @@ impl ClientState {
         Some(copies)
     }
 
-    /// Has the Will of a session that ends with its connection written down, or that there is none any more.
+    /// Stores or deletes the Will of a session that ends with its connection.
     fn keep_last_will(&mut self) {
         let Some(kept) = &mut self.kept else { return };
         if !kept.takes_last_will() {
@@ -225,12 +226,13 @@ impl fmt::Debug for OnDisk {
 }
 
 impl Client {
-    /// Counts and writes down what has changed. Called with the lock held, so that the store hears of it in the same order.
+    /// Counts and persists the changes. Called with the lock held, so that the store receives them in order.
     pub(in crate::broker) fn keep(&self, state: &mut ClientState) {
         state.count();
         if let Some(kept) = &state.kept {
             let is_persistent = state.session.is_persistent() && !state.ended;
-            // A session that ends with its connection may have begun as another one, and have messages only on the disk.
+            // A session that now ends with its connection may have been persistent before and still have
+            // spilled messages.
             let is_needed = state.session.has_spilled() && (!state.ended || state.is_redispatching);
             match kept.session {
                 None if is_persistent && kept.is_listed => self.begin(state),
@@ -284,8 +286,8 @@ impl Client {
         }
     }
 
-    /// What is to be said to the client waits until the store has what was written with this ticket, and other nodes, or the
-    /// store in their place, have their copies.
+    /// Holds the client's output until this ticket is committed and the copies for peers are durable, on the
+    /// peers or in the local spool.
     pub(in crate::broker) fn hold(
         &self,
         state: &mut ClientState,
@@ -298,7 +300,7 @@ impl Client {
         }
         kept.durability_wait.extend(&durability_wait);
         outbox.hold(ticket.number(), durability_wait);
-        // Before anybody is asked to call, who may do so at once.
+        // Set the flag before registering callbacks, which may run at once.
         self.is_held.store(true, Ordering::Relaxed);
         kept.await_peers(outbox, wire);
         if kept.awaited < ticket {
@@ -308,8 +310,8 @@ impl Client {
         }
     }
 
-    /// Says what waited for the disk. When that refuses, the client is sent away instead, without the acknowledgements
-    /// that it waits for.
+    /// Sends the output that was held for the disk. If the store is failing, disconnects the client instead,
+    /// without the pending acknowledgements.
     pub fn settle(&self, generation: Generation) {
         if !self.is_held.load(Ordering::Relaxed) {
             return;
@@ -334,8 +336,8 @@ impl Client {
         }
     }
 
-    /// Keeps the session's queue within its share of memory, and has read what its client needs next. Called with the lock
-    /// held, when everything that has changed is on its way to the store.
+    /// Keeps the session's queue within its share of memory and starts the next read-ahead. Called with the
+    /// lock held, after all changes have been pushed to the store.
     fn balance(&self, state: &mut ClientState) {
         let ClientState { session, kept: Some(kept), wire, queue_metrics, closing, .. } = state else {
             return;
@@ -346,7 +348,7 @@ impl Client {
         }
         let is_short = kept.queue_memory_max < queue_metrics.bytes_here_in_all();
         let share = if is_short { 0 } else { kept.queue_memory_max / SHARE };
-        // More is read when half of it is left, and a single message may go beyond it.
+        // The next read starts when half of the read-ahead is left, and a single message may exceed it.
         kept.read_ahead = kept.read_ahead.min(share / 2).max(READ_AHEAD_MIN);
         session.spill(share.max(if wire.is_some() { 2 * kept.read_ahead } else { 0 }));
         if !session.has_spilled() || kept.reading.is_some() || *closing {
@@ -368,7 +370,7 @@ impl Client {
 }
 
 impl Clients {
-    /// Calls when everything of the client is in the store.
+    /// Runs `then` once all of the client's changes are on disk.
     pub(in crate::broker) fn call_when_kept(&self, client: &Client, then: Box<dyn FnOnce() + Send>) {
         let latest = client.with_state(|state| state.kept.as_ref().map(|kept| kept.latest));
         match (&self.context.store, latest) {
@@ -385,8 +387,8 @@ impl Clients {
         self.context.store.is_some() && client.with_state(|state| state.is_kept())
     }
 
-    /// What was just said to the client waits for everything that was written in this turn. While the disk refuses,
-    /// clients are let in all the same.
+    /// Holds the response just appended until the current transaction is on disk. Does nothing while the
+    /// store is failing, so that clients can still connect.
     pub(in crate::broker) fn hold_answer(&self, client: &Client, generation: Generation) {
         let is_failing = self.context.store.as_ref().is_none_or(|store| store.is_failing());
         if !is_failing {
@@ -394,7 +396,7 @@ impl Clients {
         }
     }
 
-    /// What was just said to the client waits for what was written with this ticket.
+    /// Holds the response just appended until this ticket is committed.
     pub(in crate::broker) fn hold(&self, client: &Client, generation: Generation, ticket: Ticket) {
         if ticket != Ticket::default() {
             client.with_connected(generation, |state| {
@@ -403,8 +405,8 @@ impl Clients {
         }
     }
 
-    /// A message that came before was acknowledged again. The client may have lost its connection while the first
-    /// acknowledgement was held.
+    /// Holds the acknowledgement of a duplicate PUBLISH. The client may have lost its connection while the
+    /// first acknowledgement was still held.
     pub(in crate::broker) fn hold_again(&self, client: &Client, generation: Generation) {
         client.with_connected(generation, |state| {
             if let Some(kept) = &state.kept {
@@ -414,12 +416,12 @@ impl Clients {
         });
     }
 
-    /// Whether the client's session cannot be changed, because it is to outlive the node and the disk refuses.
+    /// Whether the session cannot be changed, because it is persisted and the store is failing.
     pub(in crate::broker) fn is_frozen(&self, client: &Client) -> bool {
         self.context.store.as_ref().is_some_and(|store| store.is_failing()) && self.is_kept(client)
     }
 
-    /// Sends the client what was read for it, if something was.
+    /// Sends the client any spilled messages that have been read back.
     pub(in crate::broker) fn send_read(&self, now: Instant, client: &Client, generation: Generation) {
         if !client.is_reading.load(Ordering::Relaxed) {
             return;
@@ -446,7 +448,8 @@ impl Clients {
     }
 }
 
-/// When the last clone of this is dropped, this session goes from the disk. It must have ended by then.
+/// Returns a guard that deletes the session from disk when its last clone is dropped. The session must have
+/// ended by then.
 pub(in crate::broker) fn on_disk((store, session): (Arc<Store>, u64)) -> Arc<dyn Remains> {
     Arc::new(OnDisk { store, session })
 }

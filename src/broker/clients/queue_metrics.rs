@@ -1,14 +1,14 @@
-//! What the node's numbers have of one client: the copies that it has, what waits in its queue, and what became of the rest.
+//! One client's contribution to the node's metrics: copies held, queued, delivered and dropped.
 
 use std::sync::Arc;
 
 use crate::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
 use crate::session::{ClientId, QueueRoom, Session, Tally, Traffic};
 
-/// The part of one client. It counts for as long as this is there.
+/// One client's share of the gauges, subtracted on drop.
 pub(in crate::broker) struct QueueMetrics {
     account: Account,
-    /// `None` until something has waited.
+    /// The values last reported; `None` until something has been queued.
     told: Option<Box<Told>>,
 }
 
@@ -16,9 +16,9 @@ pub(in crate::broker) struct QueueMetrics {
 struct Told {
     messages: usize,
     bytes: usize,
-    /// How much of that is in memory.
+    /// The queued bytes that are in memory.
     bytes_here: usize,
-    /// What waits for its socket, in bytes.
+    /// Bytes of pending output.
     outbox: usize,
 }
 
@@ -27,12 +27,12 @@ impl QueueMetrics {
         Self { account: Account::new(metrics, Place::Sessions), told: None }
     }
 
-    /// For copies that come or go in other ways than by the session's own doing.
+    /// Returns the ledger account, for copies that the broker adds or removes outside the session.
     pub(in crate::broker) fn account(&mut self) -> &mut Account {
         &mut self.account
     }
 
-    /// This is what the client has now; `None` once its session has ended. Costs nothing while that stays the same.
+    /// Updates the gauges from the session; `None` once it has ended. Cheap if nothing has changed.
     pub(in crate::broker) fn set(&mut self, session: Option<&Session>) {
         self.account.settle(session.map_or(0, Session::pending));
         let old = self.told.as_deref().copied().unwrap_or_default();
@@ -52,7 +52,7 @@ impl QueueMetrics {
         metrics.queued_memory_bytes.inc_by(more(new.bytes_here, old.bytes_here));
     }
 
-    /// So much waits for the client's socket.
+    /// Sets the bytes of pending output.
     pub(super) fn set_outbox(&mut self, bytes: usize) {
         let before = self.told.as_ref().map_or(0, |told| told.outbox);
         if before != bytes {
@@ -61,12 +61,12 @@ impl QueueMetrics {
         }
     }
 
-    /// Whether the clients that do not read have as much together as they may.
+    /// Whether slow clients together have reached the node's limit on pending output.
     pub(super) fn are_outboxes_full(&self) -> bool {
         self.account.metrics().outbox_bytes.fullness() == Fullness::Full
     }
 
-    /// The room that all queues of the node leave to each.
+    /// Returns the room left under the node-wide queue limits.
     pub(super) fn queue_room(&self) -> QueueRoom {
         let metrics = self.account.metrics();
         match metrics.queued.fullness().max(metrics.queued_bytes.fullness()) {
@@ -76,7 +76,7 @@ impl QueueMetrics {
         }
     }
 
-    /// What all queues of the node take of memory, in bytes.
+    /// Returns the memory used by all queues of the node, in bytes.
     pub(super) fn bytes_here_in_all(&self) -> usize {
         usize::try_from(self.account.metrics().queued_memory_bytes.get()).unwrap_or_default()
     }
@@ -107,7 +107,7 @@ impl QueueMetrics {
         for (reason, copies) in drops {
             metrics.dropped(reason).inc_by(u64::from(copies));
         }
-        // The others are as their publishers, their clients or the rules want it.
+        // The other drop reasons are not incidents: publishers, subscribers or the rules asked for them.
         for (reason, copies) in [
             ("queue_full", tally.queue_full),
             ("outbox_full", tally.outbox_full),
@@ -119,7 +119,7 @@ impl QueueMetrics {
         self.account.remove(Departure::Dropped, dropped as usize);
     }
 
-    /// These copies are dropped by the broker.
+    /// Counts copies that the broker dropped.
     pub(in crate::broker) fn on_dropped(&mut self, reason: DropReason, copies: usize) {
         self.account.metrics().dropped(reason).inc_by(copies as u64);
         self.account.remove(Departure::Dropped, copies);

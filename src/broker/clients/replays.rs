@@ -15,11 +15,11 @@ use crate::message::{Body, ReadAhead, StoredMessage};
 use crate::session::{Change, Outbox, Outstanding, Session, Subscription};
 use crate::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
 
-/// Topics that are looked at for one client in one turn of its connection, whether they match or not. The store and
-/// the client are locked meanwhile, and others wait for the thread: this is a fraction of a millisecond.
+/// Maximum topics scanned for a client per turn of its connection, matching or not. The scan holds the
+/// store's and the client's locks and takes a fraction of a millisecond.
 pub(in crate::broker) const TURN_VISITS_MAX: usize = 1_024;
 
-/// Messages that are sent in one turn. Each costs about as much as some dozen topics that are passed by.
+/// Maximum messages sent per turn. Sending one costs about as much as scanning a few dozen topics.
 const TURN_MESSAGES_MAX: usize = 128;
 
 /// The replay that one subscription still has to get.
@@ -28,39 +28,39 @@ pub(in crate::broker) struct Replay {
     filter: SubscriptionFilter,
     qos_max: Qos,
     subscription_id: Option<u32>,
-    /// Its SUBACK was sent, or nobody waits for that.
+    /// Whether the replay may start: its SUBACK was sent, or none is needed.
     is_open: bool,
-    /// What was stored later reached the subscription as it was published.
+    /// The store's version at subscription time. Later messages reached the subscription live.
     until_version: u64,
-    /// When that was, for a node that goes on with this replay.
+    /// The subscription time as a cluster timestamp, for a node that resumes this replay.
     until: Option<Stamp>,
-    /// It began at another node, or in an earlier life of this one: `until` counts as well.
+    /// Whether the replay began on another node or in an earlier incarnation; then `until` applies too.
     is_resumed: bool,
     /// The first topic that has not been dealt with, once it is known.
     next: Option<TopicName>,
-    /// What the other nodes keep of it, where they keep their own. It begins when all have answered, or have had their
-    /// time.
+    /// In fetch mode, the matching messages from peers. The replay starts when all peers have answered or
+    /// timed out.
     fetch: Option<SharedFetch>,
-    /// Where the messages of the other nodes stand, once those of this one are through.
+    /// The cursor in the fetched messages, set once the local ones are done.
     fetched: Option<Fetching>,
 }
 
-/// The last topic of the other nodes that was dealt with.
+/// The last fetched topic that was processed.
 type Fetching = Option<TopicName>;
 
-/// What a client's subscriptions still have to get: at most one replay for each.
+/// A client's pending replays, at most one per subscription.
 #[derive(Debug)]
 pub(in crate::broker) struct Replays {
     pending: BTreeMap<SubscriptionFilter, Replay>,
-    /// Those that have come further, or have ended, since somebody asked.
+    /// The replays that advanced or ended since the changes were last taken.
     pub(super) touched: Vec<SubscriptionFilter>,
     pause: Pause,
     pub(super) allowance: Allowance,
-    /// Messages that had to be read.
+    /// Messages read ahead from disk.
     ahead: ReadAhead,
     /// Some copy did not reach the client since `lost_version` was set.
     pub(super) has_losses: bool,
-    /// Up to here what was published may have been lost on its way to the client.
+    /// Live messages up to this store version may not have reached the client.
     lost_version: u64,
     /// The rights of the client; `None` stands for all.
     pub(in crate::broker) rights: Option<Arc<Rights>>,
@@ -69,7 +69,7 @@ pub(in crate::broker) struct Replays {
     pub(in crate::broker) visited: usize,
 }
 
-/// What a replay waits for.
+/// The event that a replay waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pause {
     /// The next turn.
@@ -80,7 +80,7 @@ enum Pause {
     Disk,
 }
 
-/// The work that is left until the connection's next turn.
+/// The work budget left in the connection's current turn.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowance {
     visits: usize,
@@ -111,10 +111,10 @@ impl Replay {
         }
     }
 
-    /// Goes on with what a subscription has not got of a replay that began elsewhere.
+    /// Resumes a replay that began on another node or before a restart.
     pub(in crate::broker) fn resume(self, outstanding: Outstanding) -> Self {
         let until = outstanding.until.map(|(time, node)| Stamp { time, node: NodeId::new(node) });
-        // Other nodes may keep other messages up to there.
+        // In fetch mode, start over: peers may hold other messages before the cursor.
         let next = outstanding.next.filter(|_| self.fetch.is_none());
         Self { next, until, is_resumed: true, ..self }
     }
@@ -124,7 +124,7 @@ impl Replay {
         self.is_open && self.fetch.as_ref().is_none_or(|fetch| fetch.lock().is_closed())
     }
 
-    /// Whether the subscription got the message as it was published.
+    /// Whether the subscription already received the message live.
     fn had_live(
         &self,
         stored: &RetainedEntry,
@@ -136,7 +136,7 @@ impl Replay {
             || (self.is_resumed && self.until.is_some_and(is_newer))
     }
 
-    /// Sends what the other nodes have. True when that is all.
+    /// Sends the messages fetched from peers. Returns true when all are sent.
     fn advance_fetched(
         &mut self,
         now: Instant,
@@ -154,7 +154,8 @@ impl Replay {
                 return Ok(false);
             }
             allowance.visits -= 1;
-            // Of two that are the same this node's was sent; and what was deleted here is not to be sent.
+            // On equal timestamps the local copy was already sent; a message deleted locally must not be
+            // sent.
             let is_newest = store.stamp(topic).is_none_or(|here| here < stamp);
             let is_wanted = is_newest && !is_withheld(rights, topic.as_ref());
             if is_wanted {
@@ -195,7 +196,7 @@ impl Replays {
         self.pause = Pause::Turn;
     }
 
-    /// The subscription has other options from now on.
+    /// Applies a subscription's new options to its replay.
     pub(in crate::broker) fn revise(&mut self, subscription: &Subscription) {
         if let Some(replay) = self.pending.get_mut(&subscription.filter) {
             replay.qos_max = subscription.options.qos;
@@ -208,7 +209,7 @@ impl Replays {
         self.pending.is_empty()
     }
 
-    /// No more for this subscription.
+    /// Cancels a subscription's replay.
     pub(in crate::broker) fn stop(&mut self, filter: &SubscriptionFilter) {
         self.pending.remove(filter);
         self.touched.push(filter.clone());
@@ -216,12 +217,12 @@ impl Replays {
         self.ahead.clear();
     }
 
-    /// The client is away: what was read for it is not sent soon.
+    /// Frees the messages read ahead for a client that has gone offline.
     pub(super) fn on_gone(&mut self) {
         self.ahead.clear();
     }
 
-    /// What is still to come, for whoever goes on with the session.
+    /// Returns the progress of the pending replays, so that they can be resumed with the session.
     pub(in crate::broker) fn outstanding(&self) -> Vec<Outstanding> {
         self.pending.values().map(|replay| self.left_of(replay)).collect()
     }
@@ -235,7 +236,7 @@ impl Replays {
         }
     }
 
-    /// The next answer of [`Replays::take_changes`] has all replays.
+    /// Makes the next call of [`Replays::take_changes`] return all replays.
     pub(super) fn touch_all(&mut self) {
         self.touched = self.pending.keys().cloned().collect();
     }
@@ -245,7 +246,7 @@ impl Replays {
         self.is_empty() && is_whole && !self.has_losses && self.lost_version == 0
     }
 
-    /// What has changed since the last call, for whoever writes the session down.
+    /// Returns the changes since the last call, for persistence.
     pub(super) fn take_changes(&mut self) -> Vec<Change> {
         let touched = std::mem::take(&mut self.touched);
         let change = |filter: SubscriptionFilter| match self.pending.get(&filter) {
@@ -255,12 +256,12 @@ impl Replays {
         touched.into_iter().map(change).collect()
     }
 
-    /// The client is back: what room there was says nothing any more.
+    /// Clears the pause after a reconnect, since the old connection's room no longer applies.
     pub(in crate::broker) fn on_connected(&mut self) {
         self.pause = Pause::Turn;
     }
 
-    /// Whether something can be done now or in the next turn. Looks at nothing that is stored.
+    /// Whether a replay can advance now or in the next turn. Does not access the store.
     pub(in crate::broker) fn is_ready(&self, session: &Session, out: &Outbox) -> bool {
         let has_room = match self.pause {
             Pause::Turn => true,
@@ -270,7 +271,7 @@ impl Replays {
         has_room && self.pending.values().any(Replay::may_begin)
     }
 
-    /// Some answer of other nodes is complete.
+    /// Clears the pause after a fetch has completed.
     pub(in crate::broker) fn on_fetched(&mut self) {
         self.pause = Pause::Turn;
     }
@@ -280,8 +281,8 @@ impl Replays {
         self.allowance.visits > 0 && self.allowance.messages > 0
     }
 
-    /// Goes on until the allowance is used up, there is no room, or nothing is left. Wakes the `wire` when a message was read
-    /// that it waits for.
+    /// Advances the replays until the budget is spent, the client has no room or all are done. Wakes `wire`
+    /// when an awaited disk read completes.
     pub(in crate::broker) fn advance(
         &mut self,
         now: Instant,
@@ -298,7 +299,7 @@ impl Replays {
         self.pause = Pause::Turn;
         let allowance = &mut self.allowance;
         while 0 < allowance.visits {
-            // Those that wait for other nodes keep nobody waiting.
+            // A replay that waits for peers does not block the others.
             let ready = self.pending.iter().find(|(_, replay)| replay.may_begin());
             let Some(filter) = ready.map(|(filter, _)| filter.clone()) else { break };
             self.touched.push(filter.clone());
@@ -419,7 +420,7 @@ impl Replays {
     }
 }
 
-/// Wakes the owner of a connection.
+/// Returns a callback that wakes the connection task.
 fn waking(wire: &Arc<dyn Wire>) -> Box<dyn FnOnce() + Send> {
     let wire = Arc::clone(wire);
     Box::new(move || wire.wake())

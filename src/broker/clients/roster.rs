@@ -1,5 +1,5 @@
-//! The standing of the members of a large shared subscription. The clients keep it up to date, so a message finds the best member
-//! without a look at each.
+//! An index of member load for large shared subscriptions. Clients keep it up to date, so a message finds the
+//! best member without scanning them all.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::session::Room;
 /// Names a member; see [`super::member_load::LoadCell::name`].
 pub(in crate::broker) type MemberName = usize;
 
-/// One group's members, in the same places as in the group. Locked by clients that hold their own lock, so nothing else may be
-/// locked meanwhile.
+/// One group's members, at the same indexes as in the group. Clients take this lock while holding their own,
+/// so no other lock may be taken under it.
 #[derive(Default)]
 pub(in crate::broker) struct Roster(Mutex<Places>);
 
@@ -23,14 +23,14 @@ pub(in crate::broker) struct Roster(Mutex<Places>);
 struct Places {
     by_name: HashMap<MemberName, usize>,
     members: Vec<Member>,
-    /// Who could take a message of QoS 0, and one of QoS 1 or 2: in its queue while it is away, in its queue, and at once.
+    /// The members with room, indexed by QoS (0; 1 or 2) and then by room (offline queue, queue, immediate).
     able: [[PlaceSet; 3]; 2],
     connected: PlaceSet,
 }
 
 struct Member {
     name: MemberName,
-    /// Its subscription makes every message one of QoS 0.
+    /// Whether the subscription downgrades every message to QoS 0.
     is_at_most_once: bool,
 }
 
@@ -59,7 +59,7 @@ impl Roster {
         });
     }
 
-    /// Notes how a member stands. It is asked with the lock held, so that the last one to ask is the last one to note.
+    /// Records a member's load. The closure runs under the lock, so the latest reading is recorded last.
     pub(in crate::broker) fn note(&self, name: MemberName, member_load: impl FnOnce() -> MemberLoad) {
         let mut places = self.0.lock();
         let Some(place) = places.by_name.get(&name).copied() else { return };
@@ -79,7 +79,7 @@ impl Roster {
         self.best(qos, start, |set| set.next(start))
     }
 
-    /// The member that `draw` takes out of so many, which all have the best room.
+    /// Picks one of the members with the best room; `draw` maps their count to an index.
     pub(in crate::broker) fn any_best(&self, qos: Qos, draw: impl Fn(usize) -> usize) -> Choice {
         let count = self.0.lock().members.len();
         self.best(qos, draw(count), |set| set.nth(draw(set.len())))
@@ -96,7 +96,7 @@ impl Roster {
         })
     }
 
-    /// Where the members stand that are connected.
+    /// Returns the indexes of the connected members.
     pub(in crate::broker) fn connected(&self) -> Vec<usize> {
         let places = self.0.lock();
         (0..places.connected.len()).map(|rank| places.connected.nth(rank)).collect()
@@ -112,10 +112,10 @@ impl Places {
 /// The rosters that a client is in. Most clients are in none.
 pub(super) type Rosters = Vec<Arc<Roster>>;
 
-/// Some of many places, in order. Every question takes as many steps as the number of places has digits.
+/// An ordered set of member indexes with logarithmic rank and select.
 #[derive(Default)]
 struct PlaceSet {
-    /// A bit for each place. Their number is a power of two, or 0.
+    /// One bit per index. The number of words is a power of two, or 0.
     words: Vec<u64>,
     /// A binary tree: each node has the number of places below it. The root is node 1, node n has the children 2n and 2n + 1,
     /// and the leaves are the words.
@@ -133,7 +133,7 @@ impl PlaceSet {
         self.words.get(place / WORD_BITS).is_some_and(|word| word >> (place % WORD_BITS) & 1 == 1)
     }
 
-    /// Puts a place in, or takes it out.
+    /// Inserts or removes an index.
     fn put(&mut self, place: usize, is_in: bool) {
         if self.has(place) == is_in {
             return;
@@ -164,7 +164,7 @@ impl PlaceSet {
         self.counts[0] = self.counts[1];
     }
 
-    /// The first place of the set from `start` on, and behind the last one the first of all. There must be one.
+    /// Returns the first index at or after `start`, wrapping around. The set must not be empty.
     fn next(&self, start: usize) -> usize {
         let before = self.count_before(start);
         self.nth(if before < self.len() { before } else { 0 })
@@ -183,7 +183,7 @@ impl PlaceSet {
         count as usize
     }
 
-    /// The place that has so many of the set before it. There must be one.
+    /// Returns the index with rank `before`, which must exist.
     fn nth(&self, before: usize) -> usize {
         assert!(before < self.len(), "place {before} of {}", self.len());
         let (mut node, mut before) = (1, before as u32);
@@ -234,14 +234,14 @@ mod tests {
         }
     }
 
-    /// A group whose members are clients that only have a standing.
+    /// A group of mock members that have only a load.
     #[derive(Default)]
     struct Group {
         members: Vec<(Box<LoadCell>, Qos)>,
         roster: Arc<Roster>,
     }
 
-    /// What happens to a group, or to the member that stands at a place.
+    /// A change to the group, or to the member at an index.
     #[derive(Clone, Copy, Debug)]
     enum Event {
         Joins(Qos),
@@ -275,7 +275,7 @@ mod tests {
         }
     }
 
-    /// The members as one message finds them: by the roster, or by a look at each.
+    /// A view of the members for one message, using either the roster or a linear scan.
     struct Found<'a> {
         group: &'a Group,
         qos: Qos,
@@ -305,7 +305,7 @@ mod tests {
     fn events() -> impl Strategy<Value = Event> {
         const ROOMS: [Room; 4] = [Room::Full, Room::Away, Room::Queue, Room::Now];
         const ALL_QOS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
-        // Rarely one that can take a message at once, as that ends every search.
+        // Make ready members rare, since one ends every search.
         let room = || prop_oneof![1 => Just(3), 20 => 0..3_usize].prop_map(|at| ROOMS[at]);
         let qos = || proptest::sample::select(&ALL_QOS[..]);
         let member_load = (room(), room(), any::<bool>(), 0..5_u32).prop_map(
@@ -325,9 +325,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the strategy, and whatever happens to the members meanwhile.
+        /// Holds for every strategy and every sequence of member changes.
         #[test]
-        fn a_roster_leads_to_the_member_that_a_look_at_each_would_find(
+        fn roster_chooses_the_same_member_as_a_linear_scan(
             events in proptest::collection::vec(events(), 1..400),
             (_, strategy) in proptest::sample::select(SharedStrategy::WORDS),
             seed in any::<u64>(),

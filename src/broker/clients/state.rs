@@ -20,17 +20,18 @@ use crate::seeded_bugs::{self, Bug};
 use crate::session::{Closing, Farewell, Outbox, Room, Session, Snapshot, Will};
 use crate::topic::{SubscriptionFilter, TopicRef};
 
-/// What it has for few clients, or for some moments, is in boxes: there may be a million of these.
+/// The state behind a client's lock. Rarely used fields are boxed, since there may be a million clients.
 pub(in crate::broker) struct ClientState {
     pub(in crate::broker) session: Session,
-    /// How the session outlives the node; `None` on a node that keeps nothing.
+    /// The session's persistence state; `None` on a node without a data directory.
     pub(super) kept: Option<Box<Kept>>,
     pub(in crate::broker) generation: Generation,
-    /// What of the session the node's gauges have.
+    /// The session's contribution to the node's gauges.
     pub(in crate::broker) queue_metrics: QueueMetrics,
-    /// What the client of the present or last connection may do; `None` where everybody may do everything.
+    /// The rights of the current or last connection; `None` means unrestricted.
     pub(in crate::broker) rights: Option<Arc<Rights>>,
-    /// The client of the present connection is authenticating again. In a box of its own, since that takes half the room here.
+    /// A re-authentication in progress on the current connection. Boxed twice, since a thin pointer takes
+    /// half the space.
     pub(in crate::broker) exchange: Option<Box<Box<dyn Exchange>>>,
     pub(in crate::broker) wire: Option<Arc<dyn Wire>>,
     pub(in crate::broker) outbox: Outbox,
@@ -39,40 +40,40 @@ pub(in crate::broker) struct ClientState {
     pub(super) touched: bool,
     /// The connection is to be closed once the outbox is written.
     pub(in crate::broker) closing: bool,
-    /// The client's next message waits for room behind this node, and nothing is read of the client: see `Backpressure::must_wait`.
+    /// Reading is paused by backpressure: see `Backpressure::must_wait`.
     pub(in crate::broker) is_waiting: bool,
-    /// The Will of a client that is away, until its delay has passed.
+    /// The Will of an offline client, kept until its delay has passed.
     pub(in crate::broker) pending_will: Option<Box<PendingWill>>,
-    /// When the session of a client that is away ends.
+    /// The session expiry time of an offline client.
     pub(in crate::broker) ends_at: Option<Instant>,
-    /// When and where the client connected last, for nodes to agree on who has its session.
+    /// Time and node of the client's latest CONNECT; decides which node owns the session.
     pub(in crate::broker) epoch: Stamp,
     /// The epoch with which a Clean Start began the session.
     pub(in crate::broker) clean_since: Option<Box<Stamp>>,
     /// The session is on its way from or to another node.
     pub(in crate::broker) moving: Option<Box<Moving>>,
-    /// Messages that come a second time.
+    /// Ids of messages whose duplicates are still expected after a move.
     expected: Option<Box<Expected>>,
-    /// Retained messages that new subscriptions have not got yet. `None` is as good as new ones.
+    /// Retained messages not yet sent to new subscriptions. `None` is equivalent to the default value.
     pub(in crate::broker) replays: Option<Box<Replays>>,
     /// The session has ended: its subscriptions are being removed and nothing may be added.
     pub(in crate::broker) ended: bool,
-    /// What is left of it on the disk goes to other members of shared subscriptions.
+    /// The ended session's spilled shared subscription messages are being redispatched to other members.
     pub(in crate::broker) is_redispatching: bool,
-    /// When the client went away, and when its session ends if it stays so.
+    /// The disconnect time and session expiry time of an offline client.
     pub(super) away: Option<Box<Absence>>,
-    /// What the end of a connection leaves to do.
+    /// Work left over from the end of a connection.
     pub(super) ending: Option<Box<Ending>>,
 }
 
 /// A Will that is to be published unless its client returns.
 pub(in crate::broker) struct PendingWill {
     pub(in crate::broker) will: Box<Will>,
-    /// When its delay has passed; `None` for a time that no clock will show.
+    /// The end of the Will delay; `None` if it overflows the clock.
     pub(in crate::broker) at: Option<Instant>,
 }
 
-/// Since when a client has no connection.
+/// The offline period of a client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Absence {
     since: Instant,
@@ -80,16 +81,16 @@ pub(super) struct Absence {
     pub(super) ends_at: Option<Instant>,
 }
 
-/// Who may write to the socket.
+/// The write state of the socket, which allows one writer at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Output {
-    /// Whoever flushes next.
+    /// The next flush may write.
     Idle,
-    /// Somebody is writing and will write what is appended meanwhile.
+    /// A thread is writing and will also write any bytes appended meanwhile.
     Writing,
-    /// The socket or the outbox was full: the owner goes on when the socket has room again.
+    /// The socket or the outbox was full; the connection task continues when the socket is writable.
     Blocked,
-    /// Nobody any more: the client takes nothing.
+    /// A write failed; nothing more can be sent.
     Broken,
 }
 
@@ -142,9 +143,9 @@ impl ClientState {
         self.generation
     }
 
-    /// Takes the connection away: what is left to do for the session, or `None` when there was none. A last
-    /// DISCONNECT with `reason` is written if the socket takes it at once, by whoever is writing just now if
-    /// somebody is.
+    /// Detaches the connection. Returns the remaining work for the session, or `None` if there was no
+    /// connection. A final DISCONNECT with `reason` is sent if the socket accepts it at once; if another
+    /// thread is writing, that thread sends it.
     pub(in crate::broker) fn detach(
         &mut self,
         now: Instant,
@@ -162,7 +163,7 @@ impl ClientState {
         self.away = Some(Box::new(Absence { since: now, ends_at }));
         self.replays.iter_mut().for_each(|replays| replays.on_gone());
         self.on_other_head();
-        // What waits for the disk is not said any more, nor what is behind it.
+        // Output that is held for the disk is discarded, with everything after it.
         let packets = self.take_free();
         if !self.outbox.is_held() {
             wire.count(self.outbox.take_contents());
@@ -175,7 +176,7 @@ impl ClientState {
         } else if reason.is_some() {
             self.leave_to_writer(packets);
         }
-        // What could not be written is lost, retained messages with it.
+        // Unwritten output is lost, including any retained messages in it.
         if is_lost {
             self.on_loss();
         }
@@ -192,19 +193,19 @@ impl ClientState {
         (&mut self.session, &mut self.outbox)
     }
 
-    /// The same for a replay.
+    /// Borrows the replays, session and outbox together, for a retained replay.
     pub(in crate::broker) fn replaying(&mut self) -> (&mut Replays, &mut Session, &mut Outbox) {
         (self.replays.get_or_insert_default(), &mut self.session, &mut self.outbox)
     }
 
-    /// Something may have been appended. True when the caller must see to a flush.
+    /// Notes that output may have been appended. Returns true if the caller must flush.
     pub(super) fn touch(&mut self) -> bool {
         let must_flush = !self.touched && !self.outbox.is_empty();
         self.touched |= must_flush;
         must_flush
     }
 
-    /// Whether so much waits that the client is to read before it may ask for more.
+    /// Whether so much output is pending that no more requests are read until the client catches up.
     pub(super) fn has_too_many_answers(&self) -> bool {
         let is_short = self.queue_metrics.are_outboxes_full() && WRITE_BYTES <= self.outbox.len();
         is_short || 2 * self.session.outbox_bytes_max() <= self.outbox.len()
@@ -215,7 +216,7 @@ impl ClientState {
         WRITE_BYTES <= self.outbox.len() && self.output == Output::Idle && !self.outbox.is_held()
     }
 
-    /// Counts what became of copies since the last call.
+    /// Counts the copies delivered and dropped since the last call.
     pub(in crate::broker) fn count(&mut self) {
         let tally = self.outbox.take_tally();
         if tally.has_losses() {
@@ -224,15 +225,16 @@ impl ClientState {
         self.queue_metrics.count(self.session.client_id(), &tally, &self.outbox.take_traffic());
     }
 
-    /// Compares what was counted with what is here.
+    /// Reconciles the counters with the session's actual contents.
     pub(in crate::broker) fn settle(&mut self) {
-        // Of a session that has ended others may have to get what is left.
+        // An ended session may still hold copies that are being redispatched.
         let has_copies = !self.ended || self.is_redispatching;
         self.queue_metrics.set(has_copies.then_some(&self.session));
         self.count_outbox();
     }
 
-    /// Counts what waits for the client's socket. Of a client that reads little waits, and only for a moment.
+    /// Counts pending output bytes. Unless the socket is blocked the count is rounded down, since a reading
+    /// client's backlog is small and brief.
     pub(super) fn count_outbox(&mut self) {
         let bytes = match self.output {
             Output::Blocked => self.outbox.len(),
@@ -241,14 +243,14 @@ impl ClientState {
         self.queue_metrics.set_outbox(bytes);
     }
 
-    /// Tells the session what all clients together leave it. A client that does not read gets nothing more while the node has
-    /// too much for such clients.
+    /// Applies the node-wide memory limits to the session. A blocked client gets no more output while the
+    /// limit for all outboxes is exceeded.
     pub(super) fn look_at_room(&mut self) {
         self.outbox.set_closed(self.output == Output::Blocked && self.queue_metrics.are_outboxes_full());
         self.outbox.set_queue_room(self.queue_metrics.queue_room());
     }
 
-    /// Asks the owner of the connection, if there is one, to look at it again.
+    /// Wakes the connection task, if there is one.
     pub(in crate::broker) fn wake(&self) {
         if let Some(wire) = &self.wire {
             wire.wake();
@@ -265,7 +267,7 @@ impl ClientState {
         }
     }
 
-    /// The best place that a message can have, whatever the session says.
+    /// Upper bound on the room for a message, given the state of the connection.
     pub(super) fn room_max(&self, qos: Qos) -> Room {
         if self.has_gone() {
             return Room::Full;
@@ -284,7 +286,7 @@ impl ClientState {
         self.wire.is_some()
     }
 
-    /// A client to which nothing can be said has been heard: its connection may be closed.
+    /// Lets a broken connection close, now that its last packets have been processed.
     pub(super) fn end_if_broken(&mut self) {
         self.closing |= self.output == Output::Broken;
     }
@@ -304,12 +306,12 @@ impl ClientState {
         self.wire.is_some() || self.away.is_some()
     }
 
-    /// Since when the client is away; `None` while it is connected, and of one that has never been connected here.
+    /// Returns the disconnect time; `None` if the client is connected or has never connected to this node.
     pub(in crate::broker) fn away_since(&self) -> Option<Instant> {
         self.away.as_ref().map(|away| away.since)
     }
 
-    /// Gives the client of a new connection its rights, and drops the messages that waited and that it may not have.
+    /// Sets the rights of a new connection and drops the queued messages that they do not allow.
     pub(in crate::broker) fn withhold(&mut self, rights: Option<Arc<Rights>>) {
         if let Some(new) = rights.as_deref().filter(|new| self.rights.as_deref() != Some(new)) {
             let (session, out) = self.session_and_outbox();
@@ -321,7 +323,7 @@ impl ClientState {
         self.rights = rights;
     }
 
-    /// What is left behind if this node dies now.
+    /// Returns the Will that peers must publish if this node dies now.
     pub(in crate::broker) fn will_replica(&self, now: Instant) -> Option<WillReplica> {
         if self.ended || seeded_bugs::has(Bug::WillUntold) {
             return None;
@@ -346,7 +348,7 @@ impl ClientState {
         }
     }
 
-    /// Whether this is the client's session at this node, be it on its way from or to another one.
+    /// Whether this is the client's current session on this node, even if it is arriving or leaving.
     pub(in crate::broker) fn is_here(&self) -> bool {
         !self.ended && !matches!(self.moving.as_deref(), Some(Moving::Withdrawn { .. }))
     }
@@ -361,7 +363,7 @@ impl ClientState {
         is_known
     }
 
-    /// Whether nothing of the session is on its way from or to another node, not even by a move that is off.
+    /// Whether no part of the session is in transit: there is no move, or the move was aborted.
     pub(in crate::broker) fn is_whole(&self) -> bool {
         matches!(self.moving.as_deref(), None | Some(Moving::Leaving { is_off: true, .. }))
     }
@@ -370,12 +372,12 @@ impl ClientState {
         matches!(self.moving.as_deref(), Some(Moving::Leaving { is_off: false, .. }))
     }
 
-    /// Whether the session is elsewhere, and what comes here is there already.
+    /// Whether the move is complete, so that messages arriving here have also reached the new node.
     pub(super) fn has_gone(&self) -> bool {
         matches!(self.moving.as_deref(), Some(Moving::Gone))
     }
 
-    /// When the Will is published that waits, if there is one.
+    /// Returns the due time of the pending Will, if any.
     pub(in crate::broker) fn will_at(&self) -> Option<Instant> {
         self.pending_will.as_ref()?.at
     }
@@ -384,7 +386,8 @@ impl ClientState {
     pub(super) fn note_queued(&mut self) {
         match self.moving.as_deref_mut() {
             None | Some(Moving::Gone) => {}
-            // More than there are when some were dropped to make room: then all are new.
+            // The count exceeds the queue length if messages were dropped to make room; then all queued
+            // messages are new.
             Some(
                 Moving::Leaving { since: new, .. }
                 | Moving::Withdrawn { since: new, .. }
@@ -393,9 +396,9 @@ impl ClientState {
         }
     }
 
-    /// Sets out for elsewhere. The same move has the same snapshot whenever it is asked for: what has been queued
-    /// since it began follows as the tail. `elsewhere_since`: the session is to join one there, whose client connected
-    /// at that time.
+    /// Starts a move and returns the snapshot. Repeated calls for one move return the same snapshot; messages
+    /// queued since it began follow as the tail. `elsewhere_since` is set if the session will be merged into
+    /// one whose client connected at that time.
     pub(in crate::broker) fn leave(
         &mut self,
         now: Instant,
@@ -421,7 +424,7 @@ impl ClientState {
         snapshot
     }
 
-    /// Another node has everything but the newest `count` messages of the queue.
+    /// Removes the messages that another node now has: all but the newest `count` of the queue.
     pub(in crate::broker) fn hand_over(&mut self, count: usize) {
         let moved = self.session.hand_over(count);
         self.queue_metrics.account().remove(Departure::Moved, moved);
@@ -431,7 +434,7 @@ impl ClientState {
         matches!(self.moving.as_deref(), Some(Moving::Leaving { id: known, .. }) if *known == id)
     }
 
-    /// Copies of these messages may still come, though the client has them or gets them otherwise.
+    /// Records message ids whose duplicates may still arrive and must be dropped.
     pub(in crate::broker) fn expect(&mut self, now: Instant, mut names: BTreeSet<MessageId>) {
         if names.is_empty() {
             return;
@@ -448,27 +451,28 @@ impl ClientState {
         self.replays.as_ref().is_some_and(|replays| !replays.is_empty())
     }
 
-    /// A copy did not reach the client. It may have been the present message of a topic that is still to come, so
-    /// none of those is left out as delivered.
+    /// Records that a copy did not reach the client. The copy may have been the retained message of a topic
+    /// not yet replayed, so such topics are no longer skipped as delivered live.
     pub(super) fn on_loss(&mut self) {
         // Also while nothing is pending: a subscription may be waiting for its SUBACK.
         self.replays.get_or_insert_default().has_losses = true;
     }
 
-    /// Gives the connection's new turn its whole allowance, and back the memory when no replay is left. The connection
-    /// makes its subscriptions itself: none waits for its replay to be put here meanwhile.
+    /// Resets the budget for a new turn, and frees the state if no replay is left. This is safe because the
+    /// connection task itself adds subscriptions, so none is about to add its replay.
     pub(in crate::broker) fn on_replay_turn(&mut self) {
         self.replays.take_if(|replays| replays.is_empty());
         self.replays.iter_mut().for_each(|replays| replays.allowance = WHOLE);
     }
 
-    /// What has changed is written down, or is not to be. Keeps nothing that is as good as new.
+    /// Clears the change list, which has been persisted or is not needed, and frees the state if it equals
+    /// the default.
     pub(super) fn rest_replays(&mut self) {
         self.replays.iter_mut().for_each(|replays| replays.touched.clear());
         self.replays.take_if(|replays| replays.is_as_new());
     }
 
-    /// Whether the client is there and a member of the group.
+    /// Whether the client is connected and a member of the group.
     pub(in crate::broker) fn has_joined(&self, share: Option<&SubscriptionFilter>) -> bool {
         self.is_staying() && share.is_some_and(|share| self.session.has_subscription(share))
     }

@@ -1,4 +1,4 @@
-//! What the broker has to do later: publish delayed Wills and end sessions that nobody came back for.
+//! Timers for Will delays and session expiry.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -7,16 +7,16 @@ use std::time::Instant;
 
 use super::client::{Client, Generation};
 
-/// Fewer entries than this are not searched for void ones.
+/// Minimum number of entries before stale ones are swept.
 const SWEEP_MIN: usize = 1_024;
 
-/// Due things, soonest first. Each entry names the connection that it followed, and is void once the client has
-/// had another. Void entries stay until they are as many as the others; they keep nobody's session in memory.
+/// Pending timers, soonest first. Each entry holds the client's generation and becomes stale when the client
+/// reconnects. Stale entries are swept when the heap has doubled; they do not keep sessions in memory.
 #[derive(Default)]
 pub(super) struct Timers {
     due: BinaryHeap<Reverse<Timer>>,
     next_serial: u64,
-    /// With so many entries the void ones are removed.
+    /// Number of entries that triggers the next sweep.
     sweep_at: usize,
 }
 
@@ -59,7 +59,7 @@ impl Timers {
         self.due.push(Reverse(Timer { at, serial: self.next_serial, client, generation, due }));
     }
 
-    /// The next thing that is due at `now`.
+    /// Removes the next timer that is due at `now`.
     pub(super) fn pop(&mut self, now: Instant) -> Option<(Arc<Client>, Generation, Due)> {
         while self.due.peek().is_some_and(|Reverse(entry)| entry.at <= now) {
             let Reverse(entry) = self.due.pop()?;

@@ -1,4 +1,4 @@
-//! A CONNECT on its way to a session: who its client is, and what the client and this node agree on.
+//! Admission of a CONNECT: authenticates the client and negotiates the connection's parameters.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,11 +15,12 @@ use crate::broker::wills::Wills;
 use crate::codec::{Auth, Connect, ReasonCode, UserProperties};
 use crate::session::{Negotiated, Settings};
 
-/// How far a CONNECT has come that was not refused.
+/// The next step for a CONNECT that has not been refused.
 pub enum Admission {
     /// The client may have its session.
     Granted(Box<Negotiated>),
-    /// Run the check where a few milliseconds hold up nobody, then call [`Gatekeeper::on_password_checked`].
+    /// Run the check on a thread that may block for a few milliseconds, then call
+    /// [`Gatekeeper::on_password_checked`].
     Password(Box<Negotiated>, PasswordCheck),
     /// Send the client this packet, an AUTH; its answer goes to [`Gatekeeper::on_auth`].
     Challenged(Box<Candidate>, Vec<u8>),
@@ -40,7 +41,7 @@ pub struct Gatekeeper {
     topics: Arc<TopicRules>,
     access: Arc<Access>,
     wills: Arc<Wills>,
-    /// Clients are sent to other nodes, and none is taken.
+    /// Whether the node is draining: it redirects its clients and accepts no new ones.
     draining: AtomicBool,
     stopping: AtomicBool,
 }
@@ -66,11 +67,11 @@ impl Gatekeeper {
         }
     }
 
-    /// Begins to decide on a CONNECT. `settings` are the limits of the listener that it came through; `random` names
-    /// a client that came without a Client Identifier; `address` is where the client is, as far as that is known.
+    /// Starts the admission of a CONNECT. `settings` are the limits of its listener; `random` is used to
+    /// assign a Client Identifier if the client sent none; `address` is the client's address, if known.
     ///
     /// # Errors
-    /// The reason code of the CONNACK that refuses it.
+    /// The reason code of the CONNACK that refuses the client.
     pub fn admit(
         &self,
         connect: &Connect<'_>,
@@ -89,7 +90,7 @@ impl Gatekeeper {
             Denied::Anonymous => ReasonCode::NotAuthorized,
             Denied::UnknownMethod => ReasonCode::BadAuthenticationMethod, // [MQTT5-4.12.0-1]
         })?;
-        // Before the proof, which costs more.
+        // Check these before authentication, which is more expensive.
         let mut negotiated = self.negotiate(connect, settings, random)?;
         negotiated.address = address;
         self.bans.check(negotiated.client_id.as_str(), connect.user_name, address)?;
@@ -104,7 +105,7 @@ impl Gatekeeper {
         }
     }
 
-    /// Goes on after [`Admission::Password`]: `user` is what the check gave.
+    /// Continues after [`Admission::Password`]; `user` is the result of the check.
     ///
     /// # Errors
     /// The reason code of the CONNACK that refuses the client.
@@ -132,7 +133,8 @@ impl Gatekeeper {
         candidate.step(self, auth.data)
     }
 
-    /// A client has proven who it is: whether that one is banned, and where its Will will go, and that it may.
+    /// Runs the checks that follow authentication: bans and session ownership, then rewriting and
+    /// authorization of the Will.
     fn settle_will(&self, negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
         self.bans.check(negotiated.client_id.as_str(), negotiated.user.as_deref(), negotiated.address)?;
         self.access.check_owner(&negotiated)?;
@@ -141,7 +143,7 @@ impl Gatekeeper {
         Ok(negotiated)
     }
 
-    /// What the client and this node agree on, whoever the client is.
+    /// Negotiates the connection parameters that do not depend on authentication.
     pub(in crate::broker) fn negotiate(
         &self,
         connect: &Connect<'_>,
@@ -154,7 +156,8 @@ impl Gatekeeper {
         Ok(negotiated)
     }
 
-    /// A connected client proves again who it is [MQTT5-4.12.1]. Its other packets go on meanwhile.
+    /// Re-authenticates a connected client [MQTT5-4.12.1]. The client's other packets are still processed
+    /// meanwhile.
     pub(in crate::broker) fn authenticate_again(
         &self,
         client: &Arc<Client>,
@@ -168,12 +171,12 @@ impl Gatekeeper {
         } else {
             client.with_state(|state| state.exchange.take().map(|exchange| *exchange))
         };
-        // Without one the connection has been taken over under our hands.
+        // A missing exchange means that the connection was taken over concurrently.
         let mut exchange = exchange.ok_or(Gone)?;
         let step = exchange.step(data);
         let result = client.with_connection(generation, |session, out| match &step {
             Step::Continue(data) => session.on_authentication(false, data, out),
-            // Whoever proves to be somebody else may not have this session.
+            // A client that re-authenticates as a different user may not keep this session.
             Step::Done { user, .. } if session.user().map(|user| &**user) != Some(user.as_str()) => {
                 Err(ReasonCode::NotAuthorized)
             }
@@ -226,7 +229,7 @@ impl Gatekeeper {
             return Err(ReasonCode::QuotaExceeded);
         }
         let Some(will) = negotiated.will().filter(|will| !will.delay().is_zero()) else { return Ok(()) };
-        // It takes the place of the one that waits.
+        // The new Will replaces the client's pending one.
         let own = known.map_or(0, |it| {
             it.with_state(|state| state.pending_will.as_ref().map_or(0, |it| it.will.bytes()))
         });
@@ -234,7 +237,7 @@ impl Gatekeeper {
         if others + will.bytes() <= will_bytes_max { Ok(()) } else { Err(ReasonCode::QuotaExceeded) }
     }
 
-    /// Why a client may not connect that has said these names, in a word for people.
+    /// Returns a short label for the reason why this client and user were not authorized to connect.
     #[must_use]
     pub fn why_not_authorized(&self, client: &str, user: Option<&str>) -> &'static str {
         if user.is_none() && !self.access.authenticator().takes_anonymous() {
@@ -250,11 +253,11 @@ impl Gatekeeper {
         }
     }
 
-    /// Where a client can go that this node refuses because it is drained.
+    /// Returns a Server Reference for a client that is refused because this node is draining.
     #[must_use]
     pub fn another_server(&self) -> Option<String> {
         let references = self.context.cluster.as_ref()?.membership().server_references();
-        // Whoever is refused at the same moment need not go to the same one.
+        // Spread refused clients over the peers.
         let turn = self.context.metrics.connections.get().unsigned_abs() as usize;
         references.get(turn % references.len().max(1)).cloned()
     }
@@ -285,7 +288,7 @@ impl Candidate {
             user: UserProperties::default(),
         };
         let mut packet = Vec::new();
-        // A mechanism's data is short; only one that made too much of it would end here.
+        // Fails only if the mechanism produced oversized data; normally its data is short.
         auth.encode(self.negotiated.version, &mut packet)
             .map_err(|_| ReasonCode::ImplementationSpecificError)?;
         if packet.len() > self.negotiated.client_packet_size_max() as usize {

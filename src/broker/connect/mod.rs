@@ -25,7 +25,7 @@ pub use admission::{Admission, Candidate, Gatekeeper};
 /// Why a client does not get its session at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotYet {
-    /// The session has set out for another node in this moment: claim it.
+    /// The session has just started moving to another node and must be claimed.
     OnItsWay,
     /// The session belongs to another user.
     NotTheirs,
@@ -33,14 +33,15 @@ pub enum NotYet {
     Unheard,
 }
 
-/// How a client comes to its session.
+/// The conditions under which a client attaches to its session.
 #[derive(Clone, Copy, Default)]
 struct Terms<'a> {
     /// The session was claimed from other nodes.
     has_claimed: bool,
-    /// The epoch of the connection, unless that is new.
+    /// The epoch of the connection; `None` takes a new one.
     epoch: Option<Stamp>,
-    /// Any other connection of the client is heard first, but for the one that this was about.
+    /// If set, the last packets of any other connection must be processed first. The inner value is the
+    /// connection that was already waited for.
     hears: Option<Option<&'a LastPackets>>,
 }
 
@@ -89,9 +90,9 @@ impl Connector {
         }
     }
 
-    /// Gives an accepted client its session and appends CONNACK and what it had not acknowledged. An older
-    /// connection of the same client is closed with 0x8E [MQTT5-3.1.4-3]. In a cluster for clients whose session was
-    /// claimed.
+    /// Attaches an admitted client to its session and appends the CONNACK and its unacknowledged messages. An
+    /// older connection of the same client is closed with 0x8E [MQTT5-3.1.4-3]. In a cluster, the session
+    /// must have been claimed first.
     ///
     /// # Errors
     /// 0x87: the session belongs to another user.
@@ -105,11 +106,11 @@ impl Connector {
         self.connect_claimed(now, negotiated, wire, None, burst)
     }
 
-    /// The same for a client that has left, or may have connected elsewhere since: another connection that is newer than the epoch of
-    /// its claim keeps the session.
+    /// Attaches a client under the epoch of its claim. Used when the client has left or may have connected
+    /// elsewhere since: a connection with a newer epoch keeps the session.
     ///
     /// # Errors
-    /// The same.
+    /// 0x87: the session belongs to another user.
     pub fn connect_under(
         &self,
         now: Instant,
@@ -139,7 +140,8 @@ impl Connector {
         }
     }
 
-    /// The same for one whose session is here. `None` when it has set out for another node in this moment: claim it.
+    /// Attaches a client whose session is on this node. Returns `None` if the session has just started moving
+    /// to another node and must be claimed.
     pub fn connect_here(
         &self,
         now: Instant,
@@ -150,11 +152,11 @@ impl Connector {
         self.connect_by(now, negotiated, wire, Terms::default(), burst).ok()
     }
 
-    /// Gives a client its session unless another connection of it has last packets that are not handled. `heard` are those that
-    /// were waited for last.
+    /// Attaches a client unless another of its connections has unprocessed last packets. `heard` is the most
+    /// recently completed wait.
     ///
     /// # Errors
-    /// The step that comes before.
+    /// The obstacle that must be dealt with first.
     pub fn connect_behind(
         &self,
         now: Instant,
@@ -185,7 +187,7 @@ impl Connector {
                 burst.touch(&attached.client);
                 self.dispatcher.on_member_back(now, &attached.client, burst);
                 self.auto_subscriber.subscribe(now, &attached, burst);
-                // Behind those that are new or start again.
+                // After the automatic subscriptions, which may start or restart replays.
                 self.replayer.advance(now, &attached.client, attached.generation);
                 self.context.metrics.connections.inc();
                 self.context.metrics.connects.inc();
@@ -204,7 +206,8 @@ impl Connector {
         }
     }
 
-    /// `None` when another connection of the same name was faster.
+    /// Starts a new session. Returns `None` if another connection with the same Client Identifier won the
+    /// race.
     fn start_session(
         &self,
         now: Instant,
@@ -239,7 +242,7 @@ impl Connector {
         Some(Attached { client, generation })
     }
 
-    /// Whether a node that was not heard may have a session which the client wants to continue.
+    /// Whether an unreachable node may hold a session that the client wants to resume.
     fn may_be_elsewhere(&self, now: Instant, negotiated: &Negotiated) -> bool {
         let cluster = self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions());
         !negotiated.clean_start
@@ -248,8 +251,8 @@ impl Connector {
             && self.dedup_window.must_widen(now)
     }
 
-    /// Continues the client's session, or ends it and returns `None`. One that is on its way to another node is left
-    /// alone, unless it was claimed from there.
+    /// Resumes the client's session, or ends it and returns `None`. A session that is moving to another node
+    /// is left alone unless it was claimed back.
     fn take_over(
         &self,
         now: Instant,
@@ -278,7 +281,7 @@ impl Connector {
             if hears.is_some_and(|heard| state.has_last_packets(client, heard)) {
                 return Err(NotYet::Unheard);
             }
-            // Its time may be over, and nobody has seen to that yet.
+            // The session may have expired without its timer having fired yet.
             let is_over = state.ends_at.is_some_and(|at| at <= now);
             let continues = !negotiated.clean_start && state.session.is_persistent() && !is_over;
             let was_connected = state.is_connected();
@@ -288,7 +291,7 @@ impl Connector {
             if !continues {
                 return Ok((Err(state.generation), was_connected.then_some(from), farewell));
             }
-            // The connection that continues the session takes it away, unless its time has come.
+            // Resuming the session cancels a pending Will, unless its delay has already passed.
             let will_at = state.will_at().filter(|at| *at <= now);
             let due = self.wills.take_pending(state).zip(will_at);
             farewell = farewell.or(due.map(|due| Farewell { will: Some(due), ends_at: None }));

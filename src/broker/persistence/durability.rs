@@ -1,25 +1,25 @@
-//! What has to be safe before somebody who is no client is told that a message was published: the same as before a PUBACK.
+//! Durability of an admin publish, which is acknowledged under the same conditions as a PUBACK.
 
 use std::sync::Arc;
 
 use crate::message::DurabilityWait;
 use crate::storage::{Store, Ticket};
 
-/// The copies of one message that have to outlive the node, here and at peers.
+/// Tracks the copies of one message that must become durable, on this node and on peers.
 #[derive(Clone, Default)]
 pub struct PublishDurability {
-    /// `None` on a node that keeps nothing.
+    /// `None` on a node without a data directory.
     store: Option<Arc<Store>>,
     ticket: Ticket,
     durability_wait: DurabilityWait,
 }
 
-/// How such copies stand.
+/// The durability status of a message's copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Safety {
-    /// All of them are safe, or none has to be.
+    /// All copies are durable, or none needs to be.
     Safe,
-    /// It is not known yet.
+    /// The outcome is not known yet.
     Waiting,
     /// The data directory cannot be written, for this reason. The message may have reached clients all the same.
     Refused(String),
@@ -34,7 +34,7 @@ impl PublishDurability {
         Self { store: store.cloned(), ticket, durability_wait }
     }
 
-    /// How they stand now.
+    /// Returns the current status.
     #[must_use]
     pub fn safety(&self) -> Safety {
         let unwritten = self.store.as_ref().filter(|store| !store.has_written(self.ticket));
@@ -45,7 +45,7 @@ impl PublishDurability {
         }
     }
 
-    /// Calls when more is known: then ask again. It must not wait.
+    /// Runs `call` when the status may have changed and should be polled again. `call` must not block.
     pub fn on_news(&self, call: Box<dyn FnOnce() + Send>) {
         match &self.store {
             Some(store) if !store.has_written(self.ticket) => store.on_news(self.ticket, call),

@@ -1,5 +1,4 @@
-//! The disk behind what nodes have to keep for each other: messages that wait for peers, and how far this node has got with
-//! what peers have entrusted to it.
+//! Persistence of the spool: messages that wait for peers, and this node's watermark in each peer's spool.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,7 +82,7 @@ impl DiskSpool {
         Self { context: context.clone() }
     }
 
-    /// Hands the cluster what an earlier life knew of other nodes' Wills.
+    /// Restores the cluster's record of the Wills that an earlier incarnation published for other nodes.
     pub(in crate::broker) fn recover_spent_wills(&self, spent: Vec<SpentWill>) {
         if let Some(cluster) = &self.context.cluster {
             cluster.wills().recover_spent_wills(spent.into_iter().map(
@@ -92,7 +91,7 @@ impl DiskSpool {
         }
     }
 
-    /// Hands the cluster what an earlier life had.
+    /// Restores the cluster's spool, watermarks and offline interest from an earlier incarnation.
     pub(in crate::broker) fn recover(
         &self,
         spooled: Vec<Spooled>,

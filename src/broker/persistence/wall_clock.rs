@@ -1,9 +1,9 @@
-//! Times that an earlier life of the node has written down. They are by the wall clock, which can be wrong when a node starts:
-//! a machine without a battery clock learns the time from the network some seconds later.
+//! Deadlines persisted by an earlier incarnation. They use the wall clock, which can be wrong at startup: a
+//! machine without a battery-backed clock gets the time from the network a few seconds later.
 //!
-//! Whatever waits in memory does so by the clock that only grows. So when the wall clock jumps, everything that was read
-//! from the disk is planned anew. What seems to have been over for long when the node starts is left alone for some
-//! seconds, in case that the clock is ahead.
+//! Deadlines in memory use the monotonic clock, so all recovered deadlines are rescheduled when the wall
+//! clock jumps. Deadlines that seem long past at startup are postponed by a few seconds, in case the clock is
+//! ahead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,28 +17,28 @@ use crate::broker::clock_jump::Jump;
 use crate::session::ClientId;
 use crate::storage::{Moment, Planned};
 
-/// The wall clock may be so far from where the other one puts it before anything is planned anew.
+/// Minimum offset between the wall clock and the monotonic clock that triggers rescheduling.
 const JUMP_MS_MIN: u64 = 50;
 
-/// By less the clock is not set, but only goes at another pace for a while.
+/// Smaller jumps count as clock slew, not as the clock being set.
 const SET_MIN: Duration = Duration::from_secs(1);
 
-/// Time that a restart takes: whatever was due within it before the start comes at once.
+/// Assumed duration of a restart: deadlines within this time before startup fire at once.
 const RESTART_MAX: Duration = Duration::from_secs(3);
 
-/// Pause after the start before anything ends that seems to have been over for longer.
+/// Delay after startup for deadlines that seem to have passed earlier.
 const DOUBT_PAUSE: Duration = Duration::from_secs(10);
 
 struct Known {
     started_at: Instant,
-    /// The moment by which everything is planned.
+    /// The clock reading from which all deadlines were computed.
     planned: Moment,
-    /// Wills and ends of sessions whose clients were away when the node stopped, soonest first.
+    /// Will and session expiry deadlines of clients that were offline when the node stopped, soonest first.
     ends: BTreeMap<(Instant, u64), End>,
     next_serial: u64,
 }
 
-/// Something that is due for a session, unless its client comes back.
+/// A recovered deadline of a session, cancelled if its client reconnects.
 struct End {
     client: ClientId,
     generation: Generation,
@@ -48,7 +48,7 @@ struct End {
 }
 
 impl Known {
-    /// Before this time nothing ends or is published that was over when the node started, but for what became due just then.
+    /// Returns the cutoff, shortly before startup, for deadlines that are not trusted at first.
     fn doubted_before(&self) -> Option<Instant> {
         self.started_at.checked_sub(RESTART_MAX)
     }
@@ -76,7 +76,7 @@ impl Known {
     }
 }
 
-/// The wall clock as this node knows it; nothing without a data directory.
+/// The node's view of the wall clock; empty without a data directory.
 pub(in crate::broker) struct WallClock {
     clients: Arc<Clients>,
     known: Mutex<Option<Known>>,
@@ -87,18 +87,20 @@ impl WallClock {
         Self { clients: Arc::clone(clients), known: Mutex::default() }
     }
 
-    /// The node has started, and what is on the disk was read at this moment.
+    /// Records the start time and the clock reading at which the disk was read.
     pub(in crate::broker) fn start(&self, now: Instant, planned: Moment) {
         *self.known.lock() = Some(Known { started_at: now, planned, ends: BTreeMap::new(), next_serial: 0 });
     }
 
-    /// Nothing ends for now that was over before this time. Only something from the disk can be.
+    /// Shortly after startup, returns the cutoff: earlier deadlines must not fire yet. Only recovered
+    /// deadlines can be that early.
     pub(in crate::broker) fn doubted_before(&self, now: Instant) -> Option<Instant> {
         let known = self.known.lock();
         known.as_ref().filter(|known| now < known.started_at + DOUBT_PAUSE)?.doubted_before()
     }
 
-    /// Something is due for the session of a client that was away when the node stopped; never `not_before` this time.
+    /// Schedules a deadline, no earlier than `not_before`, for a session that was offline when the node
+    /// stopped.
     pub(in crate::broker) fn plan_end_of_away(
         &self,
         client: &Client,
@@ -110,7 +112,7 @@ impl WallClock {
         self.plan_end(client, End { client: client.id().clone(), generation, due, planned, not_before });
     }
 
-    /// The next thing that is due for such a session.
+    /// Removes the next due deadline of a recovered offline session.
     pub(in crate::broker) fn pop_end_of_away(&self, now: Instant) -> Option<(Arc<Client>, Generation, Due)> {
         loop {
             let End { client, generation, due, .. } = {
@@ -143,7 +145,8 @@ impl WallClock {
                 let planned = Planned { at: jump.plan(end.planned.at), ..end.planned };
                 self.plan_end(&client, End { planned, ..end });
                 if SET_MIN <= jump.by {
-                    // The session may have been written down since the start, by the clock of then.
+                    // The session may have been persisted since startup with the wrong clock, so write it
+                    // again.
                     client.with_state(ClientState::on_other_head);
                 }
             }

@@ -1,17 +1,19 @@
-//! Publishers that wait, because what is behind this node's clients takes messages more slowly than they send.
+//! Backpressure: pauses publishers that send faster than the store or a peer accepts messages.
 //!
-//! The contract, for whoever owns a queue that publishers can fill:
+//! The contract for the owner of a queue that publishers can fill:
 //!
-//! 1. A queue that is too full is a [`Bottleneck`]. [`Backpressure::bottleneck`] says which one a message would make fuller, before
-//!    the message is taken. It is asked about every PUBLISH, so it begins with one look at an atomic.
-//! 2. The PUBLISH stays in the connection's buffer, and nothing more is read of that client. Its other work goes on: what it is
-//!    sent, and its session. Its keep alive does not count meanwhile. All other clients go on.
-//! 3. When the queue has room again its owner calls [`Backpressure::resume`], with no lock held. Each client that goes on has its
-//!    message looked at anew, and may have to wait again.
-//! 4. The owner bounds the time. A queue that nothing leaves any more stops being a bottleneck, and calls `resume`, too. What
-//!    finds no room from then on is refused or dropped, and counted, by the owner.
-//! 5. What was let through was promised room: it is queued even when other threads have filled the queue since. So are the last
-//!    packets of a connection, which are not asked about: see [`Duty::TakeLastPackets`](crate::broker::Duty::TakeLastPackets).
+//! 1. A queue that is too full is a [`Bottleneck`]. Before a message is accepted,
+//!    [`Backpressure::bottleneck`] returns the bottleneck that it would enter. The check runs for every
+//!    PUBLISH, so it starts with a single atomic load.
+//! 2. The PUBLISH stays in the connection's buffer and the client's socket is no longer read. The client's
+//!    session and outgoing traffic continue, and its Keep Alive is suspended. Other clients are unaffected.
+//! 3. When the queue has room again, its owner calls [`Backpressure::resume`] with no lock held. The message
+//!    of each resumed client is checked again and may have to wait again.
+//! 4. The owner bounds the wait. A stalled queue stops being a bottleneck and also calls `resume`. From then
+//!    on the owner refuses or drops messages that do not fit, and counts them.
+//! 5. A message that passed the check is queued even if other threads have filled the queue since. So are the
+//!    last packets of a connection, which skip the check: see
+//!    [`Duty::TakeLastPackets`](crate::broker::Duty::TakeLastPackets).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,17 +32,17 @@ use crate::message::Publication;
 use crate::metrics::{Metrics, ReasonLabel};
 use crate::topic::TopicName;
 
-/// A queue that publishers have filled, as far as they may.
+/// A queue that has reached its backpressure threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::broker) enum Bottleneck {
     /// The writes that wait for the disk.
     Store,
-    /// What is on its way to this peer.
+    /// The outgoing queue to this peer.
     Peer(NodeId),
 }
 
 impl Bottleneck {
-    /// Its word in metrics.
+    /// The label value in metrics.
     fn name(self) -> &'static str {
         match self {
             Self::Store => "store",
@@ -56,11 +58,11 @@ struct PausedPublisher {
     since: Instant,
 }
 
-/// The publishers of this node that wait, by what they wait for, in the order in which they came.
+/// The paused publishers of this node, in one FIFO queue per bottleneck.
 #[derive(Default)]
 struct PausedPublishers {
     publishers: Mutex<BTreeMap<Bottleneck, VecDeque<PausedPublisher>>>,
-    /// How many there are, for those who look without the lock.
+    /// Number of paused publishers, readable without the lock.
     count: AtomicUsize,
 }
 
@@ -71,7 +73,7 @@ impl PausedPublishers {
         self.count.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// The first of those that wait for this, at most so many.
+    /// Removes up to `max` of the publishers that have waited longest for this bottleneck.
     fn take(&self, bottleneck: Bottleneck, max: usize) -> Vec<PausedPublisher> {
         if self.count.load(Ordering::SeqCst) == 0 {
             return Vec::new();
@@ -103,7 +105,7 @@ pub struct Backpressure {
     context: Context,
     topics: Arc<TopicRules>,
     publish: Arc<PublishHandler>,
-    /// Clients whose next message waits for room elsewhere.
+    /// Publishers paused by backpressure.
     paused: Arc<PausedPublishers>,
 }
 
@@ -121,8 +123,8 @@ impl Backpressure {
         }
     }
 
-    /// Whether this message of a client has to wait. Then it is to be handed over again when the connection is woken and
-    /// [`Client::duty`] lets it be read, and nothing that follows it before.
+    /// Whether this PUBLISH must wait. If so, the caller submits it again, ahead of any later packet, once
+    /// the connection is woken and [`Client::duty`] allows reading.
     pub fn must_wait(
         &self,
         now: Instant,
@@ -132,15 +134,15 @@ impl Backpressure {
     ) -> bool {
         let Some(bottleneck) = self.bottleneck(client, generation, publish) else { return false };
         let is_waiting = self.pause(now, client, generation, bottleneck);
-        // It may have ended before anybody was known to wait for that.
+        // The bottleneck may have cleared before this publisher was registered.
         if is_waiting && !self.is_bottleneck(bottleneck) {
             self.resume(now, bottleneck, usize::MAX);
         }
         is_waiting
     }
 
-    /// Reads nothing more of the client until [`Backpressure::resume`]. False when its connection is about to be closed: whoever takes
-    /// its next packet says so.
+    /// Stops reading from the client until [`Backpressure::resume`]. Returns false if the connection is about
+    /// to close; the handler of its next packet reports that.
     pub(in crate::broker) fn pause(
         &self,
         now: Instant,
@@ -164,7 +166,7 @@ impl Backpressure {
         is_waiting
     }
 
-    /// The queue that has to have room before this message is taken; `None` when all have.
+    /// Returns the queue that needs room before this message is accepted; `None` if all have room.
     fn bottleneck(
         &self,
         client: &Client,
@@ -177,7 +179,7 @@ impl Backpressure {
             return None;
         }
         let topic = client.with_connection(generation, |session, _| session.topic_of(publish))??;
-        // What has no topic is refused by whoever takes it.
+        // A message without a valid topic is refused later, when it is processed.
         let rewritten = self.topics.look_up_rewrite(Some(client.id().as_str()), topic.as_ref()).ok()?;
         let topic = rewritten.as_ref().map_or(topic.as_ref(), TopicName::as_ref);
         let is_delayed = matches!(self.topics.look_up_destination(topic).ok()?, Destination::Later(_));
@@ -209,7 +211,7 @@ impl Backpressure {
         }
     }
 
-    /// There is room again: the publishers that have waited longest for it go on, at most so many.
+    /// Resumes up to `max` publishers, longest waiting first, now that the queue has room again.
     pub(in crate::broker) fn resume(&self, now: Instant, bottleneck: Bottleneck, max: usize) {
         self.paused.resume(&self.context.metrics, now, bottleneck, max);
     }

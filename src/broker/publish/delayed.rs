@@ -1,5 +1,5 @@
-//! Messages for later: what clients publish to `$delayed/{seconds}/{topic}` is kept until its time. The store is
-//! sans-io: time comes in, what is due comes out.
+//! Delayed messages: a publish to `$delayed/{seconds}/{topic}` is held until it is due. The store is sans-io:
+//! it takes the time as an argument and returns the due messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::metrics::{self, Account, Arrival, Departure, DropReason};
 use crate::storage::{Later, Store, Write};
 use crate::topic::TopicRef;
 
-/// Messages published at one call: the clients' packets have their turn between two of them.
+/// Maximum messages published per call, so that client packets are served in between.
 const BATCH: usize = 1_000;
 
-/// Memory of one place in the store beside its message. Nodes of the tree are at least half full.
+/// Memory overhead of one entry. B-tree nodes are at least half full.
 const PLACE_BYTES: usize = 2 * size_of::<(DueKey, Later)>();
 
 /// Why a message is not kept.
@@ -33,7 +33,7 @@ const PLACE_BYTES: usize = 2 * size_of::<(DueKey, Later)>();
 enum NotKept {
     /// The limits leave no room.
     Full,
-    /// It will have expired when its time comes.
+    /// The message would expire before it is due.
     Expired,
 }
 
@@ -43,19 +43,19 @@ type DueKey = (Instant, u64);
 /// All messages that wait for their time.
 #[derive(Default)]
 struct DelayQueue {
-    /// By the time at which each is due; those of the same time in the order in which they came.
+    /// Ordered by due time, then by arrival.
     waiting: BTreeMap<DueKey, Later>,
     next_serial: u64,
-    /// Up to this number they were read from the disk.
+    /// Messages up to this serial number were loaded from disk.
     read_through: u64,
-    /// Memory of all of them.
+    /// Total memory of the messages.
     bytes: usize,
     /// The node stops: nothing more is kept.
     is_closed: bool,
 }
 
 impl DelayQueue {
-    /// Memory of all of them.
+    /// Returns the total memory of the messages.
     fn bytes(&self) -> usize {
         self.bytes
     }
@@ -68,7 +68,7 @@ impl DelayQueue {
         later: Later,
         settings: &DelayedSettings,
     ) -> Result<DueKey, NotKept> {
-        // No clock comes that far, so the message would never be published.
+        // A due time that overflows the clock would never be reached.
         let due = now.checked_add(after).ok_or(NotKept::Expired)?;
         if later.message.expires_at().is_some_and(|at| at <= due) {
             return Err(NotKept::Expired);
@@ -94,7 +94,7 @@ impl DelayQueue {
         Some((place, later))
     }
 
-    /// The wall clock has jumped: what was read from the disk is due at other times.
+    /// Reschedules the messages loaded from disk after a wall clock jump.
     fn on_jump(&mut self, jump: Jump) {
         let is_read = |(_, serial): &DueKey| *serial <= self.read_through;
         if !self.waiting.keys().any(is_read) {
@@ -112,14 +112,14 @@ impl DelayQueue {
             .collect();
     }
 
-    /// Takes out the message that is due first, with its place.
+    /// Removes the message that is due first and returns it with its key.
     fn take_first(&mut self) -> Option<(DueKey, Later)> {
         let (place, later) = self.waiting.pop_first()?;
         self.bytes -= cost(&later);
         Some((place, later))
     }
 
-    /// Puts back what was taken out, whatever the limits.
+    /// Reinserts a message, ignoring the limits.
     fn put_back(&mut self, place: DueKey, later: Later) {
         self.bytes += cost(&later);
         self.next_serial = self.next_serial.max(place.1);
@@ -154,7 +154,7 @@ pub(in crate::broker) struct DelayedMessages {
     fan_out: Arc<FanOut>,
     settings: DelayedSettings,
     queue: Mutex<DelayQueue>,
-    /// Of what is in `queue`. Locked only with that.
+    /// Accounts for the messages in `queue`. Locked only while holding that lock.
     account: Mutex<Account>,
 }
 
@@ -191,7 +191,8 @@ impl DelayedMessages {
             let kept = delayed.keep(now, delay.after, later.clone(), &self.settings);
             account.add(Arrival::Published, usize::from(kept.is_ok()));
             if let (Ok((due, serial)), Some(store)) = (kept, &self.context.store) {
-                // With the lock held: it may be due at once.
+                // Push under the lock: the message may be due at once, and its removal must be written after
+                // it.
                 store.push(Write::Delayed { serial, due, later });
             }
             kept
@@ -209,11 +210,11 @@ impl DelayedMessages {
         }
     }
 
-    /// Takes a message that a peer gives away because it is drained: its topic has the delay that is left in front.
-    /// False when it is another message.
+    /// Accepts a delayed message from a draining peer; the topic's prefix holds the remaining delay. Returns
+    /// false for any other message.
     pub(in crate::broker) fn take_from_peer(&self, now: Instant, publication: &Publication<'_>) -> bool {
         let Some(asked) = publication.topic.as_str().strip_prefix(DELAY_PREFIX) else { return false };
-        // This node's limits of the delay were for clients; those of the room hold here, too.
+        // The maximum delay applies only to clients; the capacity limits apply here too.
         match Delay::parse_asked(asked, u32::MAX) {
             Some(delay) => _ = self.delay(now, &delay, publication, None),
             None => _ = self.context.metrics.dropped(DropReason::PeerMalformed).inc(),
@@ -221,8 +222,8 @@ impl DelayedMessages {
         true
     }
 
-    /// Gives messages away, the first to be due first, at most a batch of them: `give` is told the topic with the delay
-    /// that is left, and returns whether the message is gone. Ends with the first that is not.
+    /// Hands over up to one batch of messages, earliest first. `give` receives each with the remaining delay
+    /// in its topic and returns whether it was accepted. Stops at the first refusal.
     pub(in crate::broker) fn hand_over(&self, now: Instant, mut give: impl FnMut(&Publication<'_>) -> bool) {
         for _ in 0..BATCH {
             let first = self.with_delayed(|delayed, account| {
@@ -232,7 +233,7 @@ impl DelayedMessages {
             });
             let Some((place, later)) = first else { break };
             let publication = later.message.publication();
-            // Never before its time, so up to a second after it.
+            // Round up: the message may be up to a second late, but never early.
             let left = place.0.saturating_duration_since(now);
             let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
             let topic = format!("{DELAY_PREFIX}{seconds}/{}", publication.topic.as_str());
@@ -249,7 +250,7 @@ impl DelayedMessages {
         }
     }
 
-    /// Publishes what is due, in its order. True when there is more than is published at once.
+    /// Publishes a batch of due messages in order. Returns true if more are due.
     pub(in crate::broker) fn publish_due(&self, now: Instant, burst: &mut Burst) -> bool {
         burst.links().promise_room();
         let from = self.wall_clock.doubted_before(now);
@@ -278,7 +279,7 @@ impl DelayedMessages {
         from.is_none() && self.queue.lock().is_due(now)
     }
 
-    /// Why a message is not published whose time has come.
+    /// Returns the reason to drop a due message, if any.
     fn obstacle_to_delayed(&self, now: Instant, later: &Later) -> Option<DropReason> {
         // Between its time and this tick a message may have expired; it must not be retained then.
         if matches!(later.message.remaining_expiry(now), Some(Err(_))) {
@@ -317,7 +318,7 @@ impl DelayedMessages {
         }
     }
 
-    /// What the disk had.
+    /// Restores the delayed messages loaded from disk.
     pub(in crate::broker) fn recover(&self, messages: Vec<(u64, Instant, Later)>) {
         self.with_delayed(|delayed, account| {
             account.add(Arrival::Recovered, messages.len());
@@ -328,7 +329,8 @@ impl DelayedMessages {
         });
     }
 
-    /// Drops what was due by then: an earlier life of this node has published it. Returns how many there were.
+    /// Drops the messages due by `until`, which an earlier incarnation of this node has published. Returns
+    /// their number.
     pub(in crate::broker) fn drop_until(&self, until: Instant) -> usize {
         let mut dropped = 0;
         loop {
@@ -343,12 +345,12 @@ impl DelayedMessages {
         }
     }
 
-    /// The node stops, and what waits is lost if only its memory has it.
+    /// Discards the delayed messages at shutdown. Without a data directory they are lost.
     pub(in crate::broker) fn shutdown(&self) {
         let is_kept = self.context.store.is_some();
         let lost = self.with_delayed(|delayed, account| {
             let left = delayed.close();
-            // The next life of this node has what is on its disk.
+            // The next incarnation recovers the persisted messages.
             account.remove(if is_kept { Departure::Moved } else { Departure::Dropped }, left);
             if is_kept { 0 } else { left }
         });
@@ -395,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_stands_before_its_topic() {
+    fn delayed_topic_is_parsed_into_delay_and_target() {
         check_parse("$delayed/5/a", Some(Some(("a", 5))));
         check_parse("$delayed/0/a/b", Some(Some(("a/b", 0))));
         check_parse("$delayed/007/a", Some(Some(("a", 7))));
@@ -405,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_a_delay_is_none() {
+    fn topic_without_the_exact_prefix_is_not_delayed() {
         for text in ["a", "delayed/1/a", "/$delayed/1/a", "$delayed", "$DELAYED/1/a", "$delayed1/a", "$SYS/x"]
         {
             check_parse(text, None);
@@ -413,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_is_a_number_within_the_limit_before_a_topic_of_clients() {
+    fn delayed_topic_with_invalid_seconds_or_target_is_refused() {
         for seconds in ["", "x", "1x", "-1", "1.5", " 1", "1e1", "101", "4294967296", "99999999999999999999"]
         {
             check_parse(&format!("$delayed/{seconds}/a"), Some(None));
@@ -427,13 +429,13 @@ mod tests {
     }
 
     #[test]
-    fn without_room_for_any_message_there_are_no_delays() {
+    fn zero_message_limit_disables_delayed_messages() {
         let off = DelayedSettings { messages_max: 0, ..SETTINGS };
         assert_eq!(Delay::parse(TopicRef::parse("$delayed/5/a").unwrap(), &off), None);
         assert_eq!(Delay::parse(TopicRef::parse("$delayed/x").unwrap(), &off), None);
     }
 
-    /// A store whose time stands still, and what was put into it.
+    /// A store of delayed messages with a fixed start time.
     struct Bench {
         settings: DelayedSettings,
         delayed: DelayQueue,
@@ -477,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_at_their_time_and_never_before() {
+    fn delayed_messages_are_due_on_time_and_never_early() {
         let mut bench = Bench::new(SETTINGS);
         bench.keep(0, 2, "late", None).unwrap();
         bench.keep(500, 1, "soon", None).unwrap();
@@ -492,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_times_keep_the_order_and_others_are_sorted() {
+    fn delayed_messages_are_ordered_by_due_time_then_arrival() {
         let mut bench = Bench::new(DelayedSettings { messages_max: 100, ..SETTINGS });
         for number in 0..10 {
             bench.keep(0, 5, &format!("same {number}"), None).unwrap();
@@ -515,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limits_hold_and_what_leaves_makes_room() {
+    fn delayed_limits_hold_and_due_messages_free_capacity() {
         let mut bench = Bench::new(SETTINGS);
         for seconds in 1..=3 {
             bench.keep(0, seconds, "x", None).unwrap();

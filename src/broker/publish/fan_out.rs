@@ -21,7 +21,7 @@ pub(in crate::broker) struct FanOut {
     dispatcher: Arc<Dispatcher>,
 }
 
-/// How many copies of a message were made.
+/// The number of copies made of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::broker) struct Reached {
     /// For clients of this node.
@@ -30,11 +30,11 @@ pub(in crate::broker) struct Reached {
     pub(in crate::broker) peers: usize,
 }
 
-/// What was made of a message for the clients of this node.
+/// The result of fanning a message out to this node's clients.
 pub(in crate::broker) struct LocalCopies<'a> {
     /// The number of copies.
     reached: usize,
-    /// Groups that were only to be named.
+    /// Matching groups, left for the caller to dispatch to.
     named: Vec<Arc<SubscriptionFilter>>,
     pub(in crate::broker) copies: Copies<'a>,
 }
@@ -54,15 +54,15 @@ impl FanOut {
         }
     }
 
-    /// Publishes a message whose topic is no `$` topic: to the clients here and once to each peer with a matching
-    /// route, or to each that is to retain it. Returns the numbers of copies that somebody wants.
+    /// Publishes a message on a non-`$` topic to local clients, and once to each peer that has a matching
+    /// route or must retain it. Returns the number of copies that have subscribers.
     pub(in crate::broker) fn publish_now(
         &self,
         now: Instant,
         publication: &Publication<'_>,
         burst: &mut Burst,
     ) -> Reached {
-        // Kept before it is delivered: a replay must not send an older message after this one.
+        // Retain before delivering: a replay must not send an older message after this one.
         let stamp = if publication.retain { self.retained.retain(now, publication) } else { None };
         self.spread(now, publication, stamp, burst)
     }
@@ -79,8 +79,8 @@ impl FanOut {
             return Reached { here: self.publish_here(now, publication, burst), peers: 0 };
         };
         let id = cluster.context().name_message();
-        // Here before the routes are looked up: a session that is on its way to another node collects here until every
-        // peer has its route there. The other way round, a message could miss it in both places.
+        // Deliver locally before looking up routes. A moving session collects here until every peer has its
+        // new route; in the opposite order a message could miss the session on both nodes.
         let mut fan_out = self.copy_locally(now, Some(id), publication, Sharing::Named, burst);
         let peers = match stamp {
             Some(stamp) => cluster.forwarding().forward_retained(id, publication, stamp, burst.links()),
@@ -133,8 +133,8 @@ impl FanOut {
         self.copy_to(now, id, publication, targets, burst)
     }
 
-    /// Delivers what a peer's client published while this node was away, to persistent sessions only: whoever else
-    /// subscribes now did not when it was new.
+    /// Delivers a message that was published while this node was down. Only persistent sessions get it, since
+    /// the other subscriptions did not exist then.
     pub(in crate::broker) fn publish_late(
         &self,
         now: Instant,

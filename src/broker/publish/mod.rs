@@ -24,7 +24,7 @@ pub(super) use backpressure::Bottleneck;
 pub(super) use delayed::DelayedMessages;
 pub(super) use fan_out::{FanOut, Reached};
 
-/// A payload of which people are told: clients that were made for other brokers may fail on it.
+/// Payload size above which an incident is logged: clients built for other brokers may fail on such messages.
 const LARGE_BYTES: usize = 2 << 20;
 
 /// Checks a client's PUBLISH, passes it on and acknowledges it.
@@ -93,7 +93,7 @@ impl PublishHandler {
         if lacks_disk {
             self.context.metrics.dropped(DropReason::StorageFailing).inc();
             let version = client.with_connection(generation, |session, _| session.version());
-            // Older clients would take any acknowledgement for a promise.
+            // Before MQTT 5, any acknowledgement means success.
             if version.flatten() != Some(ProtocolVersion::V5) {
                 let detail =
                     "the data directory takes nothing, and this version of MQTT has no way to say so";
@@ -126,7 +126,7 @@ impl PublishHandler {
         }
         if let Some(id) = incoming.packet_id {
             let (ticket, durability_wait) = (self.context.ticket(), burst.links().take_durability_wait());
-            // In one go, so that nobody writes the acknowledgement in between.
+            // Append and hold under one lock, so that no thread sends the acknowledgement in between.
             client.with_connected(generation, |state| {
                 let (session, out) = state.session_and_outbox();
                 session.on_published(id, incoming.qos, reason, out);
@@ -156,8 +156,9 @@ impl PublishHandler {
         }
     }
 
-    /// Whether the publisher is told that its message does not fit: MQTT 5 has a code for it, and then the
-    /// message goes nowhere. Older clients and QoS 0 have none; theirs is delivered but not kept.
+    /// Whether to refuse a message that does not fit the retained limits. An MQTT 5 publisher gets a reason
+    /// code and the message is not published. With older versions or QoS 0, the message is delivered but not
+    /// retained.
     fn refuses_to_retain(
         &self,
         now: Instant,
@@ -178,7 +179,7 @@ impl PublishHandler {
         is_refused
     }
 
-    /// Whether the disk has to take the message of this client before it may be acknowledged, and cannot.
+    /// Whether the message must be persisted before it is acknowledged, but the store cannot accept it.
     pub(super) fn lacks_disk(
         &self,
         client: Option<&Client>,
@@ -190,7 +191,7 @@ impl PublishHandler {
             && self.needs_disk(client, publication, is_delayed)
     }
 
-    /// Whether the disk has to take this message of the client. One of QoS 0 is taken for one of QoS 1.
+    /// Whether the message must be persisted. QoS 0 is treated like QoS 1.
     fn needs_disk(&self, client: Option<&Client>, publication: &Publication<'_>, is_delayed: bool) -> bool {
         let is_noted =
             publication.qos == Qos::ExactlyOnce && client.is_some_and(|client| self.clients.is_kept(client));

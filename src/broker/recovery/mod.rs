@@ -1,5 +1,5 @@
-//! What the store had when the node started: sessions with their subscriptions and messages, retained messages, and
-//! those that wait for their time.
+//! Recovery at startup: restores sessions with their subscriptions and messages, retained messages and
+//! delayed messages from the store.
 
 mod restored;
 
@@ -67,7 +67,7 @@ impl Recovery {
         }
     }
 
-    /// Takes back what the node had before it stopped. To be called before anybody can connect.
+    /// Restores the persisted state. Must be called before clients can connect.
     pub fn recover(&self, now: Instant, recovered: Recovered) {
         let Some(store) = &self.context.store else { return };
         let _transaction = self.context.transaction();
@@ -91,7 +91,7 @@ impl Recovery {
         let (sessions_len, retained_len, delayed_len) = (sessions.len(), retained.len(), delayed.len());
         for (topic, stamp, message) in retained {
             let stamp = self.context.cluster.as_ref().map(|cluster| {
-                // What was written by a node that stood alone is older than everything else.
+                // A message written by a standalone node counts as older than any other.
                 let stamp = stamp.map_or(Stamp { time: 1, node: cluster.identity().id }, cluster_stamp);
                 cluster.context().recover_stamp(stamp)
             });
@@ -100,7 +100,7 @@ impl Recovery {
         self.retained.update_gauges();
         self.retained.tell_if_beyond_limits();
         self.delayed.recover(delayed);
-        // Of two of one client the newer one counts.
+        // If a client has two sessions, the newer one wins.
         for session in sessions.into_iter().rev() {
             self.recover_session(now, store, session);
         }
@@ -125,9 +125,10 @@ impl Recovery {
         };
         let epoch = recover(cluster_stamp(epoch));
         let will = snapshot.will.take();
-        // Its client may come back, and other nodes may have published its Will. One whose client was away comes in its time.
+        // Delay the Will: the client may reconnect, or a peer may have published it. On a standalone node,
+        // the Will of a client that was already offline keeps its due time.
         let is_asked = will.is_some() && (self.context.cluster.is_some() || will_planned.is_none());
-        // A session that is over by now goes on for as long as its Will has to wait.
+        // An already expired session is kept for as long as its Will is delayed.
         let least = if is_asked { now + self.clients.settings().will_after_restart } else { now };
         let ends_at = end_of(now, &snapshot).map(|at| at.max(least));
         if snapshot.is_doubted() {
@@ -175,7 +176,7 @@ impl Recovery {
         self.wills.replicate(now, &id);
     }
 
-    /// Looks at the wall clock, and plans anew what was read from the disk when that has jumped. To be called before
+    /// Reschedules the recovered deadlines if the wall clock has jumped. Call before
     /// [`Broker::on_tick`](crate::broker::Broker::on_tick).
     pub fn on_wall_clock(&self, now: Instant, unix_ms: u64) {
         let Some(jump) = self.wall_clock.take_jump(now, unix_ms) else { return };

@@ -1,4 +1,5 @@
-//! A node whose data directory is older than what the flock has had of it: what has ended since does not return with it.
+//! Handles a data directory that is older than the cluster's knowledge of this node, so that state removed
+//! since is not resurrected.
 
 use std::time::Instant;
 
@@ -8,12 +9,13 @@ use super::Recovery;
 use crate::cluster::OutOfDate;
 use crate::metrics::DropReason;
 
-/// What was retained so shortly before the node went may not have reached anybody, unless it was there for longer.
+/// Messages retained within this time before the node went down are kept, since they may not have been
+/// replicated. Does not apply to a restored backup, after which the node ran on.
 const LAST_WORDS_MS: u64 = 60_000;
 
 impl Recovery {
-    /// Lets go of what the other nodes have in a newer state, and of what an earlier life of this node has done already. Sessions
-    /// stay: nobody else may have them, and one that a client has elsewhere takes them in.
+    /// Discards state that peers hold in a newer version, and work that an earlier incarnation has already
+    /// done. Sessions stay: this may be their only copy, and a duplicate on another node absorbs them.
     pub(in crate::broker) fn on_out_of_date(
         &self,
         now: Instant,
@@ -22,7 +24,7 @@ impl Recovery {
     ) {
         let _transaction = self.context.transaction();
         let mut retained = 0;
-        // Where each node keeps its own messages, nobody else has them.
+        // In fetch mode no peer has this node's retained messages.
         if !self.retained.settings().is_fetched() {
             let last_words_ms = if is_restored { 0 } else { LAST_WORDS_MS };
             retained = self.retained.let_go_before(until_ms.saturating_sub(last_words_ms));

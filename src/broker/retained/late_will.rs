@@ -6,10 +6,10 @@ use super::{Retained, Taken};
 use crate::cluster::{Arrival, NodeId, Stamp};
 use crate::message::Publication;
 
-/// The outcome for a retained Will of an earlier life.
+/// The outcome of retaining a recovered Will.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::broker) enum LateWill {
-    /// Its client has retained something elsewhere since, or somebody has published it there.
+    /// The client has since retained a message on another node, or a peer has published the Will.
     Void,
     /// The Will is retained with this stamp.
     Set(Stamp),
@@ -20,8 +20,8 @@ pub(in crate::broker) enum LateWill {
 }
 
 impl Retained {
-    /// Keeps the Will of a client that had connected to this node at `epoch`. It is newer than what the topic has, and older than
-    /// what others have written since the node was killed, as far as this node does not know of that yet.
+    /// Retains the Will of a client that connected to this node at `epoch`. The timestamp is just above the
+    /// topic's current one, so writes made since the crash that this node has not seen yet still win.
     pub(in crate::broker) fn set_late(
         &self,
         now: Instant,
@@ -44,7 +44,7 @@ impl Retained {
         match self.take(now, publication, stamp, Arrival::Live, false) {
             Taken::Changed => LateWill::Set(stamp),
             Taken::Unchanged if known.is_none() => LateWill::New,
-            // Somebody has written to the topic in this moment.
+            // A concurrent write to the topic won.
             Taken::Unchanged => LateWill::Void,
             Taken::Refused => LateWill::Refused,
         }

@@ -1,5 +1,5 @@
-//! Retained messages of this node, and in a cluster of all of them: every node keeps every one, unless its limits leave
-//! no room.
+//! The retained message store. In a cluster every node by default holds every message, as far as its limits
+//! allow.
 
 mod catch_up;
 mod late_will;
@@ -29,33 +29,34 @@ pub(super) use catch_up::CatchUp;
 pub(super) use late_will::LateWill;
 use readings::Readings;
 
-/// Expired messages that are dropped at one call: nobody can publish or read retained messages meanwhile.
+/// Maximum expired messages removed per call, since removal blocks all access to retained messages.
 pub(super) const EXPIRED_MAX: usize = 1_024;
 
-/// Topics that are looked at, and messages that are found, for a peer at one look.
+/// Maximum topics scanned, and messages returned, in one search step for a peer.
 const SEARCH_VISITS_MAX: usize = 1_024;
 
 const SEARCH_FOUND_MAX: usize = 128;
 
-/// The part of the memory for retained messages that those may take which are read from the disk.
+/// Messages read from disk may use the retained memory limit divided by this number.
 const READ_PART: usize = 8;
 
-/// Topics that are looked at to find messages that can be read together.
+/// Maximum topics scanned to batch a disk read.
 const READ_VISITS_MAX: usize = 64;
 
-/// How long a person who asks for a message waits for the disk.
+/// Timeout of a disk read for an admin query.
 const READ_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long nothing more is said of messages that find no room.
+/// Minimum interval between warnings that the store is full.
 const TOLD_PAUSE: Duration = Duration::from_secs(60);
 
-/// Questions that are over and need not be looked for yet.
+/// Number of finished fetches tolerated before they are purged.
 const FOLLOWERS_KEPT: usize = 64;
 
-/// Deletions on disk that are looked through at least before those go that the flock has forgotten.
+/// Minimum number of tombstones on disk before those that the cluster has forgotten are purged.
 const BURIED_KEPT: usize = 1_024;
 
-/// One question with its answers. Only its replay keeps it: when that ends, for whatever reason, so does the question.
+/// A fetch and its results. The replay holds the only strong reference, so ending the replay cancels the
+/// fetch.
 pub(super) type SharedFetch = Arc<Mutex<Fetch>>;
 
 /// All retained messages.
@@ -63,60 +64,60 @@ pub(super) struct Retained {
     context: Context,
     settings: RetainedSettings,
     store: RwLock<RetainedTable>,
-    /// When it was last said that there is no room.
+    /// The time of the last warning that the store is full.
     told_at: Mutex<Option<Instant>>,
 }
 
-/// The messages and what is counted of them.
+/// The retained messages and their accounting.
 pub(super) struct RetainedTable {
     pub(super) messages: TopicIndex<RetainedEntry>,
-    /// Memory that the clients' messages would take if none were on the disk only, in bytes.
+    /// Total size of the clients' messages in bytes, including those only on disk.
     bytes: usize,
-    /// Memory that they take.
+    /// Bytes of memory actually used.
     bytes_in_memory: usize,
-    /// How much that may be, where there is a disk for the rest.
+    /// The memory limit; applies only with a data directory.
     memory_max: usize,
-    /// The last message that was left to the disk.
+    /// The serial number of the latest message stored only on disk.
     last_serial: u64,
-    /// Those that expire, soonest first.
+    /// Messages with an expiry, soonest first.
     expiring: BTreeSet<(Instant, TopicName)>,
-    /// Those that expire and were read from the disk, soonest first.
+    /// Messages with an expiry that were recovered from disk, soonest first.
     dated: BTreeSet<(Instant, TopicName)>,
     /// Changes so far.
     pub(super) version: u64,
-    /// How many of the messages are the node's own, under `$`.
+    /// Number of the node's own messages, on `$` topics.
     own: usize,
     /// In a cluster: when each of the clients' messages was written or deleted, and where.
     replica: Option<Replica>,
-    /// Questions of subscriptions to the other nodes, for which live messages count.
+    /// Fetches in progress, which must be told of live messages.
     followers: Vec<(TopicFilter, Weak<Mutex<Fetch>>)>,
-    /// How many there may be before those are looked for that nobody has any longer.
+    /// List length at which finished fetches are purged.
     followers_max: usize,
-    /// Where the clients' messages outlive the node.
+    /// The persistent store for the clients' messages.
     disk: Option<Arc<storage::Store>>,
-    /// Reads those that are only there.
+    /// Reads the messages that are only on disk.
     readings: Option<Arc<Readings>>,
-    /// Topics whose deletion is on disk.
+    /// Topics with a tombstone on disk.
     buried: BTreeSet<TopicName>,
-    /// How many there may be before those are looked for that are forgotten.
+    /// Number of tombstones at which forgotten ones are purged.
     buried_max: usize,
 }
 
-/// One of them.
+/// One retained message.
 pub(super) struct RetainedEntry {
     pub(super) message: StoredMessage,
-    /// The change that stored it; 0 when no subscription was sent it then.
+    /// The store version at which the message was delivered live; 0 if it was not.
     pub(super) version: u64,
 }
 
-/// What became of a message of a peer.
+/// The result of applying a peer's retained message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// It has changed what is kept.
+    /// The message changed the store.
     Changed,
-    /// It is no news.
+    /// The message is not newer than the stored state.
     Unchanged,
-    /// It is news, and does not fit the limits.
+    /// The message is newer but exceeds the limits.
     Refused,
 }
 
@@ -125,7 +126,7 @@ pub(super) enum Taken {
 pub(super) struct Full;
 
 impl Retained {
-    /// In a cluster `me` is this node there.
+    /// `me` is this node's id in a cluster; `None` on a standalone node.
     pub(super) fn new(context: &Context, settings: RetainedSettings, me: Option<NodeId>) -> Self {
         let read_bytes_max = settings.memory_max / READ_PART;
         let store = RetainedTable {
@@ -149,7 +150,7 @@ impl Retained {
         Self { context: context.clone(), settings, store: RwLock::new(store), told_at: Mutex::default() }
     }
 
-    /// What the disk had for a topic: a message, or the stamp of its deletion.
+    /// Restores a topic's message or tombstone from disk.
     pub(super) fn recover(
         &self,
         now: Instant,
@@ -177,17 +178,17 @@ impl Retained {
         store.disk = disk;
     }
 
-    /// What the clients' messages take, in memory or on the disk.
+    /// Returns the total size of the clients' messages, in memory or on disk.
     pub(super) fn bytes(&self) -> usize {
         self.store.read().bytes
     }
 
-    /// What is kept for the topic.
+    /// Returns the topic's retained message.
     pub(super) fn get(&self, topic: TopicRef<'_>) -> Option<StoredMessage> {
         self.store.read().messages.get(topic.as_str()).map(|entry| entry.message.clone())
     }
 
-    /// The whole message. Waits a while for the disk if it is only there.
+    /// Returns the whole message. Blocks, with a timeout, if it must be read from disk.
     pub(super) fn read_now(&self, topic: &TopicName, message: &StoredMessage) -> Option<Arc<Message>> {
         let outline = match message {
             StoredMessage::InMemory(message) => return Some(Arc::clone(message)),
@@ -197,7 +198,7 @@ impl Retained {
         let then = Box::new(move || _ = sender.try_send(()));
         let reading = self.read_messages(vec![(topic.clone(), Arc::clone(outline))], then);
         if !reading.is_settled() {
-            // The answer is looked at in any case.
+            // The result is checked below, with or without a timeout.
             _ = receiver.recv_timeout(READ_PATIENCE);
         }
         match ReadAhead::default().get(outline, || reading) {
@@ -206,7 +207,7 @@ impl Retained {
         }
     }
 
-    /// Says it in the log when there is more than the limits allow: it was kept under others.
+    /// Warns if the recovered messages exceed the limits, which have been lowered since they were stored.
     pub(super) fn tell_if_beyond_limits(&self) {
         let store = self.store.read();
         let (messages, bytes) = (store.messages.len() - store.own, store.bytes);
@@ -223,7 +224,7 @@ impl Retained {
         }
     }
 
-    /// Says it in the log that this message is not kept, unless something like it was said a short time ago.
+    /// Logs a rate-limited warning that a message was not retained.
     pub(super) fn tell_full(&self, now: Instant, publication: &Publication<'_>) {
         {
             let mut told_at = self.told_at.lock();
@@ -240,7 +241,7 @@ impl Retained {
         warn!(topic, payload_bytes, limit, "a message is not retained: there is no room for it");
     }
 
-    /// Whether the topic has another payload so far, or none.
+    /// Whether the publication's payload differs from the retained one, or none is retained.
     pub(super) fn changes(&self, publication: &Publication<'_>) -> bool {
         let store = self.store.read();
         let old = store.messages.get(publication.topic.as_str());
@@ -253,8 +254,8 @@ impl Retained {
         self.store.read().check(publication, &self.settings).is_err()
     }
 
-    /// Keeps a message in place of the topic's last one; an empty payload removes that [MQTT5-3.3.1-6]. In a cluster
-    /// that is written with a stamp, which is returned; it is made where it is the newest for certain.
+    /// Replaces the topic's retained message; an empty payload removes it [MQTT5-3.3.1-6]. In a cluster,
+    /// returns the write's timestamp, which is taken under the lock so that it is the newest.
     pub(super) fn set(
         &self,
         now: Instant,
@@ -275,12 +276,12 @@ impl Retained {
         Ok(stamp)
     }
 
-    /// The limits and choices.
+    /// Returns the settings.
     pub(super) fn settings(&self) -> &RetainedSettings {
         &self.settings
     }
 
-    /// What arrives live for the filter counts for the question from now on, as long as somebody has it.
+    /// Reports live messages that match the filter to the fetch, for as long as the fetch exists.
     pub(super) fn follow(&self, filter: &TopicFilter, fetch: &SharedFetch) {
         let mut store = self.store.write();
         if store.followers_max <= store.followers.len() {
@@ -290,7 +291,7 @@ impl Retained {
         store.followers.push((filter.clone(), Arc::downgrade(fetch)));
     }
 
-    /// Another node keeps a newer message for the topic than this stamp's: one that is older here goes.
+    /// Drops the topic's local message if it is older than the one that a peer now holds with this timestamp.
     pub(super) fn on_moved(&self, topic: TopicRef<'_>, stamp: Stamp) {
         let mut store = self.store.write();
         let known = store.replica.as_ref().and_then(|replica| replica.get(topic.as_str()));
@@ -299,8 +300,8 @@ impl Retained {
         }
     }
 
-    /// Takes what another node has kept or removed. One that `keeps_own` keeps its messages, and they are not to be kept
-    /// here as well.
+    /// Applies a peer's retained message or deletion. With `keeps_own` the peer stores the message itself,
+    /// and this node keeps no copy.
     pub(super) fn take(
         &self,
         now: Instant,
@@ -326,7 +327,7 @@ impl Retained {
             }
             News::Newer => {
                 if store.check(publication, &self.settings).is_err() {
-                    // What is here is out of date, and nobody is to get it any longer.
+                    // The local message is superseded and must no longer be served.
                     store.drop_message(topic);
                     return Taken::Refused;
                 }
@@ -342,7 +343,7 @@ impl Retained {
             }
             News::Known => {
                 if arrival == Arrival::Live {
-                    // Now the subscriptions get it as published, so no replay has to send it once more.
+                    // The message is now delivered live, so replays can skip it.
                     store.version += 1;
                     let version = store.version;
                     if let Some(entry) = store.messages.get_mut(topic.as_str()) {
@@ -361,8 +362,8 @@ impl Retained {
         }
     }
 
-    /// Drops what has expired, at most [`EXPIRED_MAX`] at one call; `in_doubt` nothing that was read from the disk. Returns how
-    /// many there were.
+    /// Removes up to [`EXPIRED_MAX`] expired messages and returns their number. With `in_doubt`, keeps those
+    /// recovered from disk.
     pub(super) fn expire(&self, now: Instant, in_doubt: bool) -> usize {
         let next = |store: &RetainedTable| {
             let dated = store.dated.first().filter(|_| !in_doubt);
@@ -376,7 +377,8 @@ impl Retained {
         while expired < EXPIRED_MAX
             && let Some((_, topic)) = next(&store)
         {
-            // Where it lives a moment longer it is deleted then, and it does not come back from there.
+            // Leave a tombstone, so that a node where the message expires slightly later does not bring it
+            // back.
             let stamp = store.replica.as_ref().and_then(|replica| replica.get(topic.as_str()));
             store.clear(now, topic.as_ref(), stamp.map(|(stamp, _)| stamp));
             expired += 1;
@@ -384,8 +386,8 @@ impl Retained {
         expired
     }
 
-    /// Lets go of every message and deletion that is older than `unix_ms`, without a trace: what the other nodes have takes their
-    /// place. Returns how many there were.
+    /// Drops all messages and tombstones older than `unix_ms`, leaving no tombstones, so that the peers'
+    /// state replaces them. Returns their number.
     pub(super) fn let_go_before(&self, unix_ms: u64) -> usize {
         let mut store = self.store.write();
         let old = store.replica.as_ref().map_or_else(Vec::new, |replica| replica.topics_before(unix_ms));
@@ -393,7 +395,7 @@ impl Retained {
         old.len()
     }
 
-    /// The wall clock has jumped: what was read from the disk expires at other times.
+    /// Reschedules the expiry of recovered messages after a wall clock jump.
     pub(super) fn on_jump(&self, jump: Jump) {
         if self.store.read().dated.is_empty() {
             return;
@@ -413,13 +415,13 @@ impl Retained {
         self.store.read().version
     }
 
-    /// The messages as they are while the result is held, for a short time.
+    /// Locks the store for reading. Hold the guard only briefly.
     pub(super) fn read(&self) -> RwLockReadGuard<'_, RetainedTable> {
         self.store.read()
     }
 
-    /// Keeps a message, or counts that it could not be kept. In a cluster what was kept or removed is the other nodes'
-    /// to keep as well: its stamp is returned. What the node says of itself stays here.
+    /// Retains a message, or counts the failure. In a cluster, returns the timestamp with which peers must
+    /// replicate the change. `$` topics stay local.
     pub(super) fn retain(&self, now: Instant, publication: &Publication<'_>) -> Option<Stamp> {
         let cluster = self.context.cluster.as_ref().filter(|_| !publication.topic.is_dollar());
         let kept = self.set(now, publication, || cluster.map(|cluster| cluster.context().stamp()));
@@ -431,7 +433,7 @@ impl Retained {
         kept.ok().flatten()
     }
 
-    /// Keeps what a peer has sent, as far as it is news.
+    /// Stores a peer's retained message if it is newer than the local one.
     pub(super) fn retain_from_peer(
         &self,
         now: Instant,
@@ -520,7 +522,8 @@ impl RetainedStore for Retained {
 }
 
 impl RetainedTable {
-    /// The limits are for the clients' messages; what the node says of itself is bounded by itself.
+    /// Checks a client's message against the limits. The node's own `$` messages are exempt, since their
+    /// number is bounded.
     fn check(&self, publication: &Publication<'_>, settings: &RetainedSettings) -> Result<(), Full> {
         if publication.topic.is_dollar() {
             return Ok(());
@@ -554,7 +557,7 @@ impl RetainedTable {
         }
     }
 
-    /// Keeps a message where the topic has none.
+    /// Inserts a message for a topic that has none.
     fn put(&mut self, topic: &TopicName, message: StoredMessage, version: u64, stamp: Option<Stamp>) {
         if topic.as_ref().is_dollar() {
             self.own += 1;
@@ -571,8 +574,8 @@ impl RetainedTable {
         self.messages.insert(topic, RetainedEntry { message, version });
     }
 
-    /// Has it written down that there is no message for a topic, and since when, as far as that is known. A message that is there
-    /// was written down when it came.
+    /// Persists the removal of a topic's message, with its tombstone's timestamp if there is one. Does
+    /// nothing if the topic has a message, which was persisted on insertion.
     fn keep_removal(&mut self, topic: &TopicName) {
         let has_message = self.messages.get(topic.as_str()).is_some();
         let Some(disk) = self.disk.as_ref().filter(|_| !topic.as_ref().is_dollar() && !has_message) else {
@@ -589,7 +592,7 @@ impl RetainedTable {
         });
     }
 
-    /// Has messages read that are on the disk only. Without a disk there are none.
+    /// Starts reading messages that are only on disk. Without a data directory there are none.
     fn ask(&self, wanted: Vec<Wanted>, then: Box<dyn FnOnce() + Send>) -> Arc<Reading> {
         match &self.readings {
             Some(readings) => readings.ask(wanted, then),
@@ -597,7 +600,7 @@ impl RetainedTable {
         }
     }
 
-    /// The same for a message of a search and those that it finds next.
+    /// Starts reading a topic's message together with the filter's next matches.
     pub(super) fn read_from(
         &self,
         filter: &TopicFilter,
@@ -608,7 +611,7 @@ impl RetainedTable {
         self.ask(next_wanted(matches.map(|(topic, entry)| (topic, &entry.message))), then)
     }
 
-    /// Removes deletions from the disk that every node has seen.
+    /// Removes the tombstones that every node has seen from the disk.
     fn forget_buried(&mut self) {
         if self.buried.len() < self.buried_max {
             return;
@@ -629,7 +632,8 @@ impl RetainedTable {
         Some(self.replica.as_ref()?.get(topic.as_str())?.0)
     }
 
-    /// Subscribers get this as it was published, or it was deleted: their questions bring nothing up to it.
+    /// Tells the matching fetches that a live message or deletion supersedes their results up to this
+    /// timestamp.
     fn tell_followers(&mut self, topic: TopicRef<'_>, stamp: Stamp) {
         if self.followers.is_empty() {
             return;
@@ -643,7 +647,7 @@ impl RetainedTable {
         });
     }
 
-    /// Removes a message without a trace: it is out of date, and what replaces it is not here.
+    /// Removes a message without a tombstone: it is superseded by one that this node does not hold.
     fn drop_message(&mut self, topic: TopicRef<'_>) {
         self.remove(topic);
         let topic = topic.into();

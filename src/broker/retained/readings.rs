@@ -1,5 +1,5 @@
-//! Retained messages that are on the disk only, as they are read for new subscriptions, for peers and for people: so many bytes at
-//! a time, whoever asks.
+//! Reads retained messages that are only on disk, for new subscriptions, peers and admin queries, within one
+//! shared memory budget.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use crate::message::{Message, Reading, Wanted};
 use crate::storage::Store;
 
-/// Messages that are looked through at least before those are forgotten that nobody has any longer.
+/// Minimum number of cache entries before dead ones are purged.
 const KNOWN_KEPT: usize = 1_024;
 
-/// Reads for everybody.
+/// Schedules all disk reads of retained messages.
 pub(super) struct Readings {
     disk: Arc<Store>,
     bytes_max: usize,
@@ -22,22 +22,22 @@ pub(super) struct Readings {
 
 #[derive(Default)]
 struct State {
-    /// What was read and is still held by those who asked, and what is being read.
+    /// Bytes being read or still held by requesters.
     taken: usize,
     waiting: VecDeque<Request>,
-    /// What was read before, by its serial number: somebody may still have it.
+    /// Weak cache of the messages read earlier, by serial number.
     known: HashMap<u64, Weak<Message>>,
     known_max: usize,
 }
 
 struct Request {
-    /// Nobody has it any longer when it need not be answered.
+    /// Dead once the requester has cancelled the read.
     reading: Weak<Reading>,
     bytes: usize,
     then: Box<dyn FnOnce() + Send>,
 }
 
-/// The memory that one answer takes, for as long as somebody has it.
+/// One result's share of the memory budget, released on drop.
 struct Room {
     readings: Arc<Readings>,
     bytes: usize,
@@ -51,13 +51,13 @@ impl Drop for Room {
 }
 
 impl Readings {
-    /// All that is read takes so many bytes at most, but for a single larger message.
+    /// `bytes_max` bounds the memory of all reads; only a single larger message may exceed it.
     pub(super) fn new(disk: Arc<Store>, bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { disk, bytes_max, state: Mutex::default() })
     }
 
-    /// Reads these messages, and calls `then` when they are there. When somebody has all of them still, they are there at once,
-    /// and nobody is called.
+    /// Reads these messages and runs `then` when they are ready. If all are still cached, the result is ready
+    /// at once and `then` is not called.
     pub(super) fn ask(self: &Arc<Self>, wanted: Vec<Wanted>, then: Box<dyn FnOnce() + Send>) -> Arc<Reading> {
         let reading = Reading::new(wanted);
         let bytes = reading.wanted().iter().map(|(_, outline)| outline.bytes).sum();
@@ -76,7 +76,7 @@ impl Readings {
         reading
     }
 
-    /// Has read what there is room for.
+    /// Starts the queued reads that fit in the memory budget.
     fn start(self: &Arc<Self>) {
         loop {
             let (reading, request) = {
@@ -94,7 +94,7 @@ impl Readings {
             let topics = reading.wanted().iter().map(|(topic, _)| topic.clone()).collect();
             let room = Room { readings: Arc::clone(self), bytes: request.bytes };
             self.disk.read_retained(topics, move |messages| {
-                // Who asked may have gone meanwhile.
+                // The requester may have cancelled meanwhile.
                 let Some(reading) = request.reading.upgrade() else { return };
                 room.readings.remember(&reading, &messages);
                 reading.settle(messages, Box::new(room));

@@ -1,23 +1,23 @@
-//! Sessions that have expired lately, for people who ask why a client gets nothing.
+//! Recently expired sessions, kept so that `explain` can say why a client receives nothing.
 
 use std::collections::VecDeque;
 use std::time::Instant;
 
 use crate::session::ClientId;
 
-/// Sessions that are remembered.
+/// Maximum number of expired sessions remembered.
 const REMEMBERED_MAX: usize = 1_000;
 
-/// The last ones, the oldest first.
+/// The most recently expired sessions, oldest first.
 #[derive(Default)]
 pub(super) struct ExpiredSessions(VecDeque<ExpiredSession>);
 
-/// What is left of one.
+/// The record of one expired session.
 #[derive(Clone)]
 pub(in crate::broker) struct ExpiredSession {
     pub(super) client: ClientId,
     pub(in crate::broker) at: Instant,
-    /// How many subscriptions ended with it.
+    /// Number of subscriptions that ended with the session.
     pub(in crate::broker) subscriptions: usize,
 }
 
@@ -29,7 +29,7 @@ impl ExpiredSessions {
         self.0.push_back(session);
     }
 
-    /// The last one of this client.
+    /// Returns the client's most recently expired session.
     pub(super) fn find(&self, client: &ClientId) -> Option<&ExpiredSession> {
         self.0.iter().rev().find(|session| session.client == *client)
     }

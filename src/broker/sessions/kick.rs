@@ -1,4 +1,4 @@
-//! Clients that an operator sends away.
+//! Disconnects clients at an operator's request.
 
 use std::time::Instant;
 
@@ -7,16 +7,16 @@ use crate::broker::clients::Burst;
 use crate::codec::ReasonCode;
 use crate::session::Closing;
 
-/// What is to go.
+/// The scope of a kick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kick {
-    /// The connection; the session stays as long as it outlives any connection.
+    /// Only the connection; the session expires as after any disconnect.
     Connection,
     /// The session as well, with its subscriptions and messages.
     Session,
 }
 
-/// What went.
+/// The result of a kick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kicked {
     /// The client had a connection.
@@ -26,8 +26,8 @@ pub struct Kicked {
 }
 
 impl Lifecycle {
-    /// Sends a client away with 0x98, as an end without its own DISCONNECT: its Will is published. `None` when it
-    /// has no session here.
+    /// Disconnects a client with 0x98. This counts as an abnormal disconnect, so its Will is published.
+    /// Returns `None` if the client has no session on this node.
     pub fn kick(&self, now: Instant, client_id: &str, kick: Kick) -> Option<Kicked> {
         let client = self.clients.get(client_id)?;
         let (was_connected, is_persistent) =
@@ -47,7 +47,7 @@ impl Lifecycle {
                 let mut burst = Burst::default();
                 if let Some(farewell) = farewell {
                     self.context.metrics.connections.dec();
-                    // With the session ends what its delay may last [MQTT5-3.1.2-8].
+                    // The end of the session also ends the Will delay [MQTT5-3.1.2-8].
                     if let Some((will, _)) = farewell.will {
                         self.wills.publish(now, client.id(), &will, &mut burst);
                     }

@@ -19,17 +19,17 @@ use crate::session::{ClientId, Closing, Farewell};
 use expired::{ExpiredSession, ExpiredSessions};
 pub use kick::{Kick, Kicked};
 
-/// How long what is due for a session waits that is on its way elsewhere.
+/// Retry interval for the timers of a session that is moving to another node.
 const MOVE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A connection that lived no longer may have been one of several of its client, at several nodes at once.
+/// A connection shorter than this may have raced with connections of the same client to other nodes.
 const BRIEF: Duration = Duration::from_secs(10);
 
-/// How long after such a one the other nodes are told whose session is here, so that those of them that have one, too,
-/// hand it over.
+/// Delay after a brief connection before its session is announced, so that peers with a duplicate session
+/// hand theirs over.
 const ANNOUNCE_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the end of a session is counted as in a burst, and that of each of its subscriptions.
+/// The cost of ending a session, and each of its subscriptions, in work units of a burst.
 const SESSION_WORK: usize = 10;
 
 const SUBSCRIPTION_WORK: usize = 10;
@@ -41,7 +41,7 @@ pub struct Lifecycle {
     dispatcher: Arc<Dispatcher>,
     subscribe: Arc<SubscribeHandler>,
     wills: Arc<Wills>,
-    /// Sessions whose clients did not come back.
+    /// Recently expired sessions.
     expired: Mutex<ExpiredSessions>,
 }
 
@@ -77,7 +77,7 @@ impl Lifecycle {
             }
             let mut farewell = state.detach(now, Closing::Ended, None)?;
             let delayed = farewell.will.take_if(|(_, at)| *at > now);
-            // Under the same lock: the connection that continues the session takes it away again.
+            // Store the Will under the same lock, so that a connection that resumes the session cancels it.
             let will_at = delayed.map(|(will, at)| {
                 self.wills.keep_pending(state, will, Some(at));
                 at
@@ -145,7 +145,8 @@ impl Lifecycle {
         }
         let is_leaving = client.with_state(|state| state.generation == generation && state.is_leaving());
         if is_leaving || self.wills.is_early_for_will(now, client) {
-            // Whether it is still this node's to do shows when the move ends, or when the other nodes are there.
+            // Retry later: only the end of the move, or contact with the peers, shows whether this node is
+            // still responsible.
             self.clients.schedule(now + MOVE_PAUSE, client, generation, due);
             return;
         }
@@ -169,8 +170,8 @@ impl Lifecycle {
         }
     }
 
-    /// Ends a session that has no connection, and has had none since `generation`: its Will is published at the latest
-    /// now, its subscriptions and messages go, those of shared subscriptions to other members.
+    /// Ends a session that has had no connection since `generation`. Publishes any pending Will, removes the
+    /// subscriptions and messages, and redispatches shared subscription messages to other members.
     pub(super) fn end_session(
         &self,
         now: Instant,
@@ -180,7 +181,7 @@ impl Lifecycle {
     ) {
         let (is_gone, left) = client.with_state(|state| {
             if !state.is_here() || state.generation != generation {
-                // Ended by somebody else or elsewhere by now, or another connection has continued it meanwhile.
+                // The session has already ended or moved away, or another connection has resumed it.
                 return (!state.is_here(), None);
             }
             state.ended = true;
@@ -188,7 +189,7 @@ impl Lifecycle {
             let pending = state.session.pending();
             let redispatch = state.session.keep_shared_spilled();
             if 0 < redispatch {
-                // Should the node stop before they are given away, the session ends anew.
+                // If the node stops before these are redispatched, the session ends again after the restart.
                 (state.is_redispatching, state.ends_at) = (true, Some(now));
                 state.on_other_head();
             }
@@ -218,8 +219,8 @@ impl Lifecycle {
         drop(client.with_state(ClientState::end_will));
     }
 
-    /// The node stops: closes the client's connection with 0x8B. A session that ends with the node's memory has its Will
-    /// published now, delayed or not.
+    /// Closes the client's connection with 0x8B at shutdown. If the session is not persisted, its Will is
+    /// published now, regardless of the delay.
     pub(super) fn on_shutdown(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
         let _last_publishes = self.clients.last_publishes(client);
         let farewell = client
@@ -244,7 +245,7 @@ impl Lifecycle {
         self.wills.replicate(now, client.id());
     }
 
-    /// The session is about to end because its client has not come back, unless it has.
+    /// Records that the session is about to expire, unless its client has reconnected.
     fn note_expired(&self, now: Instant, client: &Client, generation: Generation) {
         let subscriptions = client.with_state(|state| {
             let ends = state.is_here() && !state.ended && state.generation == generation;

@@ -1,4 +1,4 @@
-//! Messages of shared subscriptions: one member each, and another one when that member goes.
+//! Dispatches each shared subscription message to one member, and redispatches it if that member leaves.
 
 mod redispatch;
 mod remote;
@@ -20,23 +20,23 @@ use crate::topic::SubscriptionFilter;
 use redispatch::Redispatch;
 pub(super) use remote::{DispatchState, Foreseen};
 
-/// Messages of a member that are given to others at once.
+/// Maximum messages of one member that are redispatched in a batch.
 const RETURNED_AT_ONCE: usize = 1_000;
 
-/// The work that one of them is, in units of a [`Burst`].
+/// The cost of redispatching one message, in work units of a [`Burst`].
 const DISPATCH_WORK: usize = 10;
 
-/// What is asked of a member.
+/// The conditions of an offer to a member.
 #[derive(Clone, Copy)]
 pub(super) struct Ask<'a> {
-    /// The least place that it must have for the message.
+    /// The minimum room that the member must have.
     pub(super) least: Room,
-    /// To be held as long as somebody else has to care for the message.
+    /// Held as long as the sending node must keep the message.
     pub(super) receipt: Option<&'a Arc<Receipt>>,
 }
 
 impl Ask<'_> {
-    /// Take it, or drop it and count that.
+    /// An offer that cannot be refused: the member takes the message, or drops and counts it.
     const FORCED: Self = Self { least: Room::Full, receipt: None };
 }
 
@@ -44,7 +44,7 @@ impl Ask<'_> {
 pub(super) struct Dispatcher {
     context: Context,
     subscriptions: Arc<Subscriptions>,
-    /// Members of shared subscriptions whose messages are read for other members.
+    /// Members of shared subscriptions whose remaining messages are being redispatched.
     redispatches: Mutex<Vec<Redispatch>>,
 }
 
@@ -67,8 +67,8 @@ impl Dispatcher {
         ClientSink { dispatcher: self, now, copies, receipt: None, burst }
     }
 
-    /// A message was put somewhere. When it waits for a member that is away, it is given out again if somebody has come in the
-    /// meantime, or is there elsewhere.
+    /// Follows up a dispatch. A message queued for an offline member is redispatched if a member has
+    /// connected meanwhile or is connected to another node.
     fn on_placed(
         &self,
         now: Instant,
@@ -85,8 +85,8 @@ impl Dispatcher {
         }
     }
 
-    /// Gives a message to a member that has a place as good as is asked for. `None` when nobody has; with
-    /// [`Ask::FORCED`], when there is no member.
+    /// Dispatches a message to a member with the requested room. Returns `None` if no member has it or, with
+    /// [`Ask::FORCED`], if the group has no members.
     fn place(
         &self,
         now: Instant,
@@ -100,10 +100,10 @@ impl Dispatcher {
         chosen.place(&self.subscriptions, ask.least, &mut sink)
     }
 
-    /// Something waits for a member that is away: whoever is connected, but busy, looks for it once it is not.
-    /// True when somebody is connected and not even busy.
+    /// Flags busy connected members, so that they fetch the messages queued for offline members once they are
+    /// idle. Returns true if a connected member is already idle.
     fn call_members(&self, share: &SubscriptionFilter) -> bool {
-        // Either this sees a member that is just coming, or that one sees what waits.
+        // Either this thread sees a connecting member, or that member sees the queued messages.
         fence(Ordering::SeqCst);
         let mut somebody_is_idle = false;
         self.subscriptions.for_each_connected(share, |client| match client.member_load().acknowledged {
@@ -113,7 +113,8 @@ impl Dispatcher {
         somebody_is_idle
     }
 
-    /// An acknowledgement or room in the socket may have made a member idle that was called.
+    /// Lets a flagged member fetch queued messages if an acknowledgement or a writable socket has made it
+    /// idle.
     pub(super) fn answer_call(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
         let is_idle = client.member_load().acknowledged == Room::Now;
         if is_idle && client.is_called.swap(false, Ordering::Relaxed) {
@@ -121,7 +122,7 @@ impl Dispatcher {
         }
     }
 
-    /// Chooses again for messages that a member did not get: it has left, or its session has ended.
+    /// Redispatches messages that a member did not receive because it left or its session ended.
     pub(super) fn redispatch(
         &self,
         now: Instant,
@@ -143,8 +144,8 @@ impl Dispatcher {
         }
     }
 
-    /// A member has left the group, but its session goes on: what was never sent to it goes to the others.
-    /// Without others it is still the client's own [MQTT5-3.10.4].
+    /// Handles a member that leaves the group but keeps its session: its unsent messages go to the other
+    /// members. If there are none, the client keeps them [MQTT5-3.10.4].
     pub(super) fn on_left(
         &self,
         now: Instant,
@@ -166,15 +167,15 @@ impl Dispatcher {
         has_others || self.subscriptions.has_members(share)
     }
 
-    /// Whether it has one anywhere that is there.
+    /// Whether the group has a connected member on any node.
     fn has_connected(&self, share: &SubscriptionFilter) -> bool {
         let mut somebody_is_there = false;
         self.subscriptions.for_each_connected(share, |_| somebody_is_there = true);
         somebody_is_there || self.has_connected_elsewhere(share)
     }
 
-    /// The client's connection has ended, its session has not: what it was never sent goes to members that are
-    /// there. What is unacknowledged waits for the client.
+    /// Handles a member that goes offline: its unsent messages go to connected members. In-flight messages
+    /// stay in its session.
     pub(super) fn on_member_away(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
         for share in shares(client) {
             if self.has_connected(&share) {
@@ -183,14 +184,15 @@ impl Dispatcher {
         }
     }
 
-    /// The client is there: it gets what waits for members of its groups that are away.
+    /// Handles a member that is available again: redispatches the messages queued for offline members of its
+    /// groups.
     pub(super) fn on_member_back(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
         for share in shares(client) {
             self.on_joined(now, &share, burst);
         }
     }
 
-    /// A group has a member that is there: what waits for members that are away is dispatched again.
+    /// Redispatches the messages queued for offline members, now that the group has a connected one.
     pub(super) fn on_joined(&self, now: Instant, share: &SubscriptionFilter, burst: &mut Burst) {
         fence(Ordering::SeqCst);
         for away in self.subscriptions.away_with_messages(share) {
@@ -199,9 +201,10 @@ impl Dispatcher {
     }
 
     fn give_back(&self, now: Instant, client: &Arc<Client>, share: &SubscriptionFilter, burst: &mut Burst) {
-        // There may be hundreds of thousands, and others want their turn: the rest follows with the ticks.
+        // There may be hundreds of thousands of messages; leave the rest to later ticks so that other work is
+        // not starved.
         let max = if burst.is_spent() { 0 } else { RETURNED_AT_ONCE };
-        // What is on its way to or from another node stays together: its messages are counted.
+        // Leave a moving session's queue intact: the move relies on its message counts.
         let take = |state: &mut ClientState| {
             if state.moving.is_some() {
                 return (Vec::new(), 0, false);

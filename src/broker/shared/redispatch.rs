@@ -1,5 +1,5 @@
-//! Messages of shared subscriptions that wait for one member, on their way to other members: given away piece by piece, a piece
-//! at each tick. Those that are only in the data directory are read for that.
+//! Redispatches one member's queued shared subscription messages to other members, one batch per tick.
+//! Spilled messages are read back from disk for this.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,22 +9,23 @@ use crate::broker::clients::{Burst, Client, ReadSlot};
 use crate::metrics::Departure;
 use crate::topic::SubscriptionFilter;
 
-/// What is read at once, in bytes of a queue.
+/// Size of one disk read, in queue bytes.
 const PIECE_BYTES: usize = 4 << 20;
 
-/// One member, and what it gives away.
+/// A redispatch in progress for one member.
 pub(super) struct Redispatch {
     client: Arc<Client>,
-    /// `None` when the session has ended: then it is everything.
+    /// The group to redispatch; `None` for all groups, when the session has ended.
     share: Option<SubscriptionFilter>,
-    /// So many messages of its queue are still to be looked at. What comes back to it meanwhile is none of them.
+    /// Number of queued messages still to examine. Excludes messages dispatched back to this member
+    /// meanwhile.
     left: usize,
     answer: Option<ReadSlot>,
 }
 
 impl Dispatcher {
-    /// Gives to others, with the next ticks, the rest that waits for the member of this shared subscription, or of all of them: the next
-    /// `left` messages of its queue, and then those that are only on the disk.
+    /// Schedules the member's remaining messages of one group, or of all groups, for redispatch in the next
+    /// ticks: first the next `left` messages of its queue, then the spilled ones.
     pub(in crate::broker) fn redispatch_later(
         &self,
         client: &Arc<Client>,
@@ -41,7 +42,8 @@ impl Dispatcher {
         redispatch.push(Redispatch { client, share, left, answer: None });
     }
 
-    /// Gives away the next piece of each, and has more read. True when more can be given at once.
+    /// Redispatches the next batch of each member and starts further reads. Returns true if more is ready
+    /// now.
     pub(in crate::broker) fn continue_redispatch(&self, now: Instant, burst: &mut Burst) -> bool {
         let under_way = std::mem::take(&mut *self.redispatches.lock());
         let mut has_more = false;
@@ -54,7 +56,7 @@ impl Dispatcher {
         has_more
     }
 
-    /// False when there is nothing left to give.
+    /// Redispatches one batch. Returns false when nothing is left.
     fn give_piece(&self, now: Instant, redispatch: &mut Redispatch, burst: &mut Burst) -> bool {
         let Redispatch { client, share, left, answer } = redispatch;
         let copies = match answer {
@@ -70,7 +72,7 @@ impl Dispatcher {
             self.has_connected(share) || !is_member && self.has_members(share)
         });
         let (messages, goes_on) = client.with_state(|state| {
-            // A member that is back, or on its way elsewhere, keeps what it has.
+            // A member that has reconnected or is moving keeps its messages.
             let is_given = state.is_redispatching
                 || is_wanted && state.moving.is_none() && !state.has_joined(share.as_ref());
             if !is_given {
@@ -95,7 +97,8 @@ impl Dispatcher {
                 *answer = Some(Arc::clone(&read));
                 store.read(number, places, move |copies| *read.lock() = Some(copies));
             }
-            // What is left of other shared subscriptions is given away with everything else.
+            // Only the redispatch of all groups clears the flag, since it also covers the other groups'
+            // messages.
             state.is_redispatching &= goes_on || share.is_some();
             state.queue_metrics.account().remove(Departure::Returned, messages.len());
             (messages, goes_on)

@@ -1,7 +1,9 @@
-//! Shared subscriptions with members on several nodes: one of them, wherever it is, gets each message.
+//! Shared subscriptions with members on several nodes: exactly one member, on any node, is given each
+//! message.
 //!
-//! The node where a message is published chooses the node, and cares for the message until that one has seen to it. A
-//! message whose member or node goes is chosen for again by whoever had chosen, among all members that are left.
+//! The publishing node chooses the target node and keeps the message until the target reports an outcome. If
+//! the member or its node leaves, the node that made the choice redispatches the message among the remaining
+//! members.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,12 +21,12 @@ use crate::metrics::DropReason;
 use crate::session::{Copies, Returned};
 use crate::topic::SubscriptionFilter;
 
-/// What a message that was given to somebody before brings along.
+/// State carried over from earlier attempts to dispatch a message.
 #[derive(Default)]
 pub(in crate::broker) struct DispatchState {
-    /// Those that did not take it.
+    /// The nodes that rejected the message.
     tried: Rejections,
-    /// To be held until somebody has seen to it.
+    /// Held until the delivery has an outcome.
     pub(super) receipt: Option<Arc<Receipt>>,
 }
 
@@ -56,7 +58,7 @@ impl Dispatcher {
                     Ok(()) => return,
                     Err(order) => SharedDelivery { tried, receipt, .. } = order,
                 }
-                // It cannot be reached, whatever its members could take.
+                // The node is unreachable, so the capacity of its members is irrelevant.
                 was_tried = true;
                 snapshot.views.retain(|view| view.node != node);
                 continue;
@@ -79,15 +81,15 @@ impl Dispatcher {
                 DropReason::SpoolFull
             }
             None if group.nodes.is_empty() => DropReason::SessionEnded,
-            // The nodes have as many messages as are kept for them until they have seen to them. They decide about one more that
-            // nobody has to keep.
+            // Every node has reached its limit of unsettled deliveries. A QoS 0 message needs no tracking, so
+            // send it anyway and let the receiver decide.
             None if copies.publication().qos == Qos::AtMostOnce => {
                 if cluster.shared().deliver_untracked(now, group, copies.publication(), burst.links()) {
                     return;
                 }
                 DropReason::LinkFull
             }
-            // Any other one waits for them, as for nodes that are away.
+            // Spool a QoS 1 or 2 message, as for nodes that are down.
             None if group.nodes.iter().any(|node| {
                 cluster.shared().spool_for_group(*node, share, &copies.message(), burst.links())
             }) =>
@@ -95,13 +97,13 @@ impl Dispatcher {
                 self.context.drop_when_written(receipt);
                 return;
             }
-            // Nobody could be reached, and there are members all the same.
+            // The group has members, but none could be reached.
             None => DropReason::LinkFull,
         };
         self.context.metrics.dropped(reason).inc();
     }
 
-    /// Takes a message that a peer gives to one of this node's members, or refuses it.
+    /// Accepts or rejects a peer's shared delivery for one of this node's members.
     pub(in crate::broker) fn take_delivery(
         &self,
         now: Instant,
@@ -124,8 +126,9 @@ impl Dispatcher {
         }
     }
 
-    /// Takes a message that has waited for this node's members of a group. Without any, it waits for another node that has
-    /// some; so it is on a disk all the time. Who has members does not pass it on, or it might never end.
+    /// Accepts a message that was spooled for this node's members of a group. If there are none, spools it
+    /// for another node that has members, so that it is always on some disk. A node with members never passes
+    /// it on, or it could circulate forever.
     pub(in crate::broker) fn take_spooled_delivery(
         &self,
         now: Instant,
@@ -150,7 +153,7 @@ impl Dispatcher {
         self.context.metrics.dropped(reason).inc();
     }
 
-    /// Chooses again for a message that a member did not get: it has left, or its session has ended.
+    /// Redispatches a message that a member did not receive because it left or its session ended.
     pub(super) fn redispatch_in_cluster(
         &self,
         now: Instant,
@@ -172,7 +175,8 @@ impl Dispatcher {
         cluster.shared().has_connected(&group)
     }
 
-    /// What each group that matches would choose now, and from what, as far as it has members at other nodes.
+    /// Predicts, for each matching group with remote members, the node that would be chosen now and the
+    /// snapshot behind that choice.
     pub(in crate::broker) fn foresee(&self, publication: &Publication<'_>) -> Vec<Foreseen> {
         let Some(cluster) = &self.context.cluster else { return Vec::new() };
         let (me, chooser, message_key) =
@@ -239,7 +243,8 @@ impl Members for Dispatcher {
                 }
                 match takers.elsewhere {
                     Some(node) => cluster.shared().spool_for_group(node, share, message, burst.links()),
-                    // When a member has nothing to do it is this one that cannot be sent: dropped, and counted.
+                    // If a member is idle, the message itself must be undeliverable: force it, so that it is
+                    // dropped and counted.
                     None => {
                         self.subscriptions.best_room(share, message.qos()) == Room::Now && place(Room::Full)
                     }

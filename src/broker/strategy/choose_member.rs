@@ -1,7 +1,8 @@
-//! Which member of a shared subscription gets a message. Pure: it sees places, rooms and loads, no clients.
+//! Chooses the member of a shared subscription that gets a message. Pure: it sees indexes, room and load, not
+//! clients.
 //!
-//! Whatever the strategy prefers, a member that cannot take the message at once is passed over while another
-//! one can; after that a connected member whose queue has room is better than one that is away.
+//! Regardless of strategy, a member that can take the message at once comes first, then a connected member
+//! with room in its queue, then an offline one.
 
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,33 +13,32 @@ use smallvec::SmallVec;
 use super::{Candidates, Chooser, MessageKey, PUBLISHER_TURNS, below, choose, mix};
 use crate::session::Room;
 
-/// Members that are compared for one message when the least loaded is wanted.
+/// Maximum members compared per message when looking for the least loaded.
 const COMPARED_MAX: usize = 64;
 
-/// Attempts before all members are looked at.
+/// Number of probes before all members are searched.
 const ATTEMPTS_MAX: u64 = 4;
 
-/// No member is held.
+/// The sticky strategy has no current member.
 const NOBODY: u32 = u32::MAX;
 
-/// What a member brings to it.
+/// The state of a member that strategies consider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::broker) struct MemberCandidate {
-    /// Where the message would go.
+    /// The member's room for the message.
     pub(in crate::broker) room: Room,
-    /// How much the member has to get through.
+    /// The member's queued and in-flight messages.
     pub(in crate::broker) load: u32,
 }
 
-/// Who gets the message: the place of a member, and its room as it was seen. When that is [`Room::Full`],
-/// nobody's was better.
+/// The chosen member's index and observed room. [`Room::Full`] means that no member had room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::broker) struct Choice {
     pub(in crate::broker) place: usize,
     pub(in crate::broker) room: Room,
 }
 
-/// The members of a group, of which there must be some, as one message finds them.
+/// A view of a non-empty group's members for one message.
 pub(in crate::broker) trait Members {
     fn count(&self) -> usize;
 
@@ -49,12 +49,12 @@ pub(in crate::broker) trait Members {
         self.first_best(start)
     }
 
-    /// The member that `draw` takes out of so many, which all have the best room.
+    /// Picks one of the members with the best room; `draw` maps their count to an index.
     fn any_best(&self, draw: impl Fn(usize) -> usize) -> Choice {
         self.draw_best(draw)
     }
 
-    /// [`Members::best_from`] by a look at one after the other.
+    /// Implements [`Members::best_from`] by a linear scan.
     fn first_best(&self, start: usize) -> Choice {
         let mut best = Choice { place: start, room: Room::Full };
         for place in (start..self.count()).chain(0..start) {
@@ -69,7 +69,7 @@ pub(in crate::broker) trait Members {
         best
     }
 
-    /// [`Members::any_best`] by a look at each.
+    /// Implements [`Members::any_best`] by a linear scan.
     fn draw_best(&self, draw: impl Fn(usize) -> usize) -> Choice {
         let mut best = Room::Full;
         let mut equals = SmallVec::<[usize; 64]>::new();
@@ -87,17 +87,17 @@ pub(in crate::broker) trait Members {
     }
 }
 
-/// What a group remembers from one message to the next.
+/// A group's strategy state between messages.
 pub(in crate::broker) struct Turns {
-    /// The place at which the next choice begins.
+    /// The member index at which each counter's next search starts.
     next: [AtomicU32; PUBLISHER_TURNS],
-    /// The place of the member that a sticky group holds on to.
+    /// The index of the sticky strategy's current member.
     held: AtomicU32,
 }
 
 impl Turns {
     pub(in crate::broker) fn new() -> Self {
-        // Different beginnings, so that many publishers of one message each do not all meet the first member.
+        // Stagger the counters, so that many one-message publishers do not all start at the first member.
         let next = std::array::from_fn(|turn| AtomicU32::new(turn as u32));
         Self { next, held: AtomicU32::new(NOBODY) }
     }
@@ -113,7 +113,7 @@ impl Turns {
         choose(&LocalMembers { turns: self, members, seed: chooser.seed }, chooser, message_key)
     }
 
-    /// The same turns for a choice that only wants to be known: what it changes is thrown away.
+    /// Clones the state for a dry run.
     pub(in crate::broker) fn copy(&self) -> Self {
         let load = |turn: &AtomicU32| AtomicU32::new(turn.load(Ordering::Relaxed));
         Self { next: std::array::from_fn(|turn| load(&self.next[turn])), held: load(&self.held) }
@@ -129,7 +129,8 @@ impl Turns {
         }
     }
 
-    /// The held member for as long as it is connected; what it cannot take at once goes to others meanwhile.
+    /// Sticky strategy: keeps one member while it is connected. Messages that it cannot take at once go to
+    /// others.
     fn hold(&self, members: &impl Members) -> Choice {
         let count = members.count();
         let held = self.held.load(Ordering::Relaxed) as usize;
@@ -163,7 +164,7 @@ impl<M: Members> Candidates for LocalMembers<'_, M> {
     }
 
     fn local(&self) -> Choice {
-        // Which node's members get it is decided already.
+        // The node has already been chosen.
         self.next_in_turn(0)
     }
 
@@ -185,21 +186,21 @@ impl<M: Members> Candidates for LocalMembers<'_, M> {
     }
 }
 
-/// Goes round: the next message begins behind the member that gets this one, so that a member that is passed
-/// over leaves its share to all the others alike.
+/// Round robin. The next search starts after the chosen member, so a skipped member's share is spread evenly
+/// over the others.
 fn rotate(turn: &AtomicU32, members: &impl Members) -> Choice {
     loop {
         let start = turn.load(Ordering::Relaxed);
         let choice = members.best_from(start as usize % members.count());
         let next = (choice.place + 1) as u32;
-        // When somebody else has chosen meanwhile, the turn is another one.
+        // Retry if another thread has advanced the counter meanwhile.
         if turn.compare_exchange_weak(start, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             return choice;
         }
     }
 }
 
-/// Any member, each as likely as the others that have as good a room.
+/// Random strategy: uniform among the members with the best room.
 fn scatter(random: u64, members: &impl Members) -> Choice {
     for attempt in 0..ATTEMPTS_MAX {
         let place = below(mix(random, attempt), members.count());
@@ -211,11 +212,11 @@ fn scatter(random: u64, members: &impl Members) -> Choice {
     members.any_best(|equals| below(mix(random, ATTEMPTS_MAX), equals))
 }
 
-/// The same member for the same key, as far as possible whoever else comes or goes.
+/// Hash strategies: maps a key to a member, as stably as possible when others join or leave.
 fn settle(key: u64, members: &impl Members) -> Choice {
     let count = members.count();
     let home = bucket(key, count);
-    // Who belongs to a member that is not there is spread over the others, and always in the same way.
+    // The keys of an unavailable member are spread deterministically over the others.
     let others = (0..ATTEMPTS_MAX).map(|attempt| bucket(mix(key, attempt), count));
     for place in std::iter::once(home).chain(others) {
         let room = members.look(place).room;
@@ -226,8 +227,8 @@ fn settle(key: u64, members: &impl Members) -> Choice {
     members.best_from(home)
 }
 
-/// The member that has least to get through; equals take turns. Of a large group only some are compared,
-/// others each time.
+/// Chooses the least loaded member; ties are broken round-robin. In a large group only a rotating subset is
+/// compared.
 fn least(turn: &AtomicU32, members: &impl Members) -> Choice {
     let count = members.count();
     let start = turn.load(Ordering::Relaxed) as usize % count;
@@ -296,7 +297,7 @@ mod tests {
         MessageKey { publisher, topic: "topic" }
     }
 
-    /// Members of a group that a test moves about, in a row.
+    /// A group whose members a test can modify.
     struct Row {
         turns: Turns,
         chooser: Chooser,
@@ -323,13 +324,13 @@ mod tests {
         }
     }
 
-    /// How often each place of `chosen` occurs.
+    /// Counts the occurrences of each index in `chosen`.
     fn shares(chosen: &[usize], count: usize) -> Vec<usize> {
         (0..count).map(|place| chosen.iter().filter(|at| **at == place).count()).collect()
     }
 
     #[test]
-    fn members_take_turns_and_those_passed_over_leave_theirs_to_all_others() {
+    fn round_robin_spreads_the_share_of_skipped_members_evenly() {
         let check = |members: &[MemberCandidate], expected: &[usize]| {
             let row = Row::new(SharedStrategy::RoundRobinPerGroup, members);
             assert_eq!(row.run("a", expected.len()), expected, "{members:?}");
@@ -344,11 +345,11 @@ mod tests {
     }
 
     #[test]
-    fn each_publisher_has_turns_of_its_own() {
+    fn round_robin_is_independent_per_publisher() {
         let row = Row::new(SharedStrategy::RoundRobin, &[NOW, NOW, NOW]);
         let alone = Row::new(SharedStrategy::RoundRobin, &[NOW, NOW, NOW]);
         let mut interleaved = BTreeMap::<&str, Vec<usize>>::new();
-        // These two do not meet at the same turn.
+        // These two publishers hash to different counters.
         for _ in 0..6 {
             for publisher in ["fin", "gus"] {
                 interleaved.entry(publisher).or_default().push(row.choose(message_key(publisher)));
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn one_member_is_held_until_it_is_away() {
+    fn sticky_strategy_keeps_one_member_until_it_is_offline() {
         let mut row = Row::new(SharedStrategy::Sticky, &[AWAY, NOW, NOW, NOW]);
         assert_eq!(row.run("a", 3), [1, 1, 1]);
         row.members[0] = NOW;
@@ -373,7 +374,7 @@ mod tests {
         assert_eq!(row.run("a", 2), [2, 2]);
         row.members[1] = NOW;
         assert_eq!(row.run("a", 2), [2, 2], "the new one is held now");
-        // The held one is the last, and moves when another one leaves.
+        // The sticky member is last, so its index changes when another member leaves.
         row.members[2] = AWAY;
         assert_eq!(row.run("a", 1), [3]);
         row.turns.on_removed(0, 3);
@@ -387,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_loaded_is_chosen_and_equals_take_turns() {
+    fn least_inflight_chooses_the_lowest_load_and_rotates_ties() {
         let at = |room, load| MemberCandidate { room, load };
         let check = |members: &[MemberCandidate], expected: &[usize]| {
             let row = Row::new(SharedStrategy::LeastInflight, members);
@@ -405,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_its_member_and_another_one_while_that_is_not_there() {
+    fn hash_strategies_remap_a_key_only_while_its_member_is_offline() {
         for strategy in [SharedStrategy::HashTopic, SharedStrategy::HashClientId] {
             let mut row = Row::new(strategy, &[NOW; 8]);
             let keys: Vec<String> = (0..200).map(|key| format!("key/{key}")).collect();
@@ -439,7 +440,7 @@ mod tests {
     /// The property that the hash is chosen for: one more member takes its share from all, and no key moves
     /// between the old ones.
     #[test]
-    fn a_new_member_takes_its_share_and_nothing_else_moves() {
+    fn jump_hash_moves_keys_only_to_a_new_member() {
         for count in 1..40 {
             for key in 0..200 {
                 let key = mix(1, key);
@@ -464,7 +465,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the strategy: nobody gets a message while somebody else has a better place for it.
+        /// No strategy chooses a member while another has better room.
         #[test]
         fn nobody_is_chosen_while_another_has_better_room(
             members in candidates(),
@@ -483,9 +484,9 @@ mod tests {
             }
         }
 
-        /// Strict turns: after any number of messages nobody who can take them has had two more than another.
+        /// Round robin: the message counts of eligible members never differ by more than one.
         #[test]
-        fn turns_are_fair_to_one_message(members in candidates(), messages in 0..500_usize) {
+        fn round_robin_is_fair_to_within_one_message(members in candidates(), messages in 0..500_usize) {
             for strategy in [SharedStrategy::RoundRobin, SharedStrategy::RoundRobinPerGroup, SharedStrategy::Local] {
                 let row = Row::new(strategy, &members);
                 let counts = shares(&row.run("a", messages), members.len());
@@ -498,10 +499,10 @@ mod tests {
             }
         }
 
-        /// Chance and hashes: the greatest share is at most 1.5 times the smallest of those that can take it,
-        /// also when others cannot.
+        /// Random strategy: among eligible members the largest share is at most 1.5 times the smallest, even
+        /// if other members are full.
         #[test]
-        fn chance_is_fair_in_the_long_run(
+        fn random_strategy_is_fair_in_the_long_run(
             able in 1..12_usize,
             unable in 0..12_usize,
             room in proptest::sample::select(&[Room::Now, Room::Queue, Room::Away][..]),
@@ -522,7 +523,7 @@ mod tests {
 
         /// Members that work at different speeds: loads stay level, so the fast ones get more.
         #[test]
-        fn the_least_loaded_keeps_loads_level(speeds in proptest::collection::vec(1..10_u32, 2..20)) {
+        fn least_inflight_keeps_loads_balanced(speeds in proptest::collection::vec(1..10_u32, 2..20)) {
             let row = Turns::new();
             let mut loads = vec![0_u32; speeds.len()];
             for _ in 0..500 {
@@ -538,7 +539,7 @@ mod tests {
             prop_assert!(max - min <= 20, "{:?}", loads);
         }
 
-        /// Many publishers of one message each, and turns of their own: still level.
+        /// Per-publisher round robin stays balanced when many publishers send one message each.
         #[test]
         fn single_messages_of_many_publishers_are_spread(count in 1..12_usize, seed in any::<u64>()) {
             let turns = Turns::new();

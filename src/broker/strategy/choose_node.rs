@@ -1,9 +1,9 @@
-//! Which node's members of a shared subscription get a message. Pure: it sees how members stand, no clients and no links.
+//! Chooses the node that gets a shared subscription message. Pure: it sees member load, not clients or links.
 //!
-//! The node is chosen here, in proportion to its members, and its member there, by the same strategy. As on one node, a
-//! member that could take the message at once goes before one that is busy, and that before one that is away; only then
-//! the strategy decides. What is known of other nodes may be wrong, so who refuses is not asked for the same again, and
-//! nobody is left out before it was asked for a place in a queue at least.
+//! Nodes are weighted by their number of members; the chosen node then picks a member with the same strategy.
+//! As on a single node, ready members come before busy ones and busy ones before offline ones; the strategy
+//! decides only among equals. Remote load may be stale, so a node that rejects a message is not asked for the
+//! same room again, and every node is asked at least for queue space before it is ruled out.
 
 use std::hash::BuildHasher as _;
 
@@ -13,18 +13,18 @@ use super::{Candidates, Chooser, MessageKey, below, choose, mix};
 use crate::cluster::{GroupSnapshot, GroupState, NodeId, NodeLoad, Rejections};
 use crate::message::{Qos, Room};
 
-/// All nodes have to agree on whose a key is.
+/// A fixed seed, so that all nodes map a key to the same node.
 const SEED_OF_ALL: u64 = 0x464c_4f43_4b4d_5121;
 
-/// Who is asked, and for what.
+/// The node to ask, and the room to ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::broker) struct Pick {
     pub(in crate::broker) node: NodeId,
-    /// The least place that a member must have.
+    /// The minimum room that a member must have.
     pub(in crate::broker) least: Room,
 }
 
-/// The node to ask next; `None` when all have been asked for everything.
+/// Returns the node to ask next; `None` once every node has rejected every level of room.
 pub(in crate::broker) fn pick(
     chooser: Chooser,
     message_key: MessageKey<'_>,
@@ -54,7 +54,7 @@ struct Nodes {
 
 impl Nodes {
     fn ticket_in(&self, lane: usize) -> u64 {
-        // Without another wish, publishers of different nodes and lanes begin at different members.
+        // Offset the counter, so that publishers on different nodes and lanes start at different members.
         let offset = (self.seed >> 32) as u32;
         self.ticket.wrapping_add(offset).wrapping_add(lane as u32).into()
     }
@@ -94,13 +94,13 @@ impl Candidates for Nodes {
 #[derive(Clone, Copy, Debug)]
 struct NodeCandidate {
     view: NodeLoad,
-    /// Members that have such a place; 1 at least.
+    /// Number of members with the requested room; at least 1.
     weight: u64,
 }
 
-/// The best place that a node may still have for a message, as far as is known; `None` when it was asked for anything.
+/// Returns the best room that a node may still have; `None` if it has rejected even the lowest level.
 fn hope(state: &GroupState, qos: Qos, tried: Option<Room>) -> Option<Room> {
-    // What is known may be old: whoever is believed to have no place is asked for the queue of somebody who is away.
+    // The load may be stale, so a node believed to be full is still asked for an offline member's queue.
     let believed = state.best(qos).max(Room::Away);
     match tried {
         None => Some(believed),
@@ -108,12 +108,12 @@ fn hope(state: &GroupState, qos: Qos, tried: Option<Room>) -> Option<Room> {
     }
 }
 
-/// Nobody is connected, as far as is known: last of all.
+/// Sort key of the sticky strategy: a node with no known connected member comes last.
 fn since(state: &GroupState) -> u64 {
     if state.since == 0 { u64::MAX } else { state.since }
 }
 
-/// Every member has its turn.
+/// Round robin over the nodes, weighted by their members.
 fn turn(candidates: &[NodeCandidate], ticket: u64) -> NodeId {
     let total = candidates.iter().map(|it| it.weight).sum::<u64>();
     let mut turn = ticket % total;
@@ -126,15 +126,15 @@ fn turn(candidates: &[NodeCandidate], ticket: u64) -> NodeId {
     candidates[candidates.len() - 1].view.node
 }
 
-/// The node of a key: the same for all nodes that know the same, and another one for as few keys as possible when members
-/// come and go. Weighted rendezvous hashing.
+/// Maps a key to a node by weighted rendezvous hashing. Nodes with the same view agree, and few keys move
+/// when members join or leave.
 fn home(candidates: &[NodeCandidate], key: &str) -> Option<NodeId> {
     let hasher = FixedState::with_seed(SEED_OF_ALL);
     let score = |candidate: &NodeCandidate| {
         let hash = hasher.hash_one((key, candidate.view.node.as_u128()));
         // Above 0 and below 1.
         let uniform = ((hash >> 11) as f64 + 0.5) / (1_u64 << 53) as f64;
-        // Those that are busy count as well, so that keys stay where they are while a member is.
+        // Count busy members too, so that keys do not move while a member is busy.
         let weight = candidate.view.state.connected().max(candidate.weight);
         -uniform.ln() / weight as f64
     };
@@ -142,9 +142,9 @@ fn home(candidates: &[NodeCandidate], key: &str) -> Option<NodeId> {
     best.map(|candidate| candidate.view.node)
 }
 
-/// The node whose members have least to get through, each of them; equals take turns.
+/// Returns the node with the lowest load per member; ties are broken round-robin.
 fn idlest(candidates: &[NodeCandidate], ticket: u64) -> Option<NodeId> {
-    // Compared crosswise, so that nothing is rounded.
+    // Cross-multiply to avoid rounding.
     let is_less = |a: &NodeCandidate, b: &NodeCandidate| {
         let cross = |load: u64, weight: u64| u128::from(load) * u128::from(weight);
         cross(a.view.state.load, b.weight).cmp(&cross(b.view.state.load, a.weight))
@@ -170,13 +170,13 @@ mod tests {
         NodeId::new(number as u128 + 1)
     }
 
-    /// Nodes with members that are all there, each with its own seed, tickets and turns.
+    /// A model cluster with all members connected. Each node has its own seed and round-robin state.
     struct Flock {
         strategy: SharedStrategy,
         members: Vec<u32>,
         tickets: BTreeMap<(usize, usize), u32>,
         turns: Vec<Turns>,
-        /// What the members of each node have to get through.
+        /// The load of each member, by node.
         loads: Vec<Vec<u32>>,
     }
 
@@ -195,7 +195,7 @@ mod tests {
             Chooser { strategy: self.strategy, seed: mix(99, at as u64) }
         }
 
-        /// The place of the member that gets a message that is published at a node.
+        /// Publishes on node `at` and returns the indexes of the chosen node and member.
         fn publish(&mut self, at: usize, publisher: &str, topic: &str) -> (usize, usize) {
             let message_key = MessageKey { publisher, topic };
             let chooser = self.chooser(at);
@@ -221,7 +221,7 @@ mod tests {
             (to, choice.place)
         }
 
-        /// How many messages each member of the flock got, when so many are published at each node in turn.
+        /// Publishes messages on the nodes in turn and returns the number that each member received.
         fn run(&mut self, messages: usize, publishers: usize, topics: usize) -> Vec<usize> {
             let mut counts: Vec<Vec<usize>> =
                 self.members.iter().map(|count| vec![0; *count as usize]).collect();
@@ -239,7 +239,7 @@ mod tests {
         *counts.iter().max().unwrap() as f64 / *counts.iter().min().unwrap() as f64
     }
 
-    /// Of the counts against equal shares.
+    /// The chi-square statistic of the counts against a uniform distribution.
     fn chi_square(counts: &[usize]) -> f64 {
         let share = counts.iter().sum::<usize>() as f64 / counts.len() as f64;
         counts.iter().map(|count| (*count as f64 - share).powi(2) / share).sum()
@@ -260,10 +260,10 @@ mod tests {
             check(SharedStrategy::RoundRobinPerGroup, 1.01);
             check(SharedStrategy::LeastInflight, 1.01);
             let counts = Flock::new(SharedStrategy::Random, spread).run(members * 1_000, 7, 1);
-            // One in a thousand would be above it with up to 19 degrees of freedom.
+            // The critical value for p = 0.001 with up to 19 degrees of freedom.
             assert!(chi_square(&counts) < 43.8, "{spread:?}: {counts:?}");
             for strategy in [SharedStrategy::HashClientId, SharedStrategy::HashTopic] {
-                // Keys have a member each, so it is they that are spread.
+                // Each key maps to one member, so an even spread needs many keys.
                 let counts = Flock::new(strategy, spread).run(members * 1_000, members * 200, members * 200);
                 assert!(ratio(&counts) < 1.7, "{strategy:?} {spread:?}: {counts:?}");
             }
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_one_member_wherever_it_is_published() {
+    fn hash_and_sticky_strategies_choose_the_same_member_from_every_node() {
         for (strategy, keys) in [
             (SharedStrategy::Sticky, 1),
             (SharedStrategy::HashTopic, 200),
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_keeps_messages_to_itself_where_members_are_local() {
+    fn local_strategy_prefers_members_on_the_publishing_node() {
         let mut flock = Flock::new(SharedStrategy::Local, &[2, 1, 0]);
         for message in 0..30 {
             let (to, _) = flock.publish(message % 3, "p", "t");
@@ -299,7 +299,7 @@ mod tests {
 
     /// One more member somewhere takes its share of the keys, and no key moves between the others.
     #[test]
-    fn a_new_member_moves_keys_to_its_own_node_only() {
+    fn rendezvous_hash_moves_keys_only_to_the_node_of_a_new_member() {
         let home = |counts: &[u32], key: &str| {
             let view = |(place, count): (usize, &u32)| {
                 let state = GroupState { ready: *count, since: 1, ..GroupState::default() };
@@ -330,10 +330,10 @@ mod tests {
     }
 
     proptest! {
-        /// Nobody is asked twice for the same, better places are asked for first, and everybody is asked for everything
-        /// before a message is given up.
+        /// No node is asked twice for the same room, better room is asked for first, and a message is given
+        /// up only after every node has rejected the lowest levels.
         #[test]
-        fn all_nodes_are_asked_from_the_best_place_down(
+        fn shared_delivery_tries_all_nodes_from_best_to_worst_room(
             states in states(),
             (_, strategy) in proptest::sample::select(SharedStrategy::WORDS),
             qos in 0..3_u8,

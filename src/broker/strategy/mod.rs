@@ -14,18 +14,18 @@ use crate::message::Publication;
 pub(super) use choose_member::{Choice, MemberCandidate, Members, Turns};
 pub(super) use choose_node::{Pick, pick};
 
-/// Turns that publishers take: those that meet at the same one share it.
+/// Number of round-robin counters. Publishers that hash to the same counter share it.
 const PUBLISHER_TURNS: usize = 16;
 
-/// How one node chooses.
+/// A node's strategy and seed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chooser {
     pub(super) strategy: SharedStrategy,
-    /// Makes the random and the hashed choices of this node its own.
+    /// Makes random and hashed choices differ between nodes.
     pub(super) seed: u64,
 }
 
-/// What a message brings to the choice.
+/// The fields of a message that strategies use as keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MessageKey<'a> {
     /// Client Identifier of the publisher.
@@ -78,7 +78,7 @@ fn choose<C: Candidates>(candidates: &C, chooser: Chooser, message_key: MessageK
     }
 }
 
-/// In which lane a publisher's messages are counted.
+/// Returns the index of the round-robin counter for a message's publisher.
 pub(super) fn lane(chooser: Chooser, message_key: MessageKey<'_>) -> usize {
     match chooser.strategy {
         SharedStrategy::RoundRobin => {
@@ -94,7 +94,7 @@ fn below(random: u64, count: usize) -> usize {
     ((u128::from(random) * count as u128) >> 64) as usize
 }
 
-/// A number that looks random, from a seed and a number that does not: the finish of SplitMix64.
+/// Derives a pseudo-random number from a seed and a counter, with the SplitMix64 finalizer.
 fn mix(seed: u64, number: u64) -> u64 {
     let mut bits = seed.wrapping_add((number.wrapping_add(1)).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

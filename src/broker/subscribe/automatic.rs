@@ -1,7 +1,7 @@
 //! Subscriptions that every client is given when it connects: `[[auto_subscribe]]`.
 //!
-//! They are made behind the CONNACK, as if the client had asked for them, and are the client's like others: they
-//! count, are advertised to peers, and end with UNSUBSCRIBE. Nothing waits for the peers.
+//! The subscriptions are added after the CONNACK and behave like the client's own: they count against limits,
+//! are advertised to peers and end with UNSUBSCRIBE. The SUBACK barrier does not apply.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,10 +21,10 @@ use crate::metrics::ReasonLabel;
 use crate::session::Subscription;
 use crate::topic::{FilterTemplateError, SubscriptionFilter, Unfilled, Whose};
 
-/// Between two warnings: a thousand clients with one bad name are one fault.
+/// Minimum time between two warnings, since one fault may affect thousands of clients.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
-/// The subscriptions, and when somebody was last told that a client could not have one.
+/// The configured subscriptions, and the time of the last warning about a failed one.
 pub(in crate::broker) struct AutoSubscriber {
     context: Context,
     dispatcher: Arc<Dispatcher>,
@@ -52,7 +52,8 @@ impl AutoSubscriber {
         }
     }
 
-    /// Makes the subscriptions of a client that has just connected, as far as its name and the limits allow it.
+    /// Adds the automatic subscriptions of a newly connected client, as far as its identity and the limits
+    /// allow.
     pub(in crate::broker) fn subscribe(&self, now: Instant, attached: &Attached, burst: &mut Burst) {
         let Attached { client, generation } = attached;
         let mut refused = None;
@@ -89,7 +90,7 @@ impl AutoSubscriber {
         }
     }
 
-    /// Whether the client has no subscriptions but those that are made for it.
+    /// Whether all of the client's subscriptions are automatic ones.
     pub(in crate::broker) fn has_only_automatic(&self, client: &Client) -> bool {
         client.with_state(|state| {
             let user: Option<Arc<str>> = state.session.user().cloned();
@@ -100,8 +101,8 @@ impl AutoSubscriber {
         })
     }
 
-    /// What the client is to have; `None` when that is for clients with a User Name and it has none. A filter that
-    /// the session has already keeps the options that it has.
+    /// Builds the subscription for this client; `None` if the template needs a User Name and the client has
+    /// none. A filter that the session already has keeps its options.
     fn automatic_subscription(
         &self,
         attached: &Attached,

@@ -1,5 +1,6 @@
-//! Retained messages for new subscriptions where each node keeps those alone that were published there: every node is
-//! asked, and when all have answered, or the window is over, the replay goes on with the newest of each topic.
+//! Fetches retained messages for new subscriptions when each node stores only those published on it. All
+//! nodes are queried; once all have answered or the fetch window ends, the replay continues with the newest
+//! message of each topic.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -15,17 +16,17 @@ use crate::cluster::{NodeId, Stamp};
 use crate::message::Publication;
 use crate::topic::{SubscriptionFilter, TopicFilter, TopicName};
 
-/// Questions that are asked at once; further ones wait for their turn, and their window begins with it.
+/// Maximum number of concurrent fetches. Further ones are queued, and their window begins when they start.
 const RUNNING_MAX: usize = 256;
 
-/// Who has a question, and what it is.
+/// A queued fetch, with its filter and client.
 struct QueuedFetch {
     filter: TopicFilter,
     fetch: Weak<Mutex<Fetch>>,
     client: Weak<Client>,
 }
 
-/// A question that was asked.
+/// A fetch that has been sent to the peers.
 struct RunningFetch {
     fetch: Weak<Mutex<Fetch>>,
     client: Weak<Client>,
@@ -33,17 +34,17 @@ struct RunningFetch {
     until: Instant,
 }
 
-/// All questions of this node.
+/// All fetches of this node.
 #[derive(Default)]
 struct Fetches {
     waiting: VecDeque<QueuedFetch>,
-    /// How many may wait before those are looked for that nobody has any longer.
+    /// Queue length at which cancelled fetches are purged.
     waiting_max: usize,
     running: BTreeMap<u64, RunningFetch>,
 }
 
 impl Fetches {
-    /// Never holds more than twice as many as there are replays, and some.
+    /// Queues a fetch. The queue is bounded by twice the number of replays plus a constant.
     fn wait(&mut self, question: QueuedFetch) {
         if self.waiting_max <= self.waiting.len() {
             self.waiting.retain(|question| 0 < question.fetch.strong_count());
@@ -58,7 +59,7 @@ pub(in crate::broker) struct Fetcher {
     context: Context,
     catch_up: Arc<CatchUp>,
     retained: Arc<Retained>,
-    /// Questions of new subscriptions to the other nodes.
+    /// Fetches of retained messages from peers, for new subscriptions.
     fetches: Mutex<Fetches>,
 }
 
@@ -76,9 +77,9 @@ impl Fetcher {
         }
     }
 
-    /// The question that a new subscription has for the other nodes, if it has one. What arrives live counts from now on.
+    /// Creates the fetch for a new subscription, if it needs one. Live messages are tracked from this point.
     pub(super) fn new_fetch(&self, filter: &SubscriptionFilter) -> Option<SharedFetch> {
-        // What begins with `$` each node says of itself.
+        // `$` topics are local to each node.
         if !self.retained.is_fetched() || filter.filter.as_str().starts_with('$') {
             return None;
         }
@@ -89,7 +90,7 @@ impl Fetcher {
         Some(fetch)
     }
 
-    /// Asks it, now or as soon as there is a turn for it.
+    /// Starts the fetch, or queues it until a slot is free.
     pub(super) fn ask_for_retained(
         &self,
         now: Instant,
@@ -106,7 +107,7 @@ impl Fetcher {
         self.start_fetches(now);
     }
 
-    /// Asks what waits, as far as there are turns and this node has met the others.
+    /// Starts queued fetches while slots are free, once this node has caught up with its peers.
     pub(super) fn start_fetches(&self, now: Instant) {
         let Some(cluster) = &self.context.cluster else { return };
         if !self.catch_up.is_done() {
@@ -121,7 +122,7 @@ impl Fetcher {
                 fetches.waiting.pop_front()
             };
             let Some(QueuedFetch { filter, fetch, client }) = question else { return };
-            // Its client may have gone or left the filter.
+            // The client may have left or unsubscribed.
             let Some(asking) = fetch.upgrade() else { continue };
             let until = now + self.retained.settings().window;
             let mut id = 0;
@@ -137,7 +138,7 @@ impl Fetcher {
         }
     }
 
-    /// A part of an answer.
+    /// Handles one message of a peer's answer.
     pub(in crate::broker) fn on_fetched_message(&self, id: u64, publication: &Publication<'_>, stamp: Stamp) {
         let fetch = self.fetches.lock().running.get(&id).and_then(|running| running.fetch.upgrade());
         let Some(fetch) = fetch else { return };
@@ -148,7 +149,7 @@ impl Fetcher {
         }
     }
 
-    /// The peer has answered this question, or there is no link to it and it answers none.
+    /// Marks a peer as done for fetch `id`, or for all fetches if `id` is `None` because the link is down.
     pub(in crate::broker) fn on_fetched_all(&self, now: Instant, peer: NodeId, id: Option<u64>) {
         let answered: Vec<(u64, SharedFetch)> = {
             let fetches = self.fetches.lock();
@@ -160,7 +161,7 @@ impl Fetcher {
         self.end_fetches(now, &over);
     }
 
-    /// The peer is sending something long: questions to it have their whole window again.
+    /// Restarts the window of the fetches that await a peer which is still sending a large message.
     pub(in crate::broker) fn prolong_fetches(&self, now: Instant, peer: NodeId) {
         let running: Vec<(u64, SharedFetch)> = {
             let fetches = self.fetches.lock();
@@ -174,7 +175,7 @@ impl Fetcher {
         }
     }
 
-    /// Ends the questions whose window is over, and those that nobody has any longer.
+    /// Ends the fetches that have timed out or been cancelled.
     pub(in crate::broker) fn on_tick(&self, now: Instant) {
         let over: Vec<u64> = {
             let fetches = self.fetches.lock();

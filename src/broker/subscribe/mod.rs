@@ -77,7 +77,8 @@ impl SubscribeHandler {
                 if is_frozen {
                     return Err(ReasonCode::QuotaExceeded);
                 }
-                // As after a sequence of SUBSCRIBE packets [MQTT5-3.8.4-5], but what is asked for twice is sent once.
+                // Handle the filters like a sequence of SUBSCRIBE packets [MQTT5-3.8.4-5], but replay only
+                // once for a repeated filter.
                 let position = self.add_subscription(client, generation, &subscription)?;
                 let is_shared = subscription.filter.share().is_some();
                 if is_shared { &mut joined } else { &mut made }.push(subscription.filter);
@@ -113,7 +114,7 @@ impl SubscribeHandler {
         }
     }
 
-    /// Sends the SUBACK: the peers know the routes, or have had their time.
+    /// Sends the SUBACK, once the peers have acknowledged the routes or timed out.
     fn on_reached(
         &self,
         client: &Arc<Client>,
@@ -133,8 +134,8 @@ impl SubscribeHandler {
         }
     }
 
-    /// Makes one subscription. Returns where the cluster's routes must have come to before the SUBACK; the retained messages
-    /// follow with [`Replayer::start`].
+    /// Adds one subscription. Returns the route log position that peers must reach before the SUBACK;
+    /// retained messages follow with [`Replayer::start`].
     fn add_subscription(
         &self,
         client: &Arc<Client>,
@@ -218,7 +219,7 @@ impl SubscribeHandler {
         }
     }
 
-    /// So many more clients have this subscription, or fewer.
+    /// Adjusts the subscription gauges by `more`.
     fn count_subscription(&self, filter: &SubscriptionFilter, more: i64) {
         self.context.metrics.subscriptions.inc_by(more);
         if filter.share().is_some() {
@@ -244,8 +245,8 @@ impl SubscribeHandler {
         })
     }
 
-    /// Removes the subscriptions of a session that its client may not have any more, since other rules hold now, or
-    /// since it comes as another user, from another place or from another node.
+    /// Removes the subscriptions that the client may no longer have, because the rules changed or because it
+    /// connects as another user, from another address or from another node.
     pub(super) fn revoke(
         &self,
         now: Instant,
@@ -278,8 +279,8 @@ impl SubscribeHandler {
         }
     }
 
-    /// Makes the subscriptions that a client has made at another node. Returns the position at which peers know their
-    /// routes.
+    /// Restores subscriptions that the client made on another node. Returns the log position that includes
+    /// their routes.
     pub(super) fn subscribe_again(
         &self,
         client: &Arc<Client>,

@@ -37,7 +37,7 @@ impl Replayer {
         }
     }
 
-    /// A replay of everything that a subscription matches, which gets everything that is stored from now on.
+    /// Creates the replay for a subscription that receives all later messages live.
     pub(super) fn new_replay(&self, subscription: &Subscription) -> Replay {
         Replay::new(
             subscription,
@@ -47,7 +47,7 @@ impl Replayer {
         )
     }
 
-    /// A session that has come here, or back, has not got all retained messages that are meant for it.
+    /// Resumes the unfinished replays of a moved or recovered session.
     pub(in crate::broker) fn resume(
         &self,
         now: Instant,
@@ -84,7 +84,7 @@ impl Replayer {
         }
         self.release(now);
         self.advance(now, client, generation);
-        // The rest is for the connection's turns, and this may be another task than theirs.
+        // The connection task does the rest, and this may be a different task.
         client.with_state(|state| {
             if state.has_replays() {
                 state.wake();
@@ -92,8 +92,8 @@ impl Replayer {
         });
     }
 
-    /// Lets replays begin once this node has the retained messages of its cluster: who subscribes at a node that has just
-    /// started is not to miss what the node has not got yet.
+    /// Enables replays once this node has the cluster's retained messages, so that subscribers on a newly
+    /// started node miss none.
     pub(in crate::broker) fn release(&self, now: Instant) {
         let Some(cluster) = &self.context.cluster else { return };
         if self.catch_up.is_done() || !cluster.has_retained() {
@@ -114,8 +114,8 @@ impl Replayer {
         }
     }
 
-    /// Carries on with the client's replays as far as its window, its outbox and this turn's allowance have room.
-    /// True when the caller has to see to it that the client is flushed.
+    /// Advances the client's replays as far as its in-flight window, its outbox and this turn's budget allow.
+    /// Returns true if the caller must flush the client.
     pub(in crate::broker) fn advance(
         &self,
         now: Instant,
@@ -132,9 +132,9 @@ impl Replayer {
         if is_ready != Some(true) {
             return false;
         }
-        // The store stays locked until the messages are in the outbox, although that takes the client's lock as
-        // well: a newer message is stored before it is delivered, so it cannot overtake an older one here.
-        // Nobody takes the two locks the other way round.
+        // Keep the store locked until the messages are in the outbox. A newer message is stored before it is
+        // delivered, so it cannot overtake an older one. Lock order: retained store, then client; never the
+        // reverse.
         let store = self.retained.read();
         client.with_connected(generation, |state| {
             let Some(wire) = state.wire.clone() else { return };

@@ -19,14 +19,15 @@ pub(in crate::broker) trait Sink {
     fn on_placed(&mut self, _share: &SubscriptionFilter, _placed: Placed) {}
 }
 
-/// Where a message has been put.
+/// The result of dispatching a message to a member.
 pub(in crate::broker) enum Placed {
     /// Sent, or in the queue of a member that is connected; or dropped, and counted.
     Done,
-    /// In the queue of a member that is away.
+    /// Queued for an offline member.
     Away {
         client: Arc<Client>,
-        /// Whether other members were asked, and not only looked at.
+        /// Whether the other members were actually offered the message, not just judged by their recorded
+        /// load.
         asked: bool,
     },
 }
@@ -63,12 +64,12 @@ impl SharedTarget {
             Room::Away => Some(Placed::Away { client: Arc::clone(&target.client), asked }),
             _ => Some(Placed::Done),
         };
-        // With no room anywhere, it is dropped for the reason that the chosen one has.
+        // If no member has room, the chosen member drops the message and determines the drop reason.
         if *room != Room::Full {
             if least <= *room && sink.offer(target, share, *room) {
                 return placed(target, *room, false);
             }
-            // What was known was out of date, or the message too large for this client.
+            // The recorded load was stale, or the message is too large for this client.
             let members = subscriptions.members(share);
             for room in [Room::Now, Room::Queue, Room::Away].into_iter().filter(|room| least <= *room) {
                 let mut members = members.iter();

@@ -1,4 +1,4 @@
-//! What the index of subscriptions has for a topic, copied out of its lock.
+//! The subscriptions that match a topic, copied so that the index lock can be released.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use crate::broker::strategy::Chooser;
 use crate::message::Publication;
 use crate::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
 
-/// What a group is asked.
+/// The parameters for explaining a group's choice.
 #[derive(Clone, Copy)]
 pub(super) struct Asked<'a> {
     pub(super) chooser: Chooser,
     pub(super) publication: &'a Publication<'a>,
-    /// Leaves out the others.
+    /// Restricts the result to this client.
     pub(super) only: Option<&'a Arc<Client>>,
-    /// Members that are listed at most.
+    /// Maximum number of members listed.
     pub(super) found_max: usize,
 }
 
@@ -29,21 +29,21 @@ pub(in crate::broker) struct Found {
     pub(in crate::broker) own: Vec<FoundPlain>,
     pub(in crate::broker) groups: Vec<FoundGroup>,
     pub(super) overlapping: Overlapping,
-    /// How many more there are.
+    /// Number of further matches that are not listed.
     pub(in crate::broker) unlisted: usize,
 }
 
-/// One that is not shared.
+/// A matching non-shared subscription.
 pub(in crate::broker) struct FoundPlain {
     subscriber: Subscriber,
     filter: SubscriptionFilter,
 }
 
-/// A shared one: some of its members, and who would be chosen.
+/// A matching shared subscription: some of its members, and the one that would be chosen.
 pub(in crate::broker) struct FoundGroup {
     pub(in crate::broker) chosen: SharedTarget,
     pub(in crate::broker) members: Vec<Target>,
-    /// How many members there are in all.
+    /// Total number of members.
     pub(in crate::broker) count: usize,
 }
 

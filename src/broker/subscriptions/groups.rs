@@ -14,7 +14,7 @@ use crate::message::Publication;
 use crate::session::Room;
 use crate::topic::{ShareName, SubscriptionFilter};
 
-/// Members that are looked at one after the other for a message. Those of a larger group are in a roster.
+/// Largest group whose members are scanned linearly. Larger groups use a roster.
 const FEW_MAX: usize = 64;
 
 /// All groups of one filter. There is none without members.
@@ -27,18 +27,18 @@ pub(super) struct Groups {
 struct Group {
     share: Arc<SubscriptionFilter>,
     members: Vec<Subscriber>,
-    /// How many of them have a durable session.
+    /// Number of members with a durable session.
     durable: usize,
-    /// How many have a session that is elsewhere: they do not count.
+    /// Number of members whose session has moved away; they are excluded from the counts.
     leaving: usize,
-    /// Where each member stands in `members`.
+    /// Each member's index in `members`.
     places: HashMap<usize, usize>,
     turns: Turns,
-    /// The standing of its members, as soon as they are more than a few.
+    /// Index of the members' load, for large groups only.
     roster: Option<Arc<Roster>>,
 }
 
-/// The members of a group as a message of some QoS finds them.
+/// A view of a group's members for a message of one QoS.
 struct GroupMembers<'a> {
     group: &'a Group,
     qos: Qos,
@@ -48,7 +48,7 @@ struct GroupMembers<'a> {
 pub(in crate::broker) struct SharedTarget {
     pub(in crate::broker) share: Arc<SubscriptionFilter>,
     pub(in crate::broker) target: Target,
-    /// Where the message would go, as far as is known; [`Room::Full`] when nobody has a better place.
+    /// The member's last known room; [`Room::Full`] if no member has better.
     pub(in crate::broker) room: Room,
 }
 
@@ -84,12 +84,12 @@ impl Groups {
         }
     }
 
-    /// All of them.
+    /// Returns the filters of all groups.
     pub(super) fn shares(&self) -> impl Iterator<Item = &Arc<SubscriptionFilter>> {
         self.by_name.values().map(|group| &group.share)
     }
 
-    /// How many members count, by class: without and with a durable session.
+    /// Counts the members by class: without and with a durable session. Moved sessions are excluded.
     pub(super) fn counts(&self, name: &ShareName) -> [usize; 2] {
         self.by_name
             .get(name)
@@ -106,7 +106,7 @@ impl Groups {
         group.leaving += usize::from(!std::mem::replace(&mut member.is_leaving, true));
     }
 
-    /// What each group would choose, and from whom.
+    /// Reports each group's members and the one that it would choose.
     pub(super) fn explain<'a>(&'a self, asked: &Asked<'a>) -> impl Iterator<Item = FoundGroup> {
         self.by_name.values().filter_map(move |group| group.explain(asked))
     }
@@ -128,7 +128,7 @@ impl Groups {
         }
     }
 
-    /// The best place that any member of one group has for a message.
+    /// Returns the best room that any member of a group has for a message.
     pub(super) fn best_room(&self, name: &ShareName, qos: Qos) -> Room {
         self.by_name.get(name).map_or(Room::Full, |group| GroupMembers { group, qos }.best_from(0).room)
     }
@@ -178,7 +178,7 @@ impl Group {
         let Some(place) = self.places.remove(&key(client)) else { return false };
         self.roster.iter().for_each(|roster| client.load_cell.leave(roster));
         self.turns.on_removed(place, self.members.len() - 1);
-        // The last one moves, so that hashed choices change for as few as possible.
+        // Move only the last member, so that hash strategies remap as few keys as possible.
         let removed = self.members.swap_remove(place);
         self.discount(&removed);
         if let Some(moved) = self.members.get(place) {
@@ -216,7 +216,7 @@ impl Group {
         }
     }
 
-    /// `None` when it is asked about a client that is no member.
+    /// Returns `None` if the query is about a client that is not a member.
     fn explain(&self, asked: &Asked<'_>) -> Option<FoundGroup> {
         let asked_place = match asked.only {
             Some(client) => Some(*self.places.get(&key(client))?),
@@ -254,7 +254,7 @@ impl Members for GroupMembers<'_> {
 
     fn best_from(&self, start: usize) -> Choice {
         match &self.group.roster {
-            // Mostly the first one can take it, and a look is cheaper than the roster's lock.
+            // The first candidate usually has room, and checking it is cheaper than locking the roster.
             Some(roster) => match self.look(start).room {
                 Room::Now => Choice { place: start, room: Room::Now },
                 _ => roster.best_from(start, self.qos),

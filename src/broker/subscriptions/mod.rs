@@ -1,4 +1,4 @@
-//! Which clients of this node want which topics, and how many: the counts behind the advertised routes.
+//! The index of this node's subscriptions, with the subscriber counts behind the advertised routes.
 
 mod delivery;
 mod found;
@@ -37,14 +37,14 @@ pub(super) struct Subscriptions {
     shares: Mutex<BTreeSet<SubscriptionFilter>>,
 }
 
-/// Which groups choose a member for a message.
+/// The treatment of shared subscriptions during a lookup.
 #[derive(Clone, Copy)]
 pub(super) enum Sharing {
-    /// All of them.
+    /// Choose a local member of every matching group.
     Here,
-    /// None: another node sees to them.
+    /// Ignore groups; another node dispatches to them.
     Nobody,
-    /// None, but all that match are named.
+    /// List the matching groups without choosing members.
     Named,
 }
 
@@ -53,9 +53,9 @@ pub(super) enum Sharing {
 struct Leaf {
     subscribers: Subscribers,
     durable: u32,
-    /// How many of them have a session that is elsewhere, and only collects here what was sent too late to go there.
+    /// Number of subscribers whose session has moved away and only collects late messages here.
     leaving: u32,
-    /// Who holds it exclusively, beside the others. Few filters have anybody.
+    /// The holder of the exclusive subscription, separate from the other subscribers. Rarely set.
     exclusive: Option<Box<Subscriber>>,
     /// Its shared subscriptions. Few filters have any.
     groups: Option<Box<Groups>>,
@@ -79,7 +79,7 @@ pub(super) struct Subscriber {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Held;
 
-/// Who gets copies of a message.
+/// The recipients of a message.
 #[derive(Default)]
 pub(super) struct Targets {
     /// Every client with a matching subscription that is not shared, once [MQTT5-3.3.4-2] unless the settings say
@@ -87,13 +87,13 @@ pub(super) struct Targets {
     pub(super) plain: SmallVec<[Target; 4]>,
     /// One member of every matching shared subscription. Each is a copy of its own [MQTT5-4.8.2].
     pub(super) shared: SmallVec<[SharedTarget; 1]>,
-    /// The matching shared subscriptions that were only to be named.
+    /// The matching shared subscriptions for which no member was chosen.
     pub(super) named: Vec<Arc<SubscriptionFilter>>,
-    /// How many matching subscriptions were looked at to find them.
+    /// Number of matching subscriptions examined.
     pub(super) looked_at: usize,
 }
 
-/// A client that gets a copy, with what all its matching subscriptions say together.
+/// A recipient, with the merged options of all its matching subscriptions.
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) client: Arc<Client>,
@@ -178,8 +178,8 @@ impl Subscriptions {
         }
     }
 
-    /// How many subscribers a filter has, by class: without and with a durable session. Those of a share are counted for
-    /// themselves, and those that share with nobody together.
+    /// Counts a filter's subscribers by class: without and with a durable session. Each shared group is
+    /// counted separately; plain and exclusive subscribers are counted together.
     pub(super) fn counts(&self, subscription: &SubscriptionFilter) -> [usize; 2] {
         let SubscriptionFilter { kind, filter } = subscription;
         self.index.read().get(filter).map_or([0, 0], |leaf| match (kind, &leaf.groups) {
@@ -189,8 +189,7 @@ impl Subscriptions {
         })
     }
 
-    /// Everybody who gets the message. What the publisher has asked for with No Local
-    /// counts for nothing here [MQTT5-3.8.3-3].
+    /// Returns the recipients of a message. Skips the publisher's own No Local subscriptions [MQTT5-3.8.3-3].
     pub(super) fn targets(&self, publication: &Publication<'_>, sharing: Sharing) -> Targets {
         let mut plain = Overlap::new(self.overlapping);
         let mut shared = SmallVec::new();
@@ -226,7 +225,7 @@ impl Subscriptions {
         groups.choose_of(share.share()?, self.chooser, publication)
     }
 
-    /// Everybody with a matching subscription, and what their groups would choose, without choosing it.
+    /// Returns the matching subscriptions and each group's choice, without changing strategy state.
     pub(super) fn explain(
         &self,
         publication: &Publication<'_>,
@@ -244,23 +243,23 @@ impl Subscriptions {
         found
     }
 
-    /// How the members of groups are chosen.
+    /// Returns the shared subscription strategy.
     pub(super) fn strategy(&self) -> SharedStrategy {
         self.chooser.strategy
     }
 
-    /// The same as the word in the configuration.
+    /// Returns the strategy's name in the configuration.
     pub(super) fn strategy_name(&self) -> &'static str {
         let word = SharedStrategy::WORDS.iter().find(|(_, it)| *it == self.chooser.strategy);
         word.map_or("", |(word, _)| *word)
     }
 
-    /// The same with what makes the choices of this node its own.
+    /// Returns the strategy with this node's seed.
     pub(super) fn chooser(&self) -> Chooser {
         self.chooser
     }
 
-    /// How the members of every shared subscription stand. Their loads only where they decide something.
+    /// Summarizes the members of every shared subscription. Includes load only if the strategy uses it.
     pub(super) fn group_states(&self) -> Vec<(SubscriptionFilter, GroupState)> {
         let counts_loads = self.chooser.strategy == SharedStrategy::LeastInflight;
         let shares: Vec<SubscriptionFilter> = self.shares.lock().iter().cloned().collect();
@@ -277,7 +276,7 @@ impl Subscriptions {
         shares.into_iter().map(state).collect()
     }
 
-    /// The best place that any member has for a message.
+    /// Returns the best room that any member has for a message.
     pub(super) fn best_room(&self, share: &SubscriptionFilter, qos: Qos) -> Room {
         self.with_groups(share, |groups, name| groups.best_room(name, qos)).unwrap_or_default()
     }
@@ -295,7 +294,7 @@ impl Subscriptions {
         self.with_groups(share, |groups, name| groups.for_each_connected(name, act));
     }
 
-    /// The members of a shared subscription that are away while messages wait for them.
+    /// Returns the offline members of a shared subscription that have pending messages.
     pub(super) fn away_with_messages(&self, share: &SubscriptionFilter) -> Vec<Arc<Client>> {
         let is_wanted = |client: &Client| {
             let member_load = client.member_load();
@@ -327,10 +326,11 @@ impl Subscriptions {
     }
 }
 
-/// The targets of one message while they are collected from one filter after the other.
+/// Collects a message's targets filter by filter, merging overlapping subscriptions.
 ///
-/// Clients that subscribe to the same filters mostly stand in the same order there. So the target after the last
-/// one that was found again is the first to be compared, and only when that fails is everything sorted at the end.
+/// Clients that subscribe to the same filters usually appear in the same order in each. So each subscriber is
+/// first compared with the target after the last duplicate; only if that fails are all targets sorted and
+/// deduplicated at the end.
 struct Overlap {
     targets: SmallVec<[Target; 4]>,
     overlapping: Overlapping,
@@ -424,13 +424,14 @@ impl Leaf {
         self.subscribers.len() == 0 && self.exclusive.is_none() && self.groups.is_none()
     }
 
-    /// Everybody but the members of groups; the holder may come twice.
+    /// Visits all non-shared subscribers. The exclusive holder is visited twice if it also has a plain
+    /// subscription.
     fn for_each(&self, mut act: impl FnMut(&Subscriber)) {
         self.subscribers.for_each(&mut act);
         self.exclusive.iter().for_each(|holder| act(holder));
     }
 
-    /// Everybody but the members of groups, or one of them, each with the kind of its subscription.
+    /// Visits all non-shared subscribers, or `only` one client, with the kind of each subscription.
     fn for_each_of(&self, only: Option<&Arc<Client>>, mut act: impl FnMut(SubscriptionKind, &Subscriber)) {
         let is_asked = |holder: &Subscriber| only.is_none_or(|client| Arc::ptr_eq(client, &holder.client));
         match only {
@@ -463,8 +464,8 @@ impl Leaf {
         }
     }
 
-    /// The session of a client may be followed by another one before all its subscriptions are removed. That is
-    /// no other client.
+    /// Takes the exclusive subscription. Compares Client Identifiers, because a client's next session may
+    /// start before the old session's subscriptions are removed.
     fn claim(&mut self, subscriber: Subscriber) -> Result<(), Held> {
         match &mut self.exclusive {
             Some(holder) if holder.client.id() != subscriber.client.id() => return Err(Held),

@@ -21,8 +21,8 @@ impl Claims {
         Self { context: context.clone(), clients: Arc::clone(clients), access: Arc::clone(access) }
     }
 
-    /// Whether a client that may connect has a session elsewhere, or may have one: [`Claims::claim`] would take it from
-    /// there.
+    /// Whether an admitted client may have a session on another node, which [`Claims::claim`] would take
+    /// over.
     #[must_use]
     pub fn may_claim(&self, negotiated: &Negotiated) -> bool {
         self.context.cluster.is_some()
@@ -30,8 +30,8 @@ impl Claims {
             && !self.clients.has_session(&negotiated.client_id)
     }
 
-    /// Whether a CONNECT that is read now may be an old one, because this node stood still or its connection, which `came` then, had
-    /// to wait.
+    /// Whether a CONNECT read now may be stale, because the process was paused or the connection, accepted at
+    /// `came`, had to wait.
     #[must_use]
     pub fn may_be_old(&self, now: Instant, came: Instant) -> bool {
         self.context.cluster.as_ref().is_some_and(|cluster| cluster.takeover().may_be_old(now, came))
@@ -43,14 +43,15 @@ impl Claims {
         self.context.cluster.as_ref().is_some_and(|cluster| cluster.takeover().has_peers_to_ask())
     }
 
-    /// Asks the other nodes for the session of a client that may connect. `None` when nobody has to be asked: the
-    /// session is here, or there can be none.
+    /// Claims an admitted client's session from the peers. Returns `None` if no claim is needed: the session
+    /// is on this node or cannot exist.
     #[must_use]
     pub fn claim(&self, negotiated: &Negotiated) -> Option<Claim> {
         self.claim_for(negotiated, Claimant::default())
     }
 
-    /// The same for a client that does not just wait.
+    /// Claims a session for a client that is not simply waiting for its CONNACK; `claimant` describes its
+    /// situation.
     #[must_use]
     pub fn claim_for(&self, negotiated: &Negotiated, claimant: Claimant) -> Option<Claim> {
         let cluster = self.context.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;

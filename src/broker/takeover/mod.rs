@@ -1,7 +1,7 @@
-//! Sessions on their way to and from other nodes: what the cluster asks the broker for.
+//! The broker's side of session takeover between nodes, called by the cluster.
 //!
-//! A session that leaves stays here until the other node has it, and collects messages meanwhile; a session that
-//! arrives collects what comes here directly. Messages that came both ways are known by their ids.
+//! A leaving session stays here and collects messages until the new node has installed it; an arriving
+//! session collects the messages sent here directly. Messages that take both paths are deduplicated by id.
 
 mod claims;
 mod late_messages;
@@ -32,10 +32,10 @@ use crate::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings
 pub use claims::Claims;
 pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues};
 
-/// Messages of the queue of a session that arrives whose second copies are expected at most.
+/// Maximum number of an arriving session's queued messages for which duplicates are expected.
 const EXPECTED_QUEUED_MAX: usize = 4_096;
 
-/// While a session arrives: everything that it had has room.
+/// Settings without queue limits, so that an arriving session loses no messages.
 fn no_limits() -> Arc<Settings> {
     Arc::new(Settings { queue_len_max: usize::MAX, queue_bytes_max: usize::MAX, ..Settings::default() })
 }
@@ -136,7 +136,7 @@ impl Sessions for Takeover {
         if let Some(at) = ends_at {
             self.clients.schedule(at, &client, generation, Due::SessionEnd);
         }
-        // Who holds its Will has seen the claim and takes it for void.
+        // The nodes that hold the Will's replicas have seen the claim and discarded them, so replicate again.
         self.wills.replicate(now, client.id());
     }
 
@@ -193,7 +193,7 @@ impl Sessions for Takeover {
         let Some(store) = &self.context.store else { return };
         let metrics = Arc::clone(&self.context.metrics);
         store.read(session, places, move |copies| {
-            // What has gone from the queue meanwhile was counted then.
+            // Messages removed from the queue meanwhile were counted at their removal.
             let lost = copies.iter().filter(|(_, copy)| matches!(copy, Err(Absent::Unreadable))).count();
             metrics.dropped(DropReason::Unreadable).inc_by(lost as u64);
             then(Snapshot::of_queue(copies.into_iter().filter_map(|(_, copy)| copy.ok())));
@@ -224,14 +224,14 @@ impl Sessions for Takeover {
                 (client, None)
             }
             None => {
-                // What a session has left behind waits for that one to be found.
+                // Late messages alone do not make a session; they wait until their session is found.
                 let base = snapshots.next().filter(Snapshot::is_session).ok_or(NotInstalled)?;
                 self.install(now, client, epoch, base)?
             }
         };
         for mut snapshot in snapshots {
             self.access.withhold_from(&client, &mut snapshot);
-            // Its client has not made any here, so it goes on with those that it had.
+            // The client has not subscribed on this node, so it keeps its earlier subscriptions.
             if self.auto_subscriber.has_only_automatic(&client) {
                 position = position.max(self.subscribe.subscribe_again(&client, &snapshot.subscriptions));
                 self.replayer.resume(now, &client, std::mem::take(&mut snapshot.outstanding));
@@ -281,7 +281,8 @@ impl Sessions for Takeover {
                     }
                 }
                 if !is_whole {
-                    // What it misses may have come here as well, and be acknowledged before it comes again.
+                    // Messages of the missing tail may also have arrived directly, and be acknowledged before
+                    // their duplicates arrive.
                     state.session.widen_dedup_window();
                 }
             });
@@ -377,8 +378,8 @@ impl Takeover {
         clients.iter().filter_map(epoch).collect()
     }
 
-    /// The session here gets this epoch, if that is higher: its client has come for it. Whoever wanted it before may have what it
-    /// was sent, but does not take this one away any more.
+    /// Raises the local session's epoch because its client has claimed it. Aborts a move in progress: the
+    /// earlier claimant may keep its snapshot but can no longer withdraw this session.
     fn stay_under(&self, client: &Client, epoch: Stamp) {
         let is_higher = client.with_state(|state| {
             if epoch <= state.epoch {
@@ -398,7 +399,8 @@ impl Takeover {
         }
     }
 
-    /// Makes a session out of what another node had. It has no connection and gets its tail yet.
+    /// Installs a session from another node's snapshot. The session has no connection yet and awaits its
+    /// tail.
     fn install(
         &self,
         now: Instant,
@@ -411,10 +413,10 @@ impl Takeover {
         let subscriptions = snapshot.subscriptions.clone();
         let outstanding = std::mem::take(&mut snapshot.outstanding);
         let mut session = Session::from_snapshot(id.clone(), snapshot, &no_limits());
-        // The node that had it may be killed before it has written down that it has it no more.
+        // The old node may crash before it has persisted the session's removal.
         session.widen_dedup_window();
         self.dedup_window.on_widened();
-        // Their publishers' nodes may have sent them here as well, for other clients, and they may be still under way.
+        // Duplicates of these messages may still be in transit, sent here for other clients.
         let names = session.newest_ids(EXPECTED_QUEUED_MAX);
         let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
         let generation = client.with_state(|state| {
@@ -429,7 +431,7 @@ impl Takeover {
             state.generation
         });
         if !self.clients.insert(&client) {
-            // Another connection of the same name was faster, and is to have it.
+            // Another connection with the same Client Identifier won the race.
             client.with_state(|state| state.hand_over(0));
             return Err(NotInstalled);
         }
@@ -445,13 +447,13 @@ impl Takeover {
         Ok((client, position))
     }
 
-    /// Another session of the client, or the tail of one, joins the one that is here. While that is still arriving, what
-    /// came here directly stays behind: the tail has everything that was sent before it, in order.
+    /// Merges another session of the client, or a tail, into the local session. While the local session is
+    /// arriving, messages that came directly stay last: the tail holds all earlier messages, in order.
     fn join(&self, now: Instant, client: &Arc<Client>, other: Snapshot, place: Place) {
         client.with_state(|state| {
             let (arriving, place) = match state.moving.as_deref() {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),
-                // What has left cannot be added to, so it goes with the tail.
+                // The snapshot has already been sent, so these messages go with the tail.
                 Some(Moving::Leaving { .. } | Moving::Withdrawn { .. }) => (None, Place::Last),
                 None | Some(Moving::Gone) => (None, place),
             };
@@ -468,7 +470,7 @@ impl Takeover {
             state.queue_metrics.account().add(Arrival::Moved, came + left_out);
             state.queue_metrics.on_dropped(DropReason::SessionEnded, left_out);
             match arriving {
-                // Of one session that moves, each message was meant to come once, on whichever way.
+                // Duplicates are normal during a move and do not count as drops.
                 Some(_) => state.queue_metrics.account().remove(Departure::Doubled, doubled),
                 None => state.queue_metrics.on_dropped(DropReason::Doubled, doubled),
             }
@@ -476,7 +478,7 @@ impl Takeover {
         client.flush();
     }
 
-    /// When a session of this epoch was given its connection, by the nodes' clocks.
+    /// Converts an epoch to the local time of its CONNECT, trusting the nodes' clocks.
     fn began(&self, now: Instant, epoch: Stamp) -> Option<Instant> {
         let ago = self.context.cluster.as_ref()?.context().stamp().unix_ms().saturating_sub(epoch.unix_ms());
         now.checked_sub(Duration::from_millis(ago))

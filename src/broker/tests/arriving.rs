@@ -1,4 +1,4 @@
-//! A session that arrives from another node, and messages that come to both.
+//! A session that arrives from another node, and messages that reach both nodes.
 
 use super::authorizing::rules;
 use super::replaying::{keep, one_by_one};
@@ -57,10 +57,10 @@ fn waiting(node: &Node) -> usize {
     session.queued + session.in_flight
 }
 
-/// The simulation found this one: the publisher's node had sent a message to both, for other clients, and it reached the
-/// new one after the session.
+/// The publisher's node sends a message to both nodes, for other clients, and it reaches the new node after
+/// the session.
 #[test]
-fn a_message_that_the_session_has_brought_along_is_not_taken_again_when_it_comes_late() {
+fn takeover_drops_late_duplicates_of_messages_in_the_snapshot() {
     let (old, new) = (Node::new(), Node::new());
     let peer: Peer = old.durable("c");
     peer.subscribe("t", Qos::ExactlyOnce);
@@ -80,10 +80,10 @@ fn a_message_that_the_session_has_brought_along_is_not_taken_again_when_it_comes
     assert_eq!(waiting(&new), 4);
 }
 
-/// A client that loses its connection in the middle of a long replay does not subscribe again where it is let in with its
-/// session.
+/// A client that disconnects during a long replay does not subscribe again when it resumes its session on
+/// another node.
 #[test]
-fn retained_messages_that_a_subscription_has_not_got_yet_follow_the_session() {
+fn retained_replay_resumes_after_takeover() {
     let nodes = [Node::new(), Node::new()];
     for node in &nodes {
         let publisher = node.client("publisher");
@@ -101,9 +101,9 @@ fn retained_messages_that_a_subscription_has_not_got_yet_follow_the_session() {
     assert_eq!(peer.consume(), ["t/2:kept", "t/3:kept", "t/4:kept"]);
 }
 
-/// The node that had the session was away when its client came, and that client may have less by now.
+/// The old node was unreachable when the client connected, and the client may have fewer rights by now.
 #[test]
-fn a_session_that_joins_that_of_a_connected_client_brings_nothing_that_rules_forbid() {
+fn session_merge_drops_unauthorized_messages_and_subscriptions() {
     let old = Node::new();
     let peer = old.durable("c");
     peer.subscribe("secret/#", Qos::AtLeastOnce);

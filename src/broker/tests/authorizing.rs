@@ -34,7 +34,7 @@ pub(super) fn with_will<'a>(connect: Connect<'a>, topic: &'a str) -> Connect<'a>
 }
 
 #[test]
-fn what_a_client_may_not_publish_goes_nowhere_and_is_counted() {
+fn unauthorized_publish_is_dropped_and_counted() {
     let node = node(&["allow subscribe #", "allow publish mine/%c"]);
     let reader = node.client("reader");
     assert_eq!(reader.subscribe("#", Qos::AtMostOnce), "Success");
@@ -53,9 +53,9 @@ fn what_a_client_may_not_publish_goes_nowhere_and_is_counted() {
     assert_eq!(node.dropped(DropReason::NotAuthorized), 5);
 }
 
-/// By an alias, behind a delay or a rewrite: what counts is where a message goes.
+/// The rules apply to the final topic, after Topic Alias, delay and rewrite.
 #[test]
-fn no_way_of_naming_a_topic_leads_past_the_rules() {
+fn authorization_applies_after_topic_alias_delay_and_rewrite() {
     let mut rewrite = RewriteSettings::default();
     rewrite.add(RewriteAction::All, "to/#", "to/(.*)", "$1").unwrap();
     let settings = Settings { rewrite, ..Settings::default() };
@@ -98,7 +98,7 @@ fn no_way_of_naming_a_topic_leads_past_the_rules() {
 }
 
 #[test]
-fn a_client_whose_will_it_may_not_publish_is_not_taken() {
+fn connect_with_an_unauthorized_will_is_refused() {
     let node = node(&["allow publish wills/%c", "allow subscribe wills/+"]);
     let reader = node.client("reader");
     reader.subscribe("wills/+", Qos::AtMostOnce);
@@ -114,7 +114,7 @@ fn a_client_whose_will_it_may_not_publish_is_not_taken() {
 }
 
 #[test]
-fn automatic_subscriptions_are_no_way_around_the_rules() {
+fn authorization_applies_to_automatic_subscriptions() {
     let mut auto_subscribe = AutoSubscribeSettings::default();
     auto_subscribe.add("to/${clientid}", 0, false, false, 0).unwrap();
     auto_subscribe.add("all/#", 0, false, false, 0).unwrap();
@@ -127,7 +127,7 @@ fn automatic_subscriptions_are_no_way_around_the_rules() {
 }
 
 #[test]
-fn what_the_rules_refuse_is_explained_and_not_counted() {
+fn explain_reports_authorization_failures_without_counting_them() {
     let node = node(&["deny all secret/#", "allow subscribe open/#", "allow publish %c"]);
     let reader = node.client("reader");
     reader.subscribe("open/#", Qos::AtMostOnce);
@@ -150,9 +150,10 @@ fn what_the_rules_refuse_is_explained_and_not_counted() {
     assert_eq!(node.dropped(DropReason::NotAuthorized), 0);
 }
 
-/// Whoever comes back as somebody else, or from elsewhere, is not given what it had by other rights.
+/// A client that resumes as another user or from another address loses everything that needed its earlier
+/// rights.
 #[test]
-fn a_session_keeps_only_what_its_client_may_still_have() {
+fn resumed_session_loses_unauthorized_subscriptions_and_messages() {
     let mut rules = rules(&["allow publish #", "allow subscribe open/#"]);
     let near = vec!["10.0.0.0/8".parse().unwrap()];
     let (_, allow) = RuleSettings::PERMISSIONS[0];
@@ -193,7 +194,7 @@ fn a_session_keeps_only_what_its_client_may_still_have() {
 
 /// `auth.subscribe = "filter"`, as mosquitto does it.
 #[test]
-fn a_subscription_wider_than_the_rules_brings_what_they_allow() {
+fn wide_subscription_delivers_only_authorized_messages() {
     let mut rules = rules(&["allow publish #", "deny subscribe secret/#", "allow subscribe news/+"]);
     rules.wide = WideSubscription::Filtered;
     let node = Node::with_rules(rules, Settings::default());
@@ -227,7 +228,7 @@ fn a_subscription_wider_than_the_rules_brings_what_they_allow() {
 }
 
 #[test]
-fn new_rules_hold_for_those_who_are_connected() {
+fn reloaded_authorization_rules_apply_to_connected_clients() {
     let node = node(&["allow all #"]);
     let (stays, goes) = (node.client("stays"), node.client("goes"));
     stays.subscribe("a/#", Qos::AtMostOnce);

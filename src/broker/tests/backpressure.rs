@@ -1,4 +1,4 @@
-//! The broker with sockets that take what a test lets them take, and time that is added.
+//! Backpressure and memory limits, with mock sockets of limited capacity and a manual clock.
 
 use std::io;
 use std::sync::atomic::AtomicUsize;
@@ -20,7 +20,7 @@ use crate::session;
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const OUTBOX_BYTES_MAX: usize = 4 << 10;
 
-/// A socket with so much room, and what was written to it.
+/// A mock socket with limited capacity that records its output.
 #[derive(Default)]
 struct Socket {
     room: AtomicUsize,
@@ -43,7 +43,7 @@ impl Wire for Socket {
 }
 
 impl Socket {
-    /// How many PUBLISH packets were written.
+    /// Counts the PUBLISH packets written.
     fn publishes(&self) -> usize {
         let written = self.written.lock();
         let (mut at, mut publishes) = (0, 0);
@@ -117,7 +117,7 @@ impl Case {
         self.send(peer, Packet::Publish(Publish { dup, qos, retain, topic, packet_id, properties, payload }));
     }
 
-    /// What the owner of the connection does until there is nothing left to do.
+    /// Acts as the connection task until no work is left.
     fn settle(&self, peer: &Peer) {
         let Attached { client, generation } = &peer.attached;
         while client.duty(*generation) == Duty::AwaitRoom {
@@ -131,7 +131,7 @@ impl Case {
 }
 
 #[test]
-fn a_replay_that_fills_the_outbox_goes_on_although_the_socket_never_fills() {
+fn retained_replay_continues_after_filling_only_the_outbox() {
     let case = Case::new();
     let publisher = case.connect("publisher", true, 0);
     for n in 0..50 {
@@ -144,7 +144,7 @@ fn a_replay_that_fills_the_outbox_goes_on_although_the_socket_never_fills() {
 }
 
 #[test]
-fn a_client_that_sends_without_reading_is_not_read_any_more() {
+fn backpressure_pauses_a_client_that_sends_without_reading() {
     let case = Case::new();
     let client = case.connect("client", true, 0);
     let Attached { client: state, generation } = &client.attached;
@@ -160,14 +160,14 @@ fn a_client_that_sends_without_reading_is_not_read_any_more() {
     assert_eq!(state.duty(*generation), Duty::Wait);
 }
 
-/// Of one message it may have more: a larger one than the limit has to find room as well.
+/// The outbox may exceed its limit by one message, so that a message larger than the limit can be sent.
 #[test]
-fn a_client_that_does_not_read_has_no_more_than_its_outbox() {
+fn slow_consumer_is_bounded_by_its_outbox_limit() {
     for payload in [10, 500, 100_000] {
         let case = Case::new();
         let [publisher, client] = ["publisher", "client"].map(|name| case.connect(name, true, 0));
         case.subscribe(&client, "t", Qos::AtMostOnce);
-        // What is being written counts as well.
+        // Bytes being written count too.
         for room in [0, 100, 0, 5_000, 0] {
             client.socket.room.store(room, Ordering::Relaxed);
             let Attached { client: state, generation } = &client.attached;
@@ -182,7 +182,7 @@ fn a_client_that_does_not_read_has_no_more_than_its_outbox() {
 }
 
 #[test]
-fn all_clients_that_do_not_read_have_a_bounded_memory_together_and_nobody_else_notices() {
+fn slow_consumers_share_a_memory_limit_that_spares_other_clients() {
     const ALL_MAX: usize = 5 * OUTBOX_BYTES_MAX;
     const MESSAGES: usize = 100;
     let sessions = SessionsSettings { outbox_memory_max: ALL_MAX, ..SessionsSettings::default() };
@@ -214,7 +214,7 @@ fn all_clients_that_do_not_read_have_a_bounded_memory_together_and_nobody_else_n
 }
 
 #[test]
-fn queues_have_a_bounded_memory_together_and_leave_each_a_part() {
+fn node_wide_queue_limit_leaves_each_session_a_share() {
     let sessions = SessionsSettings { queued_max: 100, ..SessionsSettings::default() };
     let mut case = Case::with(Settings { sessions, ..Settings::default() });
     case.sessions = Arc::new(session::Settings { queue_len_max: 160, ..Default::default() });
@@ -229,13 +229,14 @@ fn queues_have_a_bounded_memory_together_and_leave_each_a_part() {
         case.send(&publisher, Packet::Publish(Publish { qos, packet_id, ..Publish::new(topic, b"x") }));
         case.broker.context.metrics.queued.get()
     };
-    // One that has more than its part gets nothing more from three quarters on, and the others get theirs.
+    // Above three quarters of the node's limit, a queue beyond its share stops growing, while others can
+    // still use theirs.
     assert_eq!((0..200).fold(0, |_, _| publish("first/t")), 75);
     assert_eq!((0..200).fold(0, |_, _| publish("second/t")), 75 + 10);
 }
 
 #[test]
-fn publishers_go_on_in_their_order_when_there_is_room_behind_the_node() {
+fn backpressure_resumes_publishers_in_order() {
     let mut case = Case::new();
     let (near, far) = (Bottleneck::Peer(NodeId::new(1)), Bottleneck::Peer(NodeId::new(2)));
     let publishers: Vec<Peer> = (0..4).map(|n| case.connect(&format!("publisher{n}"), true, 0)).collect();
@@ -243,7 +244,7 @@ fn publishers_go_on_in_their_order_when_there_is_room_behind_the_node() {
         let Attached { client, generation } = &publisher.attached;
         assert!(case.broker.backpressure().pause(case.now, client, *generation, bottleneck));
     }
-    // Whoever has gone meanwhile holds up nobody, and its next connection does not wait.
+    // A client that reconnects while paused blocks nobody, and its new connection is not paused.
     let again = case.connect("publisher2", true, 0);
     let check = |expected: [Duty; 4]| {
         let duty = |peer: &Peer| peer.attached.client.duty(peer.attached.generation);
@@ -261,7 +262,7 @@ fn publishers_go_on_in_their_order_when_there_is_room_behind_the_node() {
 }
 
 #[test]
-fn an_ended_session_is_not_kept_for_the_timer_that_would_have_ended_it() {
+fn session_expiry_timer_does_not_keep_an_ended_session_in_memory() {
     let case = Case::new();
     let first = case.connect("client", true, u32::MAX - 1);
     let ended = Arc::downgrade(&first.attached.client);

@@ -1,4 +1,4 @@
-//! Clients that may not connect, by the word of this node or of another one.
+//! Bans, set on this node or replicated from a peer.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ fn ban(node: &Node, who: &str, seconds: Option<u64>) -> usize {
 }
 
 #[test]
-fn whoever_is_banned_is_sent_away_and_does_not_come_back() {
+fn banned_client_is_disconnected_and_refused() {
     let node = Node::new();
     let (bad, good) = (node.client("bad"), node.client("good"));
     assert_eq!(ban(&node, "client:bad", None), 1);
@@ -25,7 +25,7 @@ fn whoever_is_banned_is_sent_away_and_does_not_come_back() {
     }
     node.client("bad too");
 
-    // A name that is only said is banned as one that is proven.
+    // A user ban applies to the User Name in the CONNECT, whether authenticated or not.
     ban(&node, "user:fin", None);
     let named = |name| Connect { user_name: Some(name), ..Connect::new(V5, "any") };
     assert_eq!(node.broker.bans().check("any", Some("fin"), None), Err(ReasonCode::Banned));
@@ -57,7 +57,7 @@ fn a_ban_ends_with_its_time_or_when_it_is_lifted() {
 }
 
 #[test]
-fn a_client_that_connects_again_and_again_is_banned_for_a_while() {
+fn flapping_client_is_banned_temporarily() {
     let flapping = FlappingSettings { connects_max: 3, window: secs(60), ban_time: secs(300) };
     let node = Node::with(Settings { flapping, ..Settings::default() }, session::Settings::default());
     for _ in 0..3 {
@@ -80,7 +80,7 @@ fn a_client_that_connects_again_and_again_is_banned_for_a_while() {
 }
 
 #[test]
-fn a_stranger_does_not_get_the_client_banned_whose_name_it_takes() {
+fn flapping_impostor_does_not_get_the_real_client_banned() {
     let flapping = FlappingSettings { connects_max: 3, window: secs(60), ban_time: secs(300) };
     let node = Node::with(Settings { flapping, ..Settings::default() }, session::Settings::default());
     let [own, other] = ["192.0.2.1", "2001:db8::1"].map(|address| address.parse().ok());
@@ -94,7 +94,7 @@ fn a_stranger_does_not_get_the_client_banned_whose_name_it_takes() {
     assert_eq!(node.broker.bans().list(node.clock.now())[0].who, "client-at:[2001:db8::1]:a");
 }
 
-/// What two nodes tell each other until neither has anything new.
+/// Replicates bans between two nodes until they converge.
 fn exchange(nodes: [&Node; 2], told: &mut [u64; 2], now: Instant) {
     for _ in 0..3 {
         for (from, to) in [(0, 1), (1, 0)] {
@@ -106,7 +106,7 @@ fn exchange(nodes: [&Node; 2], told: &mut [u64; 2], now: Instant) {
 }
 
 #[test]
-fn of_what_two_nodes_say_the_later_word_counts_at_both() {
+fn ban_replication_is_last_writer_wins() {
     let (here, there) = (Node::new(), Node::new());
     let now = here.clock.now();
     let say = |node: &Node, time, is_lifted, reason: &str| {
@@ -124,14 +124,14 @@ fn of_what_two_nodes_say_the_later_word_counts_at_both() {
     assert_eq!((reasons(&here), reasons(&there)), (vec!["first".to_owned()], vec!["first".to_owned()]));
     assert_eq!(client.received(), ["DISCONNECT AdministrativeAction"]);
 
-    // Both change it before they hear of each other.
+    // Both nodes change the ban concurrently.
     say(&here, 6, true, "");
     say(&there, 7, false, "second");
     exchange([&here, &there], &mut told, now);
     assert_eq!((reasons(&here), reasons(&there)), (vec!["second".to_owned()], vec!["second".to_owned()]));
     say(&there, 8, true, "");
     exchange([&here, &there], &mut told, now);
-    // An older word that comes late brings nothing back.
+    // An older update that arrives late does not bring the ban back.
     say(&here, 7, false, "second");
     exchange([&here, &there], &mut told, now);
     assert_eq!((reasons(&here).len(), reasons(&there).len()), (0, 0));

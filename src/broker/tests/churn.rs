@@ -7,7 +7,7 @@ const PUBLISHERS: usize = 3;
 const MESSAGES: usize = 2_000;
 const ROUNDS: usize = 60;
 
-/// Comes, works for a while without acknowledging everything, and goes, in one way or another.
+/// Repeatedly joins the group, consumes some messages and leaves in various ways.
 fn come_and_go(node: &Node, name: &str) -> Vec<String> {
     let mut done = Vec::new();
     for round in 0..ROUNDS {
@@ -39,7 +39,7 @@ fn publish(node: &Node, name: &str) {
 
 /// A message at QoS 1 reaches somebody, whatever the members do meanwhile, as long as one of them stays.
 #[test]
-fn nothing_is_lost_while_members_come_and_go() {
+fn shared_subscription_loses_nothing_under_member_churn() {
     for &(_, strategy) in SharedStrategy::WORDS {
         let settings = Settings { shared: SharedSettings { strategy }, ..Settings::default() };
         let sessions = session::Settings { queue_len_max: 1_000_000, ..session::Settings::default() };

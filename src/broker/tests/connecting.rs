@@ -49,10 +49,10 @@ fn a_resumed_session_has_its_subscriptions_and_messages() {
     assert_eq!(node.dropped(DropReason::Offline), 1);
 }
 
-/// [MQTT5-3.1.2-23] [MQTT5-4.1.0-2]: a session is kept for its time and no longer, and every connection begins
-/// it anew.
+/// [MQTT5-3.1.2-23] [MQTT5-4.1.0-2]: a session is kept exactly for its Session Expiry Interval, which
+/// restarts with every disconnect.
 #[test]
-fn a_session_ends_when_its_time_is_over() {
+fn session_expiry_ends_an_offline_session() {
     let node = Node::new();
     let peer = node.durable("fin");
     peer.subscribe("t", Qos::AtLeastOnce);
@@ -73,9 +73,9 @@ fn a_session_ends_when_its_time_is_over() {
     assert_eq!(node.connect(&resuming("fin", 60)).take("CONNACK"), "Success");
 }
 
-/// The node looks for such sessions several times a second, and clients may be faster.
+/// Expiry timers run only a few times a second, so a client may reconnect before its timer fires.
 #[test]
-fn a_client_does_not_get_a_session_whose_time_is_over() {
+fn session_expiry_applies_on_connect_before_the_timer_fires() {
     let node = Node::new();
     let watcher = node.client("watcher");
     watcher.subscribe("will/#", Qos::AtLeastOnce);
@@ -98,7 +98,7 @@ fn a_client_does_not_get_a_session_whose_time_is_over() {
 
 /// [MQTT5-3.1.2.11.2]: 0xFFFFFFFF is for ever; [MQTT5-3.14.2.2.2]: DISCONNECT may change the time.
 #[test]
-fn the_expiry_may_be_never_and_may_change_at_the_end() {
+fn session_expiry_may_be_infinite_or_changed_by_disconnect() {
     let node = Node::new();
     node.welcome(&resuming("forever", u32::MAX)).lose_connection();
     node.welcome(&resuming("shorter", 3_600)).disconnect_with(ReasonCode::NormalDisconnection, Some(10));
@@ -123,7 +123,7 @@ fn a_disconnect_cannot_make_a_session_persistent() {
 /// [MQTT5-3.1.4-3] [MQTT311-3.1.4-2]: the older connection is closed, with 0x8E where the version has it. Its
 /// late packets do nothing.
 #[test]
-fn a_second_connection_takes_over() {
+fn takeover_closes_the_older_connection() {
     for version in [V5, V311] {
         let node = Node::new();
         let connect = |clean_start| Connect {
@@ -173,7 +173,7 @@ fn a_protocol_error_closes_its_own_connection_only() {
 
 /// A client that does not read keeps nobody waiting, and gets everything in order once it reads.
 #[test]
-fn a_client_that_does_not_read_delays_nobody() {
+fn slow_consumer_does_not_delay_other_clients() {
     let settings =
         session::Settings { outbox_bytes_max: 100, inflight_max: 2, ..session::Settings::default() };
     let node = Node::with_sessions(settings);
@@ -213,9 +213,9 @@ fn a_broken_socket_is_closed_by_its_owner() {
     assert_eq!(node.gauges()[2], 0);
 }
 
-/// [MQTT5-4.13.2-1]: 0x8B, and nobody new.
+/// [MQTT5-4.13.2-1]: shutdown sends 0x8B and refuses new clients.
 #[test]
-fn a_node_that_stops_says_so() {
+fn shutdown_disconnects_clients_and_refuses_new_ones() {
     let node = Node::new();
     let new = node.client("new");
     let old = node.welcome(&Connect::new(V311, "old"));

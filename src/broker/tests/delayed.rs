@@ -1,4 +1,5 @@
-//! `$delayed/{seconds}/{topic}`: kept, published at its time, refused, lost. Also what else begins with `$`.
+//! Delayed messages (`$delayed/{seconds}/{topic}`): timing, limits and loss at shutdown. Also other `$`
+//! topics.
 
 use super::*;
 use crate::broker::DelayedSettings;
@@ -15,7 +16,7 @@ fn accepted(qos: Qos) -> &'static str {
 }
 
 #[test]
-fn a_message_is_published_when_its_time_has_come() {
+fn delayed_message_is_published_when_due() {
     let node = Node::new();
     let watcher = node.client("watcher");
     watcher.subscribe("#", Qos::ExactlyOnce);
@@ -35,10 +36,10 @@ fn a_message_is_published_when_its_time_has_come() {
     assert_eq!(node.dropped_in_all(), 0);
 }
 
-/// What the publisher said is what subscribers get, although it has left by then. The expiry counts from the
-/// publisher's PUBLISH.
+/// Flags, properties and publisher are preserved even after the publisher has left. The expiry counts from
+/// the original PUBLISH.
 #[test]
-fn a_message_keeps_its_flags_properties_and_publisher() {
+fn delayed_message_keeps_its_flags_properties_and_publisher() {
     let node = Node::new();
     let options = SubscribeOptions {
         no_local: true,
@@ -66,7 +67,7 @@ fn a_message_keeps_its_flags_properties_and_publisher() {
 }
 
 #[test]
-fn a_message_that_expires_before_its_time_is_dropped() {
+fn delayed_message_that_expires_before_it_is_due_is_dropped() {
     let node = Node::new();
     let watcher = node.client("watcher");
     watcher.subscribe("#", Qos::AtMostOnce);
@@ -82,7 +83,7 @@ fn a_message_that_expires_before_its_time_is_dropped() {
         assert_eq!(node.metrics.delayed.get(), 0, "there is nothing to wait for");
     }
     assert_eq!(node.dropped(DropReason::Expired), 3);
-    // In time when it was taken, but the next tick comes too late.
+    // This message would expire after its due time, but the next tick comes too late.
     publish(5, 6);
     assert_eq!(node.metrics.delayed.get(), 1);
     node.advance(secs(6));
@@ -91,7 +92,7 @@ fn a_message_that_expires_before_its_time_is_dropped() {
 }
 
 #[test]
-fn equal_times_keep_the_order_across_the_ends_of_batches() {
+fn delayed_messages_due_together_keep_their_order_across_batches() {
     let node = Node::new();
     let watcher = node.client("watcher");
     watcher.subscribe("#", Qos::AtMostOnce);
@@ -107,9 +108,9 @@ fn equal_times_keep_the_order_across_the_ends_of_batches() {
     assert_eq!(watcher.consume(), expected);
 }
 
-/// What no longer fits goes nowhere: MQTT 5 clients are told, older ones have no code for it.
+/// A message beyond the limits is dropped. MQTT 5 clients get a reason code; older versions have none.
 #[test]
-fn a_full_store_takes_no_more() {
+fn delayed_message_beyond_the_limit_is_refused() {
     let node = limited(DelayedSettings { messages_max: 2, ..DelayedSettings::default() });
     let watcher = node.client("watcher");
     watcher.subscribe("#", Qos::AtMostOnce);
@@ -128,9 +129,9 @@ fn a_full_store_takes_no_more() {
     assert_eq!(node.dropped_in_all(), 4);
 }
 
-/// [MQTT5-4.7.2-1]: `$` topics are the node's own, by whatever way and however late.
+/// [MQTT5-4.7.2-1]: `$` topics are reserved for the node, also for Wills and delayed messages.
 #[test]
-fn what_a_client_may_not_publish_to_is_refused_and_counted() {
+fn publish_to_a_dollar_topic_is_refused_and_counted() {
     let check = |node: &Node, topic: &str, reason: &str| {
         let (watcher, peer) = (node.client("watcher"), node.client("peer"));
         let old = node.welcome(&Connect::new(V311, "old"));
@@ -200,7 +201,7 @@ fn a_will_may_be_delayed_like_any_message() {
 }
 
 #[test]
-fn a_node_that_stops_counts_what_it_loses() {
+fn shutdown_counts_lost_delayed_messages() {
     let node = Node::new();
     let will = Will {
         topic: "$delayed/4/a",
@@ -217,9 +218,9 @@ fn a_node_that_stops_counts_what_it_loses() {
     assert_eq!(node.metrics.delayed.get(), 0);
 }
 
-/// A message at its time goes through shared subscriptions, and into queues, like any other.
+/// A due message reaches shared subscriptions and offline queues like any other.
 #[test]
-fn a_message_at_its_time_is_a_message_like_any_other() {
+fn delayed_message_reaches_shared_subscriptions_and_offline_sessions() {
     let node = Node::new();
     let member = node.client("member");
     member.subscribe("$share/g/a", Qos::AtLeastOnce);

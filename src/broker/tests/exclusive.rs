@@ -8,7 +8,7 @@ use crate::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
 const HELD: &str = "QuotaExceeded";
 
 #[test]
-fn one_client_at_a_time_holds_a_filter() {
+fn exclusive_subscription_has_one_holder_at_a_time() {
     let node = Node::new();
     let [fin, gus] = ["fin", "gus"].map(|client_id| node.client(client_id));
     let old = node.welcome(&Connect::new(V311, "old"));
@@ -29,7 +29,7 @@ fn one_client_at_a_time_holds_a_filter() {
 }
 
 #[test]
-fn plain_and_shared_subscriptions_of_the_filter_are_open_to_all() {
+fn exclusive_subscription_does_not_block_plain_or_shared_ones() {
     let node = Node::new();
     let [fin, gus, member] = ["fin", "gus", "member"].map(|client_id| node.client(client_id));
     assert_eq!(gus.subscribe("a", Qos::AtLeastOnce), "GrantedQos1");
@@ -46,7 +46,7 @@ fn plain_and_shared_subscriptions_of_the_filter_are_open_to_all() {
 
 /// `$exclusive/a` and `a` are two subscriptions, which bring one copy [MQTT5-3.3.4-2].
 #[test]
-fn a_client_may_have_the_plain_subscription_as_well() {
+fn exclusive_subscription_may_overlap_the_holders_plain_one() {
     let node = Node::new();
     let fin = node.client("fin");
     let subscribe = |filter, qos, id| fin.subscribe_with(filter, SubscribeOptions::with_qos(qos), Some(id));
@@ -75,7 +75,7 @@ fn be_away(node: &Node, peer: &Peer, seconds: u64) {
 
 /// The filter is held for as long as the subscription lasts, whether the client is there or not.
 #[test]
-fn a_filter_is_free_when_its_subscription_has_ended() {
+fn exclusive_filter_is_released_when_its_subscription_ends() {
     type End = fn(&Node, &Peer);
     let check = |name: &str, expiry, end: End, is_free: bool| {
         let node = Node::new();
@@ -98,9 +98,9 @@ fn a_filter_is_free_when_its_subscription_has_ended() {
     check("begun anew", 60, |node, _| _ = node.client("holder"), true);
 }
 
-/// What comes for a holder that is away waits for it.
+/// Messages for an offline holder are queued.
 #[test]
-fn a_holder_that_comes_back_still_holds_and_gets_what_came() {
+fn exclusive_subscription_survives_a_reconnect_with_its_messages() {
     let node = Node::new();
     let holder = node.durable("holder");
     holder.subscribe("$exclusive/a", Qos::AtLeastOnce);
@@ -109,7 +109,7 @@ fn a_holder_that_comes_back_still_holds_and_gets_what_came() {
     let holder = node.durable("holder");
     assert_eq!(holder.consume(), ["a:1"]);
     assert_eq!(holder.unsubscribe("$exclusive/a"), "Success");
-    // A new session of the same client is not in its own way.
+    // A client's old session does not block its new one.
     holder.subscribe("$exclusive/a", Qos::AtLeastOnce);
     let anew = node.client("holder");
     assert_eq!(anew.subscribe("$exclusive/a", Qos::AtLeastOnce), "GrantedQos1");
@@ -117,7 +117,7 @@ fn a_holder_that_comes_back_still_holds_and_gets_what_came() {
 }
 
 #[test]
-fn retained_messages_and_options_are_those_of_a_plain_subscription() {
+fn exclusive_subscription_supports_retained_messages_and_options() {
     let node = Node::new();
     let publisher = node.client("publisher");
     publisher.publish_with(Publish { retain: true, ..Publish::new("a", b"kept") });
@@ -140,7 +140,7 @@ fn retained_messages_and_options_are_those_of_a_plain_subscription() {
 
 /// [MQTT5-3.10.4-2] ends the replay of the filter that is left, and of no other.
 #[test]
-fn a_replay_goes_on_when_only_the_plain_subscription_ends() {
+fn exclusive_retained_replay_survives_unsubscribing_the_plain_filter() {
     let node = Node::new();
     let publisher = node.client("publisher");
     for topic in ["a", "b", "c"] {
@@ -155,9 +155,9 @@ fn a_replay_goes_on_when_only_the_plain_subscription_ends() {
     assert_eq!(holder.consume(), ["a:x", "b:x", "c:x"]);
 }
 
-/// What has no free subscription leaves nothing behind: no retained messages, no place in the limit.
+/// A refused subscription gets no retained messages and does not count against the limit.
 #[test]
-fn a_refused_subscription_leaves_nothing_behind() {
+fn refused_exclusive_subscription_leaves_nothing_behind() {
     let sessions = session::Settings { subscriptions_max: 1, ..session::Settings::default() };
     let node = Node::with_sessions(sessions);
     let [holder, other] = ["holder", "other"].map(|client_id| node.client(client_id));
@@ -172,7 +172,7 @@ fn a_refused_subscription_leaves_nothing_behind() {
 }
 
 #[test]
-fn what_cannot_be_exclusive_is_no_filter() {
+fn invalid_exclusive_filter_is_refused() {
     let check = |node: &Node, filter: &str| {
         let (new, old) = (node.client("new"), node.welcome(&Connect::new(V311, "old")));
         assert_eq!(new.subscribe(filter, Qos::AtMostOnce), "TopicFilterInvalid", "{filter}");
@@ -218,7 +218,7 @@ fn come_and_go(node: &Node, name: &str, holders: &AtomicUsize) -> usize {
 }
 
 #[test]
-fn of_many_that_ask_at_once_one_gets_it() {
+fn exclusive_subscription_has_one_holder_under_concurrency() {
     let node = Node::new();
     let here = node.shared();
     let holders = &AtomicUsize::new(0);

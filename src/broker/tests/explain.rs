@@ -1,4 +1,4 @@
-//! Who would get a message: every reason for and against, and that asking changes nothing.
+//! `explain`: every reason for and against a delivery, and the absence of side effects.
 
 use super::*;
 use crate::broker::{Explanation, Question, RewriteSettings};
@@ -36,7 +36,7 @@ fn check(node: &Node, question: Question, expected: &[&str]) {
 }
 
 #[test]
-fn a_connected_subscriber_gets_it_at_the_lower_qos() {
+fn explain_reports_connected_subscribers_at_the_lower_qos() {
     let node = Node::new();
     let [fin, gus] = ["fin", "gus"].map(|it| node.client(it));
     fin.subscribe("a/+", Qos::AtMostOnce);
@@ -88,7 +88,7 @@ fn no_local_keeps_a_publishers_own_message_away() {
 }
 
 #[test]
-fn a_client_that_is_away_is_queued_for_or_not() {
+fn explain_reports_queueing_or_dropping_for_an_offline_client() {
     let node = Node::new();
     let fin = node.durable("fin");
     fin.subscribe("a/#", Qos::AtMostOnce);
@@ -108,7 +108,7 @@ fn a_client_that_is_away_is_queued_for_or_not() {
 }
 
 #[test]
-fn what_has_expired_in_a_queue_is_told() {
+fn explain_reports_expired_messages_in_a_queue() {
     let node = Node::new();
     let fin = node.durable("fin");
     fin.subscribe("a", Qos::AtLeastOnce);
@@ -152,7 +152,7 @@ fn a_full_queue_drops_the_new_or_the_oldest_message() {
 }
 
 #[test]
-fn what_a_connected_client_waits_for_is_named() {
+fn explain_reports_a_full_in_flight_window_or_outbox() {
     let node =
         Node::with_sessions(Sessions { inflight_max: 1, outbox_bytes_max: 100, ..Sessions::default() });
     let [fin, gus] = ["fin", "gus"].map(|it| node.durable(it));
@@ -173,7 +173,7 @@ fn what_a_connected_client_waits_for_is_named() {
 }
 
 #[test]
-fn one_member_of_a_group_is_chosen_without_taking_its_turn() {
+fn explain_does_not_advance_a_shared_subscriptions_round_robin() {
     let node = Node::with_strategy(SharedStrategy::RoundRobinPerGroup);
     let members = ["fin", "gus", "hal"].map(|it| node.durable(it));
     for member in &members {
@@ -203,7 +203,7 @@ fn one_member_of_a_group_is_chosen_without_taking_its_turn() {
     assert_eq!(copies[1].why, "sent at once; chosen of 3 members by round_robin_per_group");
     assert_eq!(copies[2].why, "could take it; round_robin_per_group gives it to gus");
     assert_eq!(node.ask(question("a")).verdict, "1 client here would get it");
-    // About one member: itself, and who gets it instead.
+    // A query about one member lists that member and the one chosen instead.
     let hal = question("a").for_client("hal").unwrap();
     let verdict = node.ask(hal.clone()).verdict;
     assert_eq!(verdict, "hal would not get it: could take it; round_robin_per_group gives it to gus");
@@ -225,7 +225,7 @@ fn one_member_of_a_group_is_chosen_without_taking_its_turn() {
 }
 
 #[test]
-fn a_client_is_told_why_each_of_its_subscriptions_does_not_match() {
+fn explain_reports_why_each_subscription_does_not_match() {
     let node = Node::new();
     let fin = node.client("fin");
     for filter in ["a/b", "a/b/c/#", "x/+", "$share/g/a/c", "a/+"] {
@@ -255,7 +255,7 @@ fn a_client_is_told_why_each_of_its_subscriptions_does_not_match() {
 }
 
 #[test]
-fn rules_and_reserved_topics_are_applied_first_and_nothing_is_counted() {
+fn explain_applies_rewrites_and_reserved_topics_without_counting() {
     let mut rewrite = RewriteSettings::default();
     rewrite.add(RewriteAction::All, "old/#", "old/(.*)", "new/$1").unwrap();
     rewrite.add(RewriteAction::Publish, "mine/#", "mine/(.*)", "of/${clientid}/$1").unwrap();
@@ -290,7 +290,7 @@ fn rules_and_reserved_topics_are_applied_first_and_nothing_is_counted() {
 }
 
 #[test]
-fn what_is_retained_for_the_topic_is_told() {
+fn explain_reports_the_retained_message() {
     let node = Node::new();
     assert!(node.ask(question("a")).retained.is_none());
     let mut publish = Publish { qos: Qos::AtLeastOnce, retain: true, ..Publish::new("a", b"abc") };
@@ -303,7 +303,7 @@ fn what_is_retained_for_the_topic_is_told() {
 }
 
 #[test]
-fn a_long_answer_is_cut_and_the_rest_is_counted() {
+fn explain_truncates_a_long_answer_and_counts_the_rest() {
     let node = Node::new();
     let peers: Vec<Peer> = (0..1_003).map(|n| node.client(&format!("c{n}"))).collect();
     peers.iter().for_each(|peer| _ = peer.subscribe("a", Qos::AtMostOnce));
@@ -316,7 +316,7 @@ fn a_long_answer_is_cut_and_the_rest_is_counted() {
 }
 
 #[test]
-fn what_no_message_can_have_is_refused() {
+fn explain_refuses_an_invalid_query() {
     let check = |topic: &str, words: &str| {
         let error = Question::new(topic).unwrap_err().to_string();
         assert!(error.contains(words), "{words:?} is not in {error:?}");
@@ -331,9 +331,9 @@ fn what_no_message_can_have_is_refused() {
     assert!(question("a").by_publisher("").is_err());
 }
 
-/// Retain Handling and Retain As Published have nothing to do with who gets it.
+/// Retain Handling and Retain As Published do not affect the recipients.
 #[test]
-fn other_options_do_not_matter() {
+fn explain_ignores_retain_handling_and_retain_as_published() {
     let node = Node::new();
     let fin = node.client("fin");
     let options = SubscribeOptions {

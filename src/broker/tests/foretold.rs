@@ -1,4 +1,4 @@
-//! The proof that `explain` is right: after any small history, what it foretells is what a publish then does.
+//! Property test of `explain`: after any short history, its prediction matches the effect of a real publish.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ const OUTBOX_BYTES_MAX: usize = 2_000;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A session that ends with its connection, or one that is kept; at its Receive Maximum.
+    /// Connects a client with a clean or a persistent session.
     Connect {
         who: usize,
         durable: bool,
@@ -41,14 +41,14 @@ enum Step {
     StopReading {
         who: usize,
     },
-    /// As much as its outbox takes and more, while it does not read.
+    /// Overfills the outbox of a client that is not reading.
     Stuff {
         who: usize,
     },
     Read {
         who: usize,
     },
-    /// The one that counts: foretold, and then done.
+    /// The step under test: predict with `explain`, then publish.
     Publish {
         publisher: Option<usize>,
         qos: Qos,
@@ -99,7 +99,7 @@ struct World {
     peers: [Option<Peer>; NAMES.len()],
 }
 
-/// What a publish has changed: by client what it has to get through, by reason what was dropped, and what was sent.
+/// The effect of a publish: load by client, drops by reason, and copies sent.
 #[derive(Debug, PartialEq, Eq)]
 struct Effect {
     loads: BTreeMap<&'static str, i64>,
@@ -216,13 +216,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn what_is_foretold_is_what_happens(
+    fn explain_predicts_the_effect_of_a_publish(
         steps in steps(),
         (_, strategy) in proptest::sample::select(SharedStrategy::WORDS),
         (_, overlapping) in proptest::sample::select(Overlapping::WORDS),
         queue_drops_oldest in any::<bool>(),
         queue_len_max in 1..4_usize,
-        // Room for a few copies, more or less the identifiers of some.
+        // Room for a few copies, plus a margin that may or may not fit their Subscription Identifiers.
         (copies_max, more_bytes) in (1..4_usize, 0..24_usize),
         inflight_max in 1..4_u16,
     ) {

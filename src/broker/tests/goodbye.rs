@@ -1,4 +1,4 @@
-//! The last words to a client: they are the last, and they are written.
+//! The server's DISCONNECT is always written, and is the last packet.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::codec::{Packet, Publish, Qos, peek};
 use crate::session::Negotiated;
 
-/// A socket during whose next write something else happens, as another thread could do it.
+/// A socket that runs a callback during its next write, to simulate another thread.
 #[derive(Default)]
 struct Interrupted {
     written: Mutex<Vec<u8>>,
@@ -72,7 +72,7 @@ const DISCONNECT: u8 = 0xE0;
 
 /// [MQTT5-3.14.4-1]
 #[test]
-fn nothing_follows_the_goodbye() {
+fn no_packet_follows_the_servers_disconnect() {
     let node = Node::new();
     for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
         for filter in ["t", "$share/g/t"] {
@@ -104,7 +104,7 @@ fn nothing_follows_the_goodbye() {
 }
 
 #[test]
-fn a_connection_is_closed_once_its_goodbye_is_written() {
+fn connection_is_closed_once_its_disconnect_is_written() {
     let node = Node::new();
     let reader = node.client("reader");
     let (client, generation) = (reader.client(), reader.client().generation());
@@ -129,9 +129,10 @@ fn a_connection_that_fails_is_not_waited_for() {
     assert!(reader.is_closed());
 }
 
-/// Whoever writes when the goodbye is said writes that too, and the owner waits for it.
+/// A thread that is writing when the DISCONNECT is appended sends it too, and the connection task waits for
+/// that.
 #[test]
-fn a_goodbye_said_during_a_write_is_written() {
+fn disconnect_appended_during_a_write_is_sent() {
     type Act = fn(&Node, &Attached);
     let check = |act: Act| {
         let node = Node::new();
@@ -162,9 +163,9 @@ fn a_goodbye_said_during_a_write_is_written() {
     check(|node, _| drop(node.broker.shutdown(node.clock.now())));
 }
 
-/// A client that is sent to another node is heard first.
+/// A redirected client's last packets are processed first.
 #[test]
-fn what_a_client_has_said_is_handled_before_it_is_sent_away() {
+fn last_packets_are_processed_before_a_redirect() {
     let node = Node::new();
     let watcher = node.connect(&Connect::new(V5, "watcher"));
     watcher.subscribe("#", Qos::AtMostOnce);
@@ -183,7 +184,7 @@ fn what_a_client_has_said_is_handled_before_it_is_sent_away() {
     assert_eq!(watcher.received(), ["CONNACK Success", "PUBLISH last: q0"]);
 }
 
-/// Of two connections that come at the same moment one is in before the other has asked for its last packets.
+/// Two connections race: one attaches after the other has checked for last packets.
 #[test]
 fn takeover_asks_for_the_last_packets_of_a_connection_that_was_faster() {
     let node = Node::new();

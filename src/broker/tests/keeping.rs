@@ -1,4 +1,4 @@
-//! What outlives the node: a disk that stops at any moment, or refuses for a while.
+//! Persistence with a disk that stops at any commit, or fails for a while.
 
 mod clocks;
 mod entries;
@@ -26,14 +26,14 @@ use crate::net::clock;
 use crate::storage::tests::torn::{self, ShortWrite};
 use crate::storage::{self, Batch, Disk, Engine, EngineError, Memory, Moment, Store, Ticket, Writer};
 
-/// What happens to the disk, and when.
+/// A disk fault and its timing.
 #[derive(Clone, Copy, Debug)]
 struct Trouble {
-    /// Commits before it.
+    /// Number of successful commits before the fault.
     after: usize,
-    /// Commits that fail, before it is well again; the node is killed when there is no such number.
+    /// Number of failing commits before the disk recovers; `None` kills the node.
     errors: Option<usize>,
-    /// Whether what failed at first is there afterwards, though nobody hears of it.
+    /// Whether the first failing commit reaches the disk despite its error.
     is_kept: bool,
 }
 
@@ -89,7 +89,7 @@ impl Keeper {
         Self::start_as(engine, Node::new(), Settings::default())
     }
 
-    /// The same with the clock and the limits of this node.
+    /// Starts a node with the clock and session limits of `node`.
     fn start_as(engine: impl Engine + 'static, mut node: Node, limits: Settings) -> Self {
         let moment = || Moment {
             now: clock::now(),
@@ -107,7 +107,7 @@ impl Keeper {
         Self { node, writer }
     }
 
-    /// The same where clients may do what these rules allow.
+    /// Starts a node with these authorization rules.
     fn start_with_rules(engine: impl Engine + 'static, rules: RulesSettings) -> Self {
         let Self { mut node, writer } = Self::start(engine);
         let broker = Arc::into_inner(node.broker).expect("nobody else has it yet");
@@ -124,13 +124,13 @@ impl Keeper {
     }
 }
 
-/// A client that publishes, and what it knows itself.
+/// A publishing client and its protocol state.
 #[derive(Default)]
 struct Sender {
     last_id: u16,
     /// By Packet Identifier, in the order in which they were sent: the message, or `None` when it was received.
     open: VecDeque<(u16, Option<(String, Qos)>)>,
-    /// What the node refused once, or may have refused: it comes later than its turn.
+    /// Messages that the node refused or may have refused; they arrive out of order.
     refused: BTreeSet<String>,
 }
 
@@ -150,8 +150,8 @@ impl Sender {
         }
     }
 
-    /// The connection ends before its last lines are read. When they may refuse something, that is sent again behind what came
-    /// after it.
+    /// Drops the connection with responses unread. Those may be refusals, in which case the messages are
+    /// resent out of order.
     fn on_lost(&mut self, peer: &Peer, may_refuse: bool) {
         let open = self.open.iter().filter(|_| may_refuse);
         self.refused.extend(open.filter_map(|(_, message)| Some(message.as_ref()?.0.clone())));
@@ -177,7 +177,7 @@ impl Sender {
     }
 }
 
-/// A client that subscribes, and what it knows itself.
+/// A subscribing client and its protocol state.
 #[derive(Default)]
 struct Receiver {
     got: Vec<String>,
@@ -254,7 +254,7 @@ fn settle(
                 }
             }
         }
-        // What was read for the client may be on its way, or wait for the next commit before it may be sent.
+        // Spilled messages may still be being read, or output may be held for the next commit.
         let awaits_disk = to.is_some_and(|to| {
             let client = to.client();
             client.is_reading.load(Ordering::Relaxed) || client.is_held.load(Ordering::Relaxed)
@@ -265,15 +265,17 @@ fn settle(
     }
 }
 
-/// One life with a disk in trouble, and the next one. False when the script was over before the trouble began.
+/// Runs one incarnation with a faulty disk, then restarts the node. Returns false if the script ended before
+/// the fault.
 ///
-/// The script is one publisher and one subscriber, both with persistent sessions, that come and go at random.
+/// The script has one publisher and one subscriber, both with persistent sessions, that disconnect and
+/// reconnect at random.
 fn suffer(script: u64, trouble: Trouble) -> bool {
     let memory = Memory::default();
     suffer_on(memory.clone(), || memory, script, trouble)
 }
 
-/// The same with another kind of store, and what the next life finds of it.
+/// Runs the script on `engine`; `next` opens the store for the next incarnation.
 fn suffer_on<N: Engine + 'static>(
     engine: impl Engine + 'static,
     next: impl FnOnce() -> N,
@@ -360,7 +362,7 @@ fn suffer_on<N: Engine + 'static>(
         late.subscribe("q/retained", Qos::AtMostOnce);
         let kept = late.take("PUBLISH");
         let payload = kept.split([':', ' ']).nth(1).unwrap_or_default();
-        // One of QoS 1 that its publisher has sent again was published again.
+        // A retransmitted QoS 1 message is published, and retained, again.
         assert!(payload == *last || 1 < counts[payload], "{at}: {kept}, not {last}");
     }
     let in_turn = |payload: &&str| !sender.refused.contains(*payload);
@@ -370,7 +372,7 @@ fn suffer_on<N: Engine + 'static>(
     has_begun.load(Ordering::Relaxed)
 }
 
-/// Every script, with the trouble at each of its commits, there afterwards or not.
+/// Runs every script with the fault at each commit, both with and without that commit reaching the disk.
 #[track_caller]
 fn suffer_everywhere(scripts: std::ops::Range<u64>, errors: Option<usize>) {
     let mut points = 0;
@@ -383,15 +385,15 @@ fn suffer_everywhere(scripts: std::ops::Range<u64>, errors: Option<usize>) {
     assert!(1_000 < points, "only {points} commits of all scripts had trouble");
 }
 
-/// FAULTS.md P1: whatever the commit at which the node is killed, written or not.
+/// FAULTS.md P1: holds for a kill at any commit, whether or not that commit reaches the disk.
 #[test]
-fn a_node_that_is_killed_at_any_commit_has_everything_that_it_acknowledged() {
+fn acknowledged_messages_survive_a_crash_at_any_commit() {
     suffer_everywhere(0..40, None);
 }
 
-/// The same with files, of which the last commit has got any part.
+/// Uses real files, with the last commit torn at an arbitrary point.
 #[test]
-fn a_node_that_ends_in_the_middle_of_any_write_has_everything_that_it_acknowledged() {
+fn acknowledged_messages_survive_any_torn_write() {
     let mut points = 0;
     for script in 80..84 {
         let is_left = |after: &usize| {
@@ -406,7 +408,7 @@ fn a_node_that_ends_in_the_middle_of_any_write_has_everything_that_it_acknowledg
     assert!(100 < points, "only {points} commits of all scripts were cut");
 }
 
-/// Neither when the disk takes nothing for a moment, and the node is killed later.
+/// Acknowledged messages also survive transient disk errors followed by a kill.
 #[test]
 fn an_error_at_any_commit_is_followed_by_no_false_acknowledgement() {
     suffer_everywhere(40..60, Some(1));
@@ -432,14 +434,14 @@ fn nothing_is_acknowledged_before_it_is_written() {
     );
     keeper.writer.write();
     assert_eq!(from.received(), ["PUBACK #2 Success"]);
-    // What nobody keeps is acknowledged at once.
+    // A message that needs no persistence is acknowledged at once.
     publish(&from, 3, "retained", Qos::AtMostOnce, false);
     let other = keeper.node.client("other");
     assert_eq!(other.publish("elsewhere", "x", Qos::ExactlyOnce), "NoMatchingSubscribers");
 }
 
 #[test]
-fn a_full_disk_refuses_what_it_must_keep_and_nothing_else() {
+fn full_disk_refuses_only_messages_that_need_persistence() {
     let (memory, is_full) = (Memory::default(), Arc::new(AtomicBool::new(false)));
     let mut keeper = Keeper::start(Full(memory.clone(), Arc::clone(&is_full)));
     let to = keeper.connect("receiver");
@@ -455,7 +457,7 @@ fn a_full_disk_refuses_what_it_must_keep_and_nothing_else() {
     keeper.writer.write();
     let obstacle = keeper.node.broker.storage_obstacle();
     assert!(obstacle.is_some_and(|obstacle| obstacle.contains("no space left")));
-    // Whoever waits for the disk is sent away without an acknowledgement.
+    // A client that waits for the disk is disconnected without an acknowledgement.
     assert_eq!(from.received(), ["DISCONNECT QuotaExceeded"]);
     let from = keeper.node.client("sender");
     assert_eq!(from.publish("q/plain", "second", Qos::AtLeastOnce), "QuotaExceeded");
@@ -482,9 +484,9 @@ fn a_full_disk_refuses_what_it_must_keep_and_nothing_else() {
     assert_eq!(to.consume(), ["q/plain:first", "q/plain:fifth"]);
 }
 
-/// The answer over HTTP is a promise as PUBACK is.
+/// The HTTP response guarantees the same durability as a PUBACK.
 #[test]
-fn what_an_operator_publishes_is_safe_before_it_is_said_to_be() {
+fn admin_publish_is_durable_before_it_is_acknowledged() {
     let is_full = Arc::new(AtomicBool::new(false));
     let mut keeper = Keeper::start(Full(Memory::default(), Arc::clone(&is_full)));
     let to = keeper.connect("receiver");
@@ -523,9 +525,9 @@ fn what_an_operator_publishes_is_safe_before_it_is_said_to_be() {
     assert_eq!(announce("nobody", 1, false).unwrap().safety(), Safety::Safe, "nothing has to be kept");
 }
 
-/// The CONNACK of a client that comes back at once waits for the same commit as what its old connection waited for.
+/// The CONNACK of a client that reconnects at once waits for the same commit as its old connection did.
 #[test]
-fn who_comes_back_before_the_disk_is_done_is_woken_on_its_new_connection() {
+fn takeover_before_a_commit_wakes_the_new_connection() {
     let mut keeper = Keeper::start(Memory::default());
     let old = keeper.node.connect(&resuming("restless", 100));
     let new = keeper.node.connect(&resuming("restless", 100));
@@ -536,7 +538,7 @@ fn who_comes_back_before_the_disk_is_done_is_woken_on_its_new_connection() {
 }
 
 #[test]
-fn bans_outlive_the_node_as_long_as_they_last() {
+fn bans_survive_a_restart_until_they_expire() {
     let memory = Memory::default();
     let mut keeper = Keeper::start(memory.clone());
     let (broker, now) = (&keeper.node.broker, keeper.node.clock.now());
@@ -553,9 +555,9 @@ fn bans_outlive_the_node_as_long_as_they_last() {
     assert!(listed()[0].seconds_left.is_some_and(|left| (990..=1_000).contains(&left)), "{:?}", listed());
 }
 
-/// Subscriptions, a Will, delayed messages, the session's end; and nothing is left of what is over.
+/// Subscriptions, Will, delayed messages and session expiry are recovered, and ended state leaves no records.
 #[test]
-fn everything_else_of_a_session_comes_back_too() {
+fn recovery_restores_subscriptions_will_and_delayed_messages() {
     use crate::codec::{Will, WillProperties};
     let memory = Memory::default();
     let mut keeper = Keeper::start(memory.clone());
@@ -597,9 +599,10 @@ fn everything_else_of_a_session_comes_back_too() {
     assert_eq!(memory.len(), empty, "nothing is left behind");
 }
 
-/// An earlier copy of the data directory has a Will and delayed messages of which a later life has published some.
+/// A restored backup holds a Will and delayed messages, some of which a later incarnation has already
+/// published.
 #[test]
-fn what_a_later_life_has_done_an_earlier_copy_does_not_do_again() {
+fn restored_backup_does_not_republish_wills_or_delayed_messages() {
     use crate::codec::{Will, WillProperties};
     let memory = Memory::default();
     let mut keeper = Keeper::start(memory.clone());
@@ -625,9 +628,9 @@ fn what_a_later_life_has_done_an_earlier_copy_does_not_do_again() {
     assert_eq!(keeper.node.dropped(DropReason::OutOfDate), 1);
 }
 
-/// Wherever a long replay has come to when the node ends, it goes on from there.
+/// A long replay resumes after a restart at the point that it had reached.
 #[test]
-fn retained_messages_that_a_subscription_has_not_got_yet_come_after_a_crash() {
+fn retained_replay_resumes_after_a_crash() {
     let memory = Memory::default();
     let mut keeper = Keeper::start(memory.clone());
     let empty = memory.len();
@@ -666,7 +669,7 @@ fn retained_messages_that_a_subscription_has_not_got_yet_come_after_a_crash() {
     assert_eq!(memory.len(), empty, "nothing is left behind");
 }
 
-/// Another node that says in no time that it has its copy.
+/// A mock peer that checks the client's state at the earliest moment at which it could call back.
 struct Hasty {
     client: Arc<Client>,
     was_held: AtomicBool,
@@ -682,9 +685,9 @@ impl Keep for Hasty {
     }
 }
 
-/// Else whoever is woken by then finds nothing to do, and the client waits for ever.
+/// Otherwise an early wake-up finds nothing to do, and the client waits forever.
 #[test]
-fn an_answer_is_held_before_anybody_can_be_called_for_it() {
+fn output_is_marked_held_before_durability_callbacks_can_run() {
     let mut keeper = Keeper::start(Memory::default());
     let peer = keeper.connect("publisher");
     let client = Arc::clone(peer.client());
@@ -699,7 +702,7 @@ fn an_answer_is_held_before_anybody_can_be_called_for_it() {
     assert!(hasty.was_held.load(Ordering::Relaxed));
 }
 
-/// What is said waits for the disk, and the client goes on asking.
+/// Responses are held for the disk while the client keeps sending requests.
 #[test]
 fn a_client_that_waits_for_the_disk_cannot_fill_the_memory() {
     let sessions = session::Settings { outbox_bytes_max: 64, ..session::Settings::default() };

@@ -1,4 +1,4 @@
-//! Listings page by page, and clients that are sent away.
+//! Paginated listings, kicks and admin publishes.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +71,7 @@ fn a_session_is_listed_with_what_it_holds() {
 }
 
 #[test]
-fn the_other_direction_is_counted_until_it_is_released() {
+fn incoming_qos_2_is_listed_as_in_flight_until_pubrel() {
     let node = Node::new();
     let client = node.client("c");
     let id = crate::codec::PacketId::new(7);
@@ -84,7 +84,7 @@ fn the_other_direction_is_counted_until_it_is_released() {
 }
 
 #[test]
-fn filters_find_who_is_meant() {
+fn session_listing_filters_by_client_user_and_connection() {
     let node = Node::new();
     let _peers: Vec<Peer> = ["meter-1", "meter-2", "lamp-1"].map(|id| node.durable(id)).into();
     _peers[1].lose_connection();
@@ -164,7 +164,7 @@ fn retained_messages_are_listed_in_order_without_the_nodes_own() {
 }
 
 #[test]
-fn what_is_retained_can_be_removed_once() {
+fn retained_message_can_be_removed_once() {
     let node = Node::new();
     let publisher = node.client("p");
     publisher.publish_with(Publish { retain: true, ..Publish::new("t", b"x") });
@@ -179,7 +179,7 @@ fn what_is_retained_can_be_removed_once() {
 
 /// [MQTT5-3.1.2-8]: the connection does not end by the client's own DISCONNECT, so the Will is published.
 #[test]
-fn a_client_is_sent_away_with_or_without_its_session() {
+fn kick_disconnects_a_client_with_or_without_its_session() {
     let will = |delay| {
         let properties = WillProperties { delay: Some(delay), ..WillProperties::default() };
         Will { topic: "will", payload: b"gone", qos: Qos::AtMostOnce, retain: false, properties }
@@ -223,7 +223,7 @@ fn a_client_is_sent_away_with_or_without_its_session() {
 }
 
 #[test]
-fn a_message_without_a_client_goes_to_who_wants_it() {
+fn admin_publish_reaches_matching_subscribers() {
     let node = Node::new();
     let watcher = node.client("w");
     watcher.subscribe("t", Qos::AtLeastOnce);
@@ -251,7 +251,7 @@ fn a_message_without_a_client_goes_to_who_wants_it() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whoever is there from the first page to the last comes exactly once, whoever comes and goes meanwhile at most
+    /// A client that is present from the first page to the last is listed exactly once, any other at most
     /// once.
     #[test]
     fn no_client_that_stays_is_lost_or_repeated_between_pages(

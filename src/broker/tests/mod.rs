@@ -57,7 +57,7 @@ impl Clock {
     }
 }
 
-/// Looks at the ledger when a test is over: whatever has happened in it, no copy may have vanished.
+/// Checks at the end of a test that the ledger balances: no copy may have vanished.
 struct Auditor(Arc<Metrics>);
 
 impl Drop for Auditor {
@@ -70,7 +70,7 @@ impl Drop for Auditor {
 
 /// One broker without a cluster.
 struct Node {
-    /// The first to go, while everybody has what is theirs.
+    /// Declared first, so that it is dropped while the sessions still hold their copies.
     _auditor: Auditor,
     broker: Arc<Broker>,
     metrics: Arc<Metrics>,
@@ -101,7 +101,7 @@ impl Node {
         Self { _auditor, broker: Arc::new(broker), metrics, sessions: Arc::new(sessions), clock }
     }
 
-    /// The same where clients may do what these rules allow.
+    /// Creates a node with these authorization rules.
     fn with_rules(rules: RulesSettings, settings: Settings) -> Self {
         let mut node = Self::with(settings, session::Settings::default());
         let broker = Arc::into_inner(node.broker).expect("nobody else has it yet");
@@ -109,7 +109,7 @@ impl Node {
         node
     }
 
-    /// Makes other threads their own view of this node, with a clock that stands still.
+    /// Returns a factory for per-thread handles to this node, with a frozen clock.
     fn shared(&self) -> impl Fn() -> Self + Copy + Send {
         let (broker, metrics, sessions) = (&self.broker, &self.metrics, &self.sessions);
         let now = self.clock.now();
@@ -132,7 +132,7 @@ impl Node {
         self.connect_from(None, connect)
     }
 
-    /// The same for a client at this address.
+    /// Connects a client from this address.
     fn connect_from(&self, address: Option<IpAddr>, connect: &Connect<'_>) -> Result<Peer, ReasonCode> {
         let Admission::Granted(negotiated) =
             self.broker.gatekeeper().admit(connect, &self.sessions, 0xF10C, address)?
@@ -154,7 +154,7 @@ impl Node {
         self.welcome(&Connect::new(V5, client_id))
     }
 
-    /// The same with a session that is kept for an hour, and resumed if there is one.
+    /// Connects a client that resumes its session, with a Session Expiry Interval of one hour.
     fn durable(&self, client_id: &str) -> Peer {
         self.welcome(&resuming(client_id, 3_600))
     }

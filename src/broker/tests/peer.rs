@@ -16,7 +16,7 @@ use crate::codec::{
     Subscribe, SubscribeFilter, SubscribeOptions, Unsubscribe, UserProperties, decode, peek,
 };
 
-/// How often a packet is looked for before it counts as missing.
+/// Number of polls before a packet counts as missing.
 const WRITER_TURNS_MAX: usize = 100_000;
 
 /// A socket that a test can fill up and break.
@@ -40,7 +40,7 @@ impl Wire for Line {
             (true, _) => Err(io::ErrorKind::BrokenPipe.into()),
             (false, true) => Err(io::ErrorKind::WouldBlock.into()),
             (false, false) => {
-                // Never all at once, as sockets do.
+                // Write only part of the bytes, as real sockets may.
                 let written = bytes.len().div_ceil(2);
                 state.written.extend_from_slice(&bytes[..written]);
                 Ok(written)
@@ -78,14 +78,14 @@ impl Peer {
         }
     }
 
-    /// Sends one packet, as the bytes that it is on the wire. When the broker closes the connection because of
-    /// it, the connection's owner lets go as it has to.
+    /// Sends one packet through the codec. If the broker closes the connection in response, reports the close
+    /// as the connection task would.
     pub(super) fn send(&self, packet: &Packet<'_>) {
         self.send_alone(packet);
         self.take_turns();
     }
 
-    /// The same, as one of many packets that are handled before the connection's next turn.
+    /// Sends one packet without running the connection's next turn, as if it were part of a batch.
     pub(super) fn send_alone(&self, packet: &Packet<'_>) {
         let mut bytes = Vec::new();
         packet.encode(self.version, &mut bytes).expect("the test's packet encodes");
@@ -101,8 +101,8 @@ impl Peer {
         }
     }
 
-    /// Does what the owner of the connection does when it has handled an input. Returns how many turns that took
-    /// beyond the first.
+    /// Runs the connection's turns, as its task does after an input. Returns the number of turns after the
+    /// first.
     pub(super) fn take_turns(&self) -> usize {
         let Attached { client, generation } = &self.attached;
         std::iter::repeat_with(|| self.broker.on_turn(self.clock.now(), client, *generation))
@@ -110,7 +110,7 @@ impl Peer {
             .count()
     }
 
-    /// The network fails, or the connection's owner has to let go.
+    /// Reports the connection as closed, as after a network failure.
     pub(super) fn lose_connection(&self) {
         self.broker.lifecycle().on_closed(self.clock.now(), &self.attached.client, self.attached.generation);
     }
@@ -137,12 +137,12 @@ impl Peer {
         self.attend();
     }
 
-    /// The socket has room again, and its owner does not know it yet.
+    /// Makes the socket writable without notifying the connection task.
     pub(super) fn let_through(&self) {
         self.line.state.lock().is_full = false;
     }
 
-    /// Does what the owner of the connection does when it is woken.
+    /// Acts as the connection task does when it is woken.
     fn attend(&self) {
         let (client, generation) = (&self.attached.client, self.attached.generation);
         client.settle(generation);
@@ -185,8 +185,7 @@ impl Peer {
         None
     }
 
-    /// The client as the broker knows it.
-    /// Whether the connection's owner was woken since the last call.
+    /// Whether the connection task was woken since the last call.
     pub(super) fn was_woken(&self) -> bool {
         self.line.is_woken.swap(false, Ordering::Relaxed)
     }
@@ -244,7 +243,7 @@ impl Peer {
         self.take_turns();
     }
 
-    /// The same as one of many packets.
+    /// Sends a SUBSCRIBE without running the connection's next turn.
     pub(super) fn send_subscribe_alone(
         &self,
         filter: &str,
@@ -279,7 +278,7 @@ impl Peer {
         self.publish_with(Publish { qos, ..Publish::new(topic, payload.as_bytes()) })
     }
 
-    /// The same with other flags and properties; the Packet Identifier is set here.
+    /// Publishes with custom flags and properties; assigns the Packet Identifier.
     pub(super) fn publish_with(&self, publish: Publish<'_>) -> String {
         let packet_id = (publish.qos != Qos::AtMostOnce).then(|| self.next_id());
         let qos = publish.qos;
@@ -324,7 +323,7 @@ impl Peer {
         self.send(&Packet::PubComp(PubComp { packet_id: id(number), reason, reason_string: None, user }));
     }
 
-    /// Says goodbye: the connection is over afterwards.
+    /// Sends a normal DISCONNECT, which ends the connection.
     pub(super) fn disconnect(&self) {
         self.disconnect_with(ReasonCode::NormalDisconnection, None);
     }

@@ -1,11 +1,11 @@
-//! Fan-out: who gets a copy, and as what.
+//! Fan-out: the recipients of a message and the form of their copies.
 
 use super::*;
 use crate::codec::{Publish, Qos, SubscribeOptions};
 
 /// [MQTT5-3.8.4-8] [MQTT311-3.8.4-6]: the lower QoS of publisher and subscription.
 #[test]
-fn a_copy_has_the_lower_quality_of_service() {
+fn delivery_uses_the_lower_qos_of_publish_and_subscription() {
     let node = Node::new();
     let all = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
     let peers = all.map(|qos| {
@@ -73,7 +73,7 @@ fn no_local_keeps_a_clients_own_messages_from_it() {
     assert_eq!(gus.received(), ["PUBLISH t:1 q0"]);
 }
 
-/// [MQTT5-4.7.2-1]: what begins with `$` is matched by no wildcard at the front and published by no client.
+/// [MQTT5-4.7.2-1]: `$` topics match no leading wildcard, and clients cannot publish to them.
 #[test]
 fn dollar_topics_are_the_nodes_own() {
     let node = Node::new();
@@ -85,8 +85,8 @@ fn dollar_topics_are_the_nodes_own() {
     assert_eq!(peer.received(), [""; 0]);
 }
 
-/// [MQTT5-3.8.4-3] [MQTT5-3.10.4-1] [MQTT5-3.10.4-2]: a subscription is replaced by its like, and gone after
-/// UNSUBSCRIBE. 0x10 says that nobody was there.
+/// [MQTT5-3.8.4-3] [MQTT5-3.10.4-1] [MQTT5-3.10.4-2]: a subscription is replaced by one with the same filter
+/// and removed by UNSUBSCRIBE. 0x10 reports that no subscriber matched.
 #[test]
 fn a_subscription_is_replaced_and_removed() {
     let node = Node::new();
@@ -104,7 +104,8 @@ fn a_subscription_is_replaced_and_removed() {
     assert_eq!(peer.received(), [""; 0]);
 }
 
-/// [MQTT5-4.6.0-5] [MQTT5-4.6.0-6]: what one client publishes to a topic arrives in that order, whatever waits.
+/// [MQTT5-4.6.0-5] [MQTT5-4.6.0-6]: one client's messages on a topic arrive in order, even when some are
+/// queued.
 #[test]
 fn messages_of_one_publisher_arrive_in_order() {
     let node = Node::new();
@@ -129,7 +130,7 @@ fn messages_of_one_publisher_arrive_in_order() {
     assert_eq!(peer.consume(), expected);
 }
 
-/// Many subscribers of one filter: beyond a few they are kept in another way.
+/// Covers both representations of a filter's subscribers: list and hash map.
 #[test]
 fn every_subscriber_of_a_filter_gets_its_copy() {
     let node = Node::new();
@@ -150,7 +151,7 @@ fn every_subscriber_of_a_filter_gets_its_copy() {
     assert_eq!(publisher.publish("t", "2", Qos::AtLeastOnce), "NoMatchingSubscribers");
 }
 
-/// [MQTT5-3.3.4-2], [MQTT5-3.3.4-3], in whatever order the filters name their clients.
+/// [MQTT5-3.3.4-2], [MQTT5-3.3.4-3], regardless of the order of each filter's subscribers.
 #[test]
 fn each_client_gets_one_copy_of_overlapping_subscriptions_with_all_identifiers() {
     let node = Node::new();

@@ -26,14 +26,14 @@ impl Peer {
     }
 }
 
-/// A client that acknowledges each message before the next: one that resumes its session, kept for an hour.
+/// A CONNECT with Receive Maximum 1 that resumes its session, which is kept for an hour.
 pub(super) fn one_by_one(client_id: &str) -> Connect<'_> {
     let connect = resuming(client_id, 3_600);
     let receive_maximum = std::num::NonZeroU16::new(1);
     Connect { properties: ConnectProperties { receive_maximum, ..connect.properties }, ..connect }
 }
 
-/// A node that keeps so many messages that `+/y` looks at and passes by, between two that it matches.
+/// A node with `hay` retained messages that `+/y` scans without a match, between two that match.
 fn haystack(hay: usize) -> Node {
     let node = Node::new();
     let publisher = node.client("publisher");
@@ -53,7 +53,7 @@ pub(super) fn keep(peer: &Peer, topic: &str, payload: &str, qos: Qos) -> String 
 /// [MQTT5-3.3.1-5] [MQTT5-3.3.1-6] [MQTT5-3.3.1-7] [MQTT5-3.3.1-8]: the last one of each topic, at the lower
 /// QoS, with the flag set; an empty payload clears it, and is itself delivered.
 #[test]
-fn a_new_subscription_gets_the_last_message_of_each_topic() {
+fn new_subscription_gets_the_retained_message_of_each_topic() {
     let node = Node::new();
     let publisher = node.client("publisher");
     keep(&publisher, "a/1", "old", Qos::AtMostOnce);
@@ -76,10 +76,10 @@ fn a_new_subscription_gets_the_last_message_of_each_topic() {
     );
 }
 
-/// [MQTT5-3.3.1-9] [MQTT5-3.3.1-10] [MQTT5-3.3.1-11] [MQTT5-3.8.4-4]: Retain Handling, with what comes at the
-/// first and at the second SUBSCRIBE.
+/// [MQTT5-3.3.1-9] [MQTT5-3.3.1-10] [MQTT5-3.3.1-11] [MQTT5-3.8.4-4]: Retain Handling, for the first and the
+/// second SUBSCRIBE.
 #[test]
-fn retain_handling_decides_when_they_are_sent() {
+fn retain_handling_decides_when_retained_messages_are_sent() {
     let check = |retain_handling, expected: [usize; 2]| {
         let node = Node::new();
         keep(&node.client("publisher"), "t", "kept", Qos::AtMostOnce);
@@ -96,9 +96,9 @@ fn retain_handling_decides_when_they_are_sent() {
     check(RetainHandling::DoNotSend, [0, 0]);
 }
 
-/// [MQTT5-3.3.1-12] [MQTT5-3.3.1-13]: the flag of a message that is published now.
+/// [MQTT5-3.3.1-12] [MQTT5-3.3.1-13]: the RETAIN flag of a live message.
 #[test]
-fn the_flag_is_kept_only_where_it_is_asked_for() {
+fn retain_as_published_controls_the_flag_of_live_messages() {
     let node = Node::new();
     let [plain, exact] = ["plain", "exact"].map(|client_id| node.client(client_id));
     plain.subscribe("t", Qos::AtMostOnce);
@@ -113,7 +113,7 @@ fn the_flag_is_kept_only_where_it_is_asked_for() {
 
 /// [MQTT5-4.9.0-1]: a replay keeps to the client's Receive Maximum and goes on with each acknowledgement.
 #[test]
-fn a_replay_goes_at_the_clients_pace() {
+fn retained_replay_respects_receive_maximum() {
     let node = Node::new();
     let publisher = node.client("publisher");
     for number in 100..150 {
@@ -125,7 +125,7 @@ fn a_replay_goes_at_the_clients_pace() {
     peer.subscribe("t/#", Qos::AtLeastOnce);
     let first = peer.received();
     assert_eq!(first.len(), 3);
-    // What is published meanwhile is not sent twice, nor the older one after it.
+    // A message published during the replay is not sent twice, nor followed by the older one.
     keep(&publisher, "t/149", "newer", Qos::AtMostOnce);
     assert_eq!(peer.received(), ["PUBLISH t/149:newer q0"]);
     for id in 1..=3 {
@@ -136,9 +136,9 @@ fn a_replay_goes_at_the_clients_pace() {
     assert_eq!((&*rest[0], &*rest[45]), ("t/103:kept", "t/148:kept"));
 }
 
-/// The same with a socket that is full.
+/// A replay also pauses while the socket is full.
 #[test]
-fn a_replay_waits_for_room_in_the_socket() {
+fn retained_replay_waits_for_room_in_the_socket() {
     let settings = session::Settings { outbox_bytes_max: 200, ..session::Settings::default() };
     let node = Node::with_sessions(settings);
     let publisher = node.client("publisher");
@@ -174,9 +174,10 @@ fn a_retained_message_expires() {
     assert_eq!(peer.received(), [""; 0]);
 }
 
-/// A limit is told to those who can be told; for the others the message is delivered and not kept.
+/// At the retained limit, MQTT 5 publishers above QoS 0 are refused; other messages are delivered but not
+/// retained.
 #[test]
-fn what_is_too_much_to_keep_is_refused_or_only_delivered() {
+fn retained_message_beyond_the_limit_is_refused_or_only_delivered() {
     let retained = super::super::RetainedSettings { messages_max: 1, ..Default::default() };
     let settings = Settings { retained, ..Settings::default() };
     let node = Node::with(settings, session::Settings::default());
@@ -196,9 +197,10 @@ fn what_is_too_much_to_keep_is_refused_or_only_delivered() {
     assert_eq!(node.metrics.retained.get(), 1);
 }
 
-/// [MQTT5-3.2.2-14] [MQTT5-3.2.2.3.5]: where nothing is retained, a flag is an error and nothing is replayed.
+/// [MQTT5-3.2.2-14] [MQTT5-3.2.2.3.5]: without Retain Available, the RETAIN flag is an error and nothing is
+/// replayed.
 #[test]
-fn where_nothing_is_retained_a_retain_flag_closes_the_connection() {
+fn retain_flag_closes_the_connection_without_retain_available() {
     let settings = session::Settings { retain_available: false, ..session::Settings::default() };
     let node = Node::with_sessions(settings);
     let peer = node.client("fin");
@@ -209,7 +211,7 @@ fn where_nothing_is_retained_a_retain_flag_closes_the_connection() {
 
 /// A replay that waits for an acknowledgement costs nothing until that comes, whatever the client sends.
 #[test]
-fn only_room_lets_a_replay_go_on() {
+fn retained_replay_does_no_work_while_the_window_is_full() {
     let node = haystack(50);
     let peer = node.welcome(&one_by_one("fin"));
     peer.subscribe("+/y", Qos::AtLeastOnce);
@@ -222,13 +224,13 @@ fn only_room_lets_a_replay_go_on() {
     assert_eq!(peer.visited(), visited);
     peer.puback(1);
     assert_eq!(peer.received(), ["PUBLISH z/y:needle q1 #2 retain"]);
-    // Each name once, but for those that the search was stopped at.
+    // Each topic is scanned once, except those at which the search paused.
     assert!(peer.visited() <= 52 + 2, "{}", peer.visited());
 }
 
-/// What a search passes by counts as what it finds: it is done in turns.
+/// Non-matching topics count against a turn's budget too.
 #[test]
-fn a_turn_looks_at_a_bounded_number_of_topics() {
+fn retained_replay_scans_a_bounded_number_of_topics_per_turn() {
     let hay = 3 * TURN_VISITS_MAX;
     let node = haystack(hay);
     let peer = node.client("fin");
@@ -241,7 +243,7 @@ fn a_turn_looks_at_a_bounded_number_of_topics() {
 
 /// However often a client asks between two turns, it gets no more work done than in one.
 #[test]
-fn asking_again_and_again_does_not_add_work() {
+fn repeated_subscribe_does_not_raise_the_retained_replay_budget() {
     let node = haystack(2 * TURN_VISITS_MAX);
     let peer = node.client("fin");
     for _ in 0..20 {
@@ -254,7 +256,7 @@ fn asking_again_and_again_does_not_add_work() {
 
 /// [MQTT5-3.8.4-5]: as many codes as filters, and one search.
 #[test]
-fn a_filter_that_is_named_many_times_is_searched_once() {
+fn retained_replay_runs_once_for_a_repeated_filter() {
     let node = haystack(50);
     let peer = node.client("fin");
     let options = SubscribeOptions::with_qos(Qos::AtLeastOnce);
@@ -263,9 +265,9 @@ fn a_filter_that_is_named_many_times_is_searched_once() {
     assert!(peer.visited() <= 52, "{}", peer.visited());
 }
 
-/// The last QoS counts for what is sent; whether it is sent is decided by each as if it came in its own packet.
+/// The last QoS applies to the replay; each entry's Retain Handling acts as if it came in its own packet.
 #[test]
-fn of_a_filter_named_twice_the_last_options_count() {
+fn retained_replay_uses_the_last_qos_of_a_repeated_filter() {
     use RetainHandling::{DoNotSend, SendAlways, SendIfNew};
     let check = |handlings: [RetainHandling; 2], expected: &[&str]| {
         let node = Node::new();
@@ -291,7 +293,7 @@ fn of_a_filter_named_twice_the_last_options_count() {
 
 /// A subscription that is made again while its replay is under way starts it anew, and does not add one.
 #[test]
-fn a_repeated_subscription_starts_its_replay_again() {
+fn repeated_subscription_restarts_its_retained_replay() {
     let node = Node::new();
     let publisher = node.client("publisher");
     for topic in ["t/1", "t/2", "t/3"] {
@@ -304,9 +306,9 @@ fn a_repeated_subscription_starts_its_replay_again() {
     assert_eq!(peer.consume(), ["t/1:kept", "t/1:kept", "t/2:kept", "t/3:kept"]);
 }
 
-/// The same for subscriptions that the node makes at every connection.
+/// Automatic subscriptions also restart their replay on each connect instead of adding one.
 #[test]
-fn connecting_again_does_not_add_replays() {
+fn reconnecting_does_not_add_retained_replays() {
     let mut auto_subscribe = super::super::AutoSubscribeSettings::default();
     auto_subscribe.add("t/#", 1, false, false, 0).unwrap();
     let settings = Settings { auto_subscribe, ..Settings::default() };
@@ -322,9 +324,9 @@ fn connecting_again_does_not_add_replays() {
     assert_eq!(node.durable("fin").consume(), ["t/1:kept", "t/1:kept", "t/2:kept", "t/3:kept"]);
 }
 
-/// A newer message that the session could not take is not left out as if it had been delivered.
+/// The replay does not skip a newer message whose live copy was dropped.
 #[test]
-fn what_was_lost_while_a_replay_waited_comes_with_it() {
+fn retained_replay_includes_messages_whose_live_copy_was_dropped() {
     let check = |settings: session::Settings, is_away: bool, lost_at: Qos, expected: &[&str]| {
         let node = Node::with_sessions(settings);
         let publisher = node.client("publisher");
@@ -356,16 +358,16 @@ fn what_was_lost_while_a_replay_waited_comes_with_it() {
     check(settings(), true, Qos::AtMostOnce, &["t/0:old", "t/1:new"]);
     let no_queue = session::Settings { queue_len_max: 0, ..settings() };
     check(no_queue, true, Qos::AtLeastOnce, &["t/0:old", "t/1:new"]);
-    // The oldest of the queue is lost, which is not the message that finds it full.
+    // The dropped message is the oldest in the queue, not the one that found it full.
     let short_queue = session::Settings { queue_len_max: 1, queue_drops_oldest: true, ..settings() };
     check(short_queue, true, Qos::AtLeastOnce, &["t/0:old", "t/2:other", "t/1:new"]);
     let short_outbox = session::Settings { outbox_bytes_max: 200, ..settings() };
     check(short_outbox, false, Qos::AtMostOnce, &["t/1:new"]);
 }
 
-/// A replay does not overtake what waits in the session's queue: that may be older.
+/// A replay does not overtake queued messages, which may be older.
 #[test]
-fn a_replay_waits_behind_the_queue() {
+fn retained_replay_waits_behind_the_queue() {
     let node = Node::new();
     let publisher = node.client("publisher");
     for topic in ["t/0", "t/1"] {
@@ -382,7 +384,7 @@ fn a_replay_waits_behind_the_queue() {
 
 /// [MQTT5-3.10.4-2]: also when the UNSUBSCRIBE comes while the search has not ended.
 #[test]
-fn unsubscribing_ends_a_replay() {
+fn unsubscribe_ends_a_retained_replay() {
     let node = haystack(2 * TURN_VISITS_MAX);
     let peer = node.client("fin");
     peer.send_subscribe_alone("+/y", SubscribeOptions::default(), None);

@@ -1,4 +1,4 @@
-//! What a node of a flock keeps of what other nodes retain, by the store alone.
+//! Replication of retained messages, tested on the retained store alone.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,7 +25,7 @@ struct Bench {
     retained: Retained,
     now: Instant,
     time: u64,
-    /// Whether the other node keeps what is published there alone.
+    /// Whether the peer is in fetch mode and stores only its own messages.
     keeps_own: bool,
 }
 
@@ -52,7 +52,7 @@ impl Bench {
         }
     }
 
-    /// A client of this node.
+    /// Retains a message as a local client would.
     fn set(&mut self, topic: &str, payload: &str) -> Stamp {
         self.time += 1;
         let stamp = Stamp { time: self.time, node: HERE };
@@ -61,14 +61,14 @@ impl Bench {
         stamp
     }
 
-    /// Another node, at this time.
+    /// Applies a peer's message with this timestamp.
     fn take(&mut self, time: u64, arrival: Arrival, topic: &str, payload: &str) -> Taken {
         self.time = self.time.max(time);
         let publication = self.publication(topic, payload, None);
         self.retained.take(self.now, &publication, Stamp { time, node: THERE }, arrival, self.keeps_own)
     }
 
-    /// Payload and change of what is kept for `t`.
+    /// Returns the payload and version of the retained message on `t`.
     fn kept(&self) -> Option<(String, u64)> {
         let store = self.retained.read();
         let entry = store.messages.get("t")?;
@@ -87,9 +87,9 @@ fn kept(payload: &str, version: u64) -> Option<(String, u64)> {
     Some((payload.to_owned(), version))
 }
 
-/// A replay leaves out what its subscription got as it was published: that, and nothing else.
+/// A replay skips exactly the messages that its subscription received live.
 #[test]
-fn what_comes_live_was_seen_by_subscribers_and_what_is_repaired_was_not() {
+fn retained_version_marks_live_messages_but_not_repairs() {
     let mut bench = Bench::new(RetainedSettings::default());
     bench.set("t", "own");
     assert_eq!(bench.kept(), kept("own", 1));
@@ -97,7 +97,7 @@ fn what_comes_live_was_seen_by_subscribers_and_what_is_repaired_was_not() {
     assert_eq!(bench.kept(), kept("live", 2));
     assert_eq!(bench.take(6, Arrival::Repair, "t", "repaired"), Taken::Changed);
     assert_eq!(bench.kept(), kept("repaired", 0));
-    // The same, later and as it was published.
+    // The repaired message now also arrives live.
     assert_eq!(bench.take(6, Arrival::Live, "t", "repaired"), Taken::Unchanged);
     assert_eq!(bench.kept(), kept("repaired", 3));
     for arrival in [Arrival::Live, Arrival::Repair] {
@@ -111,7 +111,7 @@ fn what_comes_live_was_seen_by_subscribers_and_what_is_repaired_was_not() {
 }
 
 #[test]
-fn limits_hold_for_what_peers_bring_and_nothing_out_of_date_is_kept_for_them() {
+fn retained_limits_apply_to_replicas_and_superseded_messages_are_dropped() {
     let mut bench =
         Bench::new(RetainedSettings { messages_max: 1, payload_max: 5, ..RetainedSettings::default() });
     bench.set("t", "own");
@@ -124,9 +124,9 @@ fn limits_hold_for_what_peers_bring_and_nothing_out_of_date_is_kept_for_them() {
     assert_eq!(bench.retained.read().messages.len(), 1);
 }
 
-/// The others have deleted it, and have forgotten that.
+/// Peers may have deleted the old messages and already purged their tombstones.
 #[test]
-fn what_is_out_of_date_goes_without_a_trace_and_what_is_newer_stays() {
+fn stale_retained_messages_are_dropped_without_tombstones() {
     let mut bench = Bench::new(RetainedSettings::default());
     let at = |unix_ms: u64| unix_ms << 16;
     bench.time = at(1_000);
@@ -139,7 +139,7 @@ fn what_is_out_of_date_goes_without_a_trace_and_what_is_newer_stays() {
 }
 
 #[test]
-fn what_expires_is_a_deletion_that_its_own_copies_do_not_undo() {
+fn retained_expiry_leaves_a_tombstone_that_replicas_do_not_undo() {
     let mut bench = Bench::new(RetainedSettings::default());
     let stamp = Stamp { time: 5, node: THERE };
     let publication = bench.publication("t", "short", Some(2));
@@ -147,16 +147,17 @@ fn what_expires_is_a_deletion_that_its_own_copies_do_not_undo() {
     assert_eq!(bench.retained.expire(bench.now + secs(1), false), 0);
     assert_eq!(bench.retained.expire(bench.now + secs(2), false), 1);
     assert_eq!((bench.kept(), bench.mark()), (None, Some((5, true))));
-    // A peer where it lives a moment longer.
+    // A peer on which the message expires slightly later sends it back.
     assert_eq!(bench.take(5, Arrival::Repair, "t", "short"), Taken::Unchanged);
     assert_eq!(bench.kept(), None);
     assert_eq!(bench.take(6, Arrival::Repair, "t", "new"), Taken::Changed);
     assert_eq!(bench.kept(), kept("new", 0));
 }
 
-/// The Will of a client that had connected here at time 5, when the topic has this: who has written it, where and when.
+/// The Will's client connected to this node at time 5. Each case gives the publisher, node and time of the
+/// topic's current message.
 #[test]
-fn a_late_will_never_replaces_what_its_client_has_said_since() {
+fn recovered_will_never_replaces_its_clients_newer_retained_message() {
     let check = |known: Option<(&str, NodeId, u64)>, expected: LateWill| {
         let bench = Bench::new(RetainedSettings::default());
         if let Some((publisher, node, time)) = known {
@@ -175,7 +176,7 @@ fn a_late_will_never_replaces_what_its_client_has_said_since() {
     check(Some(("device", THERE, 7)), LateWill::Void);
     let mut bench = check(Some(("device", HERE, 7)), set(8));
     assert_eq!(bench.kept().map(|(payload, _)| payload).as_deref(), Some("offline"));
-    // What it has said elsewhere since is heard of later.
+    // A message that the client has since retained on another node arrives later and still wins.
     assert_eq!(bench.take(9, Arrival::Repair, "t", "online"), Taken::Changed);
 }
 
@@ -183,9 +184,9 @@ fn name(topic: &str) -> TopicName {
     TopicRef::parse(topic).unwrap().into()
 }
 
-/// Where each node keeps its own messages, one that is newer elsewhere makes this node's go, and a deletion is everybody's.
+/// In fetch mode, a newer message on a peer removes the local one, and tombstones are stored on every node.
 #[test]
-fn what_another_node_keeps_for_itself_is_not_kept_here_and_replaces_what_is() {
+fn retained_fetch_mode_drops_the_local_message_for_a_peers_newer_one() {
     let mut bench = Bench::new(RetainedSettings::default());
     bench.keeps_own = true;
     assert_eq!(bench.take(5, Arrival::Live, "t", "theirs"), Taken::Changed);
@@ -209,7 +210,7 @@ fn what_another_node_keeps_for_itself_is_not_kept_here_and_replaces_what_is() {
 }
 
 #[test]
-fn a_question_knows_what_came_live_or_was_deleted_since_its_subscription() {
+fn retained_fetch_tracks_live_messages_and_deletions() {
     let mut bench = Bench::new(RetainedSettings::default());
     bench.keeps_own = true;
     let fetch = Arc::new(Mutex::new(Fetch::new(Room { topics: 10, bytes: 10_000 })));
@@ -231,7 +232,7 @@ fn a_question_knows_what_came_live_or_was_deleted_since_its_subscription() {
 }
 
 #[test]
-fn a_search_for_a_peer_finds_every_message_once_in_pieces() {
+fn retained_search_for_a_peer_finds_every_message_in_batches() {
     let mut bench = Bench::new(RetainedSettings::default());
     for n in 0..500 {
         bench.set(&format!("many/{n}"), "x");

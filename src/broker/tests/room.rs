@@ -13,14 +13,14 @@ fn refusal(node: &Node, connect: &Connect<'_>) -> Option<ReasonCode> {
 }
 
 #[test]
-fn a_client_without_a_session_is_refused_when_there_are_too_many() {
+fn session_limit_refuses_only_clients_without_a_session() {
     let node = limited(SessionsSettings { sessions_max: 2, ..SessionsSettings::default() });
     let fin = node.client("fin");
     node.durable("gus").lose_connection();
     for version in [ProtocolVersion::V31, V311, V5] {
         assert_eq!(refusal(&node, &Connect::new(version, "hal")), Some(ReasonCode::QuotaExceeded));
     }
-    // Neither needs one more.
+    // Neither resuming nor taking over needs another session.
     node.durable("gus").lose_connection();
     let fin_again = node.client("fin");
     assert!(fin.is_closed());
@@ -34,7 +34,7 @@ fn a_client_without_a_session_is_refused_when_there_are_too_many() {
 
 /// Sections 3.1.3.2.2 and 3.2.2.2.
 #[test]
-fn a_client_whose_will_might_find_no_room_is_refused() {
+fn will_delay_is_refused_beyond_the_will_memory_limit() {
     let node = limited(SessionsSettings { will_bytes_max: 2_000, ..SessionsSettings::default() });
     let payload = [b'x'; 1_200];
     let with_will = |name, delay| {
@@ -46,13 +46,13 @@ fn a_client_whose_will_might_find_no_room_is_refused() {
     watcher.subscribe("gone", Qos::AtMostOnce);
     let gone = || watcher.consume().len();
     let fin = node.welcome(&with_will("fin", Some(60)));
-    // What the connected have is not counted: it may never be needed.
+    // Wills of connected clients are not counted, since they may never become pending.
     let gus = node.welcome(&with_will("gus", Some(60)));
     fin.lose_connection();
     assert_eq!(refusal(&node, &with_will("hal", Some(60))), Some(ReasonCode::QuotaExceeded));
     node.welcome(&with_will("hal", None)).lose_connection();
     assert_eq!(gone(), 1);
-    // Its own makes room.
+    // A client's own pending Will does not count against its new one.
     let fin = node.welcome(&with_will("fin", Some(60)));
     node.welcome(&with_will("ida", Some(60))).disconnect();
     fin.lose_connection();

@@ -1,4 +1,4 @@
-//! What the node's own rules refuse is counted.
+//! Rewrite rules and automatic subscriptions, and the counting of their failures.
 
 use super::{Node, Settings, secs};
 use crate::broker::{AutoSubscribeSettings, RewriteSettings};
@@ -14,7 +14,7 @@ impl Node {
 }
 
 #[test]
-fn what_a_rule_has_no_topic_for_is_counted() {
+fn failed_topic_rewrite_is_counted() {
     let mut rewrite = RewriteSettings::default();
     rewrite.add(RewriteAction::All, "a/#", "a/(.*)", "b/${clientid}/$1").unwrap();
     let node = Node::with(Settings { rewrite, ..Settings::default() }, session::Settings::default());
@@ -32,7 +32,7 @@ fn what_a_rule_has_no_topic_for_is_counted() {
     assert_eq!(counts(), (1, 2));
 }
 
-/// A rule for a topic is one for later, too.
+/// A rewrite rule also applies to the target of a `$delayed/` topic.
 #[test]
 fn a_delayed_message_is_rewritten_behind_its_delay() {
     let mut rewrite = RewriteSettings::default();
@@ -43,7 +43,7 @@ fn a_delayed_message_is_rewritten_behind_its_delay() {
     reader.subscribe("old/#", Qos::AtMostOnce);
     reader.subscribe("whole", Qos::AtMostOnce);
     let publisher = node.client("publisher");
-    // What is explained is what is done.
+    // The dry run matches the real rewrite.
     let delayed = TopicRef::parse("$delayed/1/old/1").unwrap();
     let explained = node.broker.topics.look_up_rewrite(None, delayed).unwrap();
     assert_eq!(explained.unwrap().as_str(), "$delayed/1/new/1");
@@ -56,7 +56,7 @@ fn a_delayed_message_is_rewritten_behind_its_delay() {
 }
 
 #[test]
-fn what_a_client_cannot_be_subscribed_to_is_counted() {
+fn failed_automatic_subscription_is_counted() {
     let mut auto_subscribe = AutoSubscribeSettings::default();
     for filter in ["${username}", "to/${clientid}", "all", "more"] {
         auto_subscribe.add(filter, 0, false, false, 0).unwrap();

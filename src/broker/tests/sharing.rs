@@ -1,4 +1,4 @@
-//! Shared subscriptions: who gets a message, and as what.
+//! Shared subscriptions: the choice of a member and the form of its copy.
 
 use super::*;
 use crate::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
@@ -21,7 +21,7 @@ fn narrow(client_id: &str, window: u16) -> Connect<'_> {
     Connect { properties, ..resuming(client_id, 3_600) }
 }
 
-/// How many messages each has received, all acknowledged.
+/// Consumes and acknowledges all messages, and returns each member's count.
 fn counts(peers: &[Peer]) -> Vec<usize> {
     peers.iter().map(|peer| peer.consume().len()).collect()
 }
@@ -35,7 +35,7 @@ fn publish_all(from: &Peer, qos: Qos, payloads: impl IntoIterator<Item = usize>)
 
 /// [MQTT5-4.8.2]: each message goes to one member, whatever the version, the QoS and the spelling.
 #[test]
-fn one_member_gets_each_message() {
+fn shared_subscription_delivers_each_message_to_one_member() {
     for &(_, strategy) in SharedStrategy::WORDS {
         let node = Node::with_strategy(strategy);
         let new = node.client("new");
@@ -59,9 +59,9 @@ fn one_member_gets_each_message() {
     }
 }
 
-/// The strategies as a whole node shows them.
+/// Tests the strategies through a whole broker.
 #[test]
-fn each_strategy_chooses_in_its_way() {
+fn shared_subscription_strategies_choose_the_expected_members() {
     let check = |strategy, expected: [&[&str]; 3]| {
         let node = Node::with_strategy(strategy);
         let members = members(&node, 3, 100);
@@ -92,7 +92,7 @@ fn each_strategy_chooses_in_its_way() {
 
 /// A member that is slow to acknowledge has less to do with `least_inflight`.
 #[test]
-fn the_least_loaded_member_gets_more() {
+fn least_inflight_gives_more_to_the_faster_member() {
     let node = Node::with_strategy(SharedStrategy::LeastInflight);
     let members = members(&node, 2, 100);
     let publisher = node.client("publisher");
@@ -106,7 +106,7 @@ fn the_least_loaded_member_gets_more() {
 
 /// [MQTT5-4.8.2]: groups and plain subscriptions have each a copy of their own.
 #[test]
-fn every_group_and_every_plain_subscription_has_its_own_copy() {
+fn each_shared_subscription_and_plain_subscription_gets_its_own_copy() {
     let node = Node::new();
     let both = node.client("both");
     let worker = node.client("worker");
@@ -126,7 +126,7 @@ fn every_group_and_every_plain_subscription_has_its_own_copy() {
 /// [MQTT5-4.8.2-3] [MQTT5-3.3.1-12] [MQTT5-3.3.4-3]: QoS, RETAIN flag and Subscription Identifier are those of
 /// the member that gets the message.
 #[test]
-fn a_copy_is_as_the_members_own_subscription_says() {
+fn shared_subscription_uses_the_options_of_the_chosen_member() {
     let node = Node::with_strategy(SharedStrategy::RoundRobinPerGroup);
     let options = |qos, retain_as_published| SubscribeOptions {
         retain_as_published,
@@ -148,7 +148,7 @@ fn a_copy_is_as_the_members_own_subscription_says() {
 
 /// [MQTT5-4.8.2]: a second SUBSCRIBE changes the options and does not count twice; one UNSUBSCRIBE ends it.
 #[test]
-fn a_member_is_a_member_once() {
+fn shared_subscription_counts_a_resubscribing_member_once() {
     let node = Node::with_strategy(SharedStrategy::RoundRobinPerGroup);
     let [a, b] = ["a", "b"].map(|client_id| node.client(client_id));
     a.subscribe("$share/g/t", Qos::AtLeastOnce);
@@ -200,7 +200,7 @@ fn no_local_on_a_shared_subscription_closes_the_connection() {
 
 /// A group's own publisher is a member like the others.
 #[test]
-fn a_member_may_get_its_own_messages() {
+fn shared_subscription_member_may_get_its_own_messages() {
     let node = Node::new();
     let member = node.client("member");
     member.subscribe("$share/g/t", Qos::AtLeastOnce);
@@ -220,7 +220,7 @@ fn where_shared_subscriptions_are_off_clients_are_told() {
 /// Members at their Receive Maximum are passed over while another one can take the message; then it waits in
 /// the queue of one of them, and no longer than for the next acknowledgement.
 #[test]
-fn members_at_their_receive_maximum_are_passed_over() {
+fn shared_subscription_skips_members_at_their_receive_maximum() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let members = members(&node, 3, 2);
     let publisher = node.client("publisher");
@@ -242,7 +242,7 @@ fn members_at_their_receive_maximum_are_passed_over() {
 
 /// Nothing is dropped before every queue is full.
 #[test]
-fn a_full_queue_is_passed_over_until_all_are_full() {
+fn shared_subscription_skips_full_queues_until_all_are_full() {
     for &(_, strategy) in SharedStrategy::WORDS {
         let settings = Settings { shared: SharedSettings { strategy }, ..Settings::default() };
         let sessions = session::Settings { queue_len_max: 3, ..session::Settings::default() };
@@ -265,7 +265,7 @@ fn a_full_queue_is_passed_over_until_all_are_full() {
 
 /// A client that does not read is passed over although its window has room.
 #[test]
-fn a_member_that_does_not_read_is_passed_over() {
+fn shared_subscription_skips_a_member_that_does_not_read() {
     let node = Node::with_strategy(SharedStrategy::RoundRobinPerGroup);
     let members = members(&node, 2, 100);
     let publisher = node.client("publisher");
@@ -280,7 +280,7 @@ fn a_member_that_does_not_read_is_passed_over() {
 
 /// [MQTT5-3.1.2-25]: where one client cannot take the size, another one that can gets the message.
 #[test]
-fn a_message_too_large_for_one_member_goes_to_another() {
+fn shared_subscription_skips_a_member_whose_maximum_packet_size_is_too_small() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let properties =
         ConnectProperties { packet_size_max: std::num::NonZeroU32::new(40), ..ConnectProperties::default() };
@@ -301,9 +301,9 @@ fn a_message_too_large_for_one_member_goes_to_another() {
     assert_eq!(node.dropped_in_all(), 1);
 }
 
-/// What others go by without a client's lock is what the lock would show, after everything that can happen.
+/// A client's lock-free member load matches its locked state after every kind of event.
 #[test]
-fn what_is_known_of_a_client_is_true_after_each_step() {
+fn member_load_matches_the_client_state_after_each_step() {
     let settings = session::Settings {
         outbox_bytes_max: 60,
         inflight_max: 4,
@@ -318,7 +318,7 @@ fn what_is_known_of_a_client_is_true_after_each_step() {
         assert_eq!([standing.room(Qos::AtMostOnce), standing.room(Qos::AtLeastOnce)], expected, "{step}");
     };
     let peer = node.durable("fin");
-    // Before that nobody asks.
+    // Load is tracked only once the client joins a group.
     peer.subscribe("$share/g/t", Qos::AtLeastOnce);
     check(&peer, "in a group", [Room::Now, Room::Now]);
     publish_all(&publisher, Qos::AtLeastOnce, 0..4);
@@ -370,9 +370,9 @@ fn what_is_known_of_a_client_is_true_after_each_step() {
     check(&peer, "ended", [Room::Full, Room::Full]);
 }
 
-/// One that comes back after a long time must not keep everybody else waiting.
+/// Redispatching a large backlog to a returning member must not block other clients.
 #[test]
-fn what_waits_for_a_group_goes_to_a_member_that_comes_back_in_pieces() {
+fn shared_subscription_backlog_is_redispatched_in_batches() {
     const MESSAGES: usize = 5_000;
     let node = Node::new();
     let away = members(&node, 3, 100);

@@ -1,9 +1,9 @@
-//! Shared subscriptions when members go: what was sent, what waited, and who gets it.
+//! Shared subscriptions when members leave: redispatch of in-flight and queued messages.
 
 use super::*;
 use crate::codec::Qos;
 
-/// A member of `$share/g/t` at QoS 2, whose session is kept, with room for so many unacknowledged messages.
+/// Connects a persistent member of `$share/g/t` at QoS 2, with a Receive Maximum of `window`.
 fn member(node: &Node, client_id: &str, window: u16) -> Peer {
     let receive_maximum = std::num::NonZeroU16::new(window);
     let properties = ConnectProperties { receive_maximum, ..expiring(60) };
@@ -20,9 +20,9 @@ fn publish(node: &Node, qos: Qos, payloads: &[&str]) {
     publisher.disconnect();
 }
 
-/// Members that are away get nothing while one is there.
+/// Offline members get nothing while a member is connected.
 #[test]
-fn members_that_are_away_are_passed_over() {
+fn shared_subscription_skips_offline_members() {
     for &(_, strategy) in SharedStrategy::WORDS {
         let node = Node::with_strategy(strategy);
         let [a, b, c] = ["a", "b", "c"].map(|client_id| member(&node, client_id, 100));
@@ -36,9 +36,9 @@ fn members_that_are_away_are_passed_over() {
     }
 }
 
-/// While all are away a message waits; whoever comes first gets it.
+/// While all members are offline a message is queued; the first to reconnect gets it.
 #[test]
-fn what_comes_while_all_are_away_waits_for_the_first_to_come_back() {
+fn shared_subscription_queues_for_the_first_member_to_reconnect() {
     for &(_, strategy) in SharedStrategy::WORDS {
         let node = Node::with_strategy(strategy);
         let [a, b] = ["a", "b"].map(|client_id| member(&node, client_id, 100));
@@ -61,9 +61,9 @@ fn what_comes_while_all_are_away_waits_for_the_first_to_come_back() {
     }
 }
 
-/// The same for a client that is new to the group.
+/// A new member also gets the messages queued for offline members.
 #[test]
-fn who_joins_a_group_gets_what_waits_for_it() {
+fn shared_subscription_gives_queued_messages_to_a_new_member() {
     let node = Node::new();
     let a = member(&node, "a", 100);
     a.lose_connection();
@@ -76,9 +76,9 @@ fn who_joins_a_group_gets_what_waits_for_it() {
     assert_eq!(stranger.received(), ["PUBLISH t:1 q1 #1", "PUBLISH t:2 q1 #2"]);
 }
 
-/// What waits in the queue of a member that goes away goes on with the others; what was sent to it waits.
+/// When a member goes offline, its queued messages go to the others; its in-flight messages stay.
 #[test]
-fn a_queue_does_not_wait_for_its_member_while_others_are_there() {
+fn shared_subscription_redispatches_the_queue_of_an_offline_member() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let a = member(&node, "a", 1);
     publish(&node, Qos::AtLeastOnce, &["1", "2", "3"]);
@@ -92,12 +92,12 @@ fn a_queue_does_not_wait_for_its_member_while_others_are_there() {
     assert_eq!(a.received(), ["PUBLISH t:1 q1 #1 dup"]);
 }
 
-/// A session that ends gives back QoS 1 without acknowledgement and all that was never sent; [MQTT5-4.8.2-5]
-/// QoS 2 that was sent goes to nobody else. However it ends.
+/// However a session ends, its unsent and unacknowledged QoS 1 messages are redispatched, as are unsent QoS 2
+/// messages. An in-flight QoS 2 message goes to no other member [MQTT5-4.8.2-5].
 #[test]
-fn what_a_session_had_not_acknowledged_goes_to_another_member() {
+fn shared_subscription_redispatches_unacknowledged_messages_at_session_end() {
     type End = fn(&Node, &Peer);
-    // What was never sent does not wait for the end of the session.
+    // Unsent messages are redispatched at the disconnect, before the session ends.
     let (at_once, in_two_steps) = (["1", "2", "3", "4", "5"], ["4", "5", "1", "2", "3"]);
     let ends: [(&str, End, [&str; 5]); 4] = [
         (
@@ -142,9 +142,9 @@ fn what_a_session_had_not_acknowledged_goes_to_another_member() {
     }
 }
 
-/// [MQTT5-4.8.2-4]: it is completed with the same client, while others of the group are there.
+/// [MQTT5-4.8.2-4]: a QoS 2 exchange is completed with the same client, even if other members are connected.
 #[test]
-fn qos_2_that_was_sent_is_completed_with_the_same_client() {
+fn shared_subscription_completes_qos_2_with_the_same_client() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let a = member(&node, "a", 100);
     let b = member(&node, "b", 100);
@@ -159,7 +159,7 @@ fn qos_2_that_was_sent_is_completed_with_the_same_client() {
 
 /// [MQTT5-4.8.2-6]
 #[test]
-fn what_a_member_refuses_goes_to_nobody_else() {
+fn shared_subscription_does_not_redispatch_a_refused_message() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let a = member(&node, "a", 100);
     let b = member(&node, "b", 100);
@@ -172,10 +172,10 @@ fn what_a_member_refuses_goes_to_nobody_else() {
     assert_eq!(node.dropped_in_all(), 0);
 }
 
-/// [MQTT5-3.10.4-5]: what was sent is completed with the client; what was not goes to the other members. Without
-/// other members it is still delivered.
+/// [MQTT5-3.10.4-5]: in-flight messages are completed with the client. Unsent ones go to other members or, if
+/// there are none, still to the client.
 #[test]
-fn who_unsubscribes_keeps_what_was_sent() {
+fn shared_subscription_unsubscribe_keeps_in_flight_messages() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let a = member(&node, "a", 1);
     publish(&node, Qos::AtLeastOnce, &["1", "2"]);
@@ -196,7 +196,7 @@ fn who_unsubscribes_keeps_what_was_sent() {
 
 /// The member that a sticky group holds on to is the same one after others have left.
 #[test]
-fn a_held_member_is_held_while_others_leave() {
+fn sticky_strategy_keeps_its_member_while_others_leave() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let [a, b, c] = ["a", "b", "c"].map(|client_id| member(&node, client_id, 100));
     a.lose_connection();
@@ -211,9 +211,9 @@ fn a_held_member_is_held_while_others_leave() {
     assert_eq!(a.consume(), ["t:3"]);
 }
 
-/// Between the end of a session and that of its subscriptions nothing is put into it.
+/// An ended session accepts no messages while its subscriptions are being removed.
 #[test]
-fn a_session_that_is_ending_takes_nothing() {
+fn shared_subscription_skips_a_session_that_is_ending() {
     let node = Node::new();
     let a = member(&node, "a", 100);
     a.lose_connection();
@@ -227,7 +227,7 @@ fn a_session_that_is_ending_takes_nothing() {
 
 /// When the last member's session ends, its messages end with it, and are counted.
 #[test]
-fn the_last_member_takes_its_messages_along() {
+fn shared_subscription_drops_messages_with_its_last_member() {
     let node = Node::new();
     let a = member(&node, "a", 1);
     publish(&node, Qos::AtLeastOnce, &["1", "2", "3"]);
@@ -238,7 +238,7 @@ fn the_last_member_takes_its_messages_along() {
 
 /// Messages that are dispatched again go where there is room, and are dropped only when there is none.
 #[test]
-fn what_is_given_back_does_not_overflow_one_member() {
+fn redispatch_does_not_overflow_one_member() {
     let sessions = session::Settings { queue_len_max: 2, ..session::Settings::default() };
     let node = Node::with_sessions(sessions);
     let a = member(&node, "a", 3);
@@ -258,9 +258,9 @@ fn what_is_given_back_does_not_overflow_one_member() {
     assert_eq!(b.consume(), ["t:2", "t:3"]);
 }
 
-/// What had to be put into the queue of a member that is away is fetched once a busy one has room again.
+/// Messages that overflowed to an offline member are fetched once a busy member has room again.
 #[test]
-fn what_overflows_to_a_member_that_is_away_is_fetched_by_the_others() {
+fn shared_subscription_redispatches_overflow_from_an_offline_member() {
     let sessions = session::Settings { queue_len_max: 3, ..session::Settings::default() };
     let node = Node::with_sessions(sessions);
     let a = member(&node, "a", 2);
@@ -272,9 +272,9 @@ fn what_overflows_to_a_member_that_is_away_is_fetched_by_the_others() {
     assert_eq!(node.durable("b").consume(), [""; 0]);
 }
 
-/// What nobody else can take because of its size stays with the member that can, and stops nothing.
+/// A message that is too large for the other members stays with the one that can take it, and blocks nothing.
 #[test]
-fn what_is_too_large_for_the_others_waits_for_the_member_that_can_take_it() {
+fn shared_subscription_waits_for_a_member_whose_maximum_packet_size_fits() {
     let node = Node::new();
     let a = member(&node, "a", 100);
     a.lose_connection();
@@ -289,9 +289,9 @@ fn what_is_too_large_for_the_others_waits_for_the_member_that_can_take_it() {
     assert_eq!(node.durable("a").consume().len(), 2);
 }
 
-/// The time that is left goes along, and what has expired goes nowhere.
+/// Redispatch preserves the remaining expiry and drops expired messages.
 #[test]
-fn a_message_ages_on_its_way_from_member_to_member() {
+fn message_expiry_counts_down_across_redispatch() {
     use crate::codec::{Publish, PublishProperties};
     let node = Node::new();
     let a = member(&node, "a", 100);

@@ -1,4 +1,4 @@
-//! What the node says of itself under `$SYS`.
+//! The node's `$SYS` topics.
 
 use super::*;
 use crate::broker::RetainedSettings;
@@ -17,7 +17,7 @@ fn value(node: &Node, name: &str) -> Option<String> {
 }
 
 #[test]
-fn values_are_there_for_new_subscribers() {
+fn sys_values_are_retained_for_new_subscribers() {
     let node = Node::new();
     node.advance(secs(1));
     let [fin, gus] = ["fin", "gus"].map(|client_id| node.client(client_id));
@@ -41,9 +41,9 @@ fn values_are_there_for_new_subscribers() {
     assert_eq!(value(&node, "uptime").as_deref(), Some("110 seconds"));
 }
 
-/// What waits, is retained or is delayed; and what is gone is not counted any more.
+/// Queued, retained and delayed messages are counted until they are removed.
 #[test]
-fn messages_that_are_kept_are_counted() {
+fn sys_counts_queued_retained_and_delayed_messages() {
     let node = Node::new();
     node.advance(secs(1));
     let reader = node.durable("away");
@@ -70,7 +70,7 @@ fn messages_that_are_kept_are_counted() {
 }
 
 #[test]
-fn the_maximum_of_clients_stays() {
+fn sys_clients_maximum_survives_disconnects() {
     let node = Node::new();
     node.advance(secs(1));
     let clients = ["fin", "gus", "hal"].map(|client_id| node.client(client_id));
@@ -81,7 +81,7 @@ fn the_maximum_of_clients_stays() {
 }
 
 #[test]
-fn loads_are_per_minute() {
+fn sys_load_averages_are_per_minute() {
     let node = Node::new();
     node.advance(secs(1));
     let publisher = node.client("publisher");
@@ -93,7 +93,7 @@ fn loads_are_per_minute() {
 }
 
 #[test]
-fn a_value_is_sent_again_only_when_it_changes() {
+fn sys_value_is_republished_only_when_it_changes() {
     let node = Node::new();
     let peer = node.client("fin");
     peer.subscribe("$SYS/broker/clients/#", Qos::AtMostOnce);
@@ -108,7 +108,7 @@ fn a_value_is_sent_again_only_when_it_changes() {
 }
 
 #[test]
-fn an_interval_of_zero_says_nothing() {
+fn sys_interval_of_zero_disables_sys_topics() {
     let settings = Settings { sys_interval: Duration::ZERO, ..Settings::default() };
     let node = Node::with(settings, session::Settings::default());
     let peer = node.client("fin");
@@ -118,7 +118,7 @@ fn an_interval_of_zero_says_nothing() {
 }
 
 #[test]
-fn what_the_node_says_takes_no_room_from_clients() {
+fn sys_values_do_not_count_against_retained_limits() {
     let settings = Settings {
         retained: RetainedSettings { messages_max: 2, ..RetainedSettings::default() },
         ..Settings::default()

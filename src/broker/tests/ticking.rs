@@ -1,16 +1,16 @@
-//! Much that is due at once is done in parts, so that clients have their turn in between.
+//! Large amounts of due work are done in batches, so that clients are served in between.
 
 use super::*;
 use crate::codec::{Publish, PublishProperties, Qos};
 
-/// How many ticks it takes to do what is due after `time`, as long as the tick asks to be called again.
+/// Advances the clock by `time` and returns the number of ticks needed to finish the due work.
 fn ticks(node: &Node, time: Duration) -> usize {
     node.clock.0.set(node.clock.now() + time);
     1 + std::iter::from_fn(|| node.broker.on_tick(node.clock.now()).then_some(())).count()
 }
 
 #[test]
-fn retained_messages_that_expire_together_go_in_parts() {
+fn retained_message_expiry_is_processed_in_batches() {
     let node = Node::new();
     let publisher = node.client("publisher");
     for number in 0..5_000 {
@@ -26,7 +26,7 @@ fn retained_messages_that_expire_together_go_in_parts() {
 }
 
 #[test]
-fn sessions_that_end_together_end_in_parts() {
+fn session_expiry_is_processed_in_batches() {
     let node = Node::new();
     for number in 0..300 {
         let peer = node.durable(&format!("client {number}"));

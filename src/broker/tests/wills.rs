@@ -1,4 +1,4 @@
-//! When a Will is published, and as what.
+//! The timing and contents of published Wills.
 
 use super::*;
 use crate::codec::{Qos, Will, WillProperties};
@@ -10,7 +10,7 @@ fn mortal(delay: u32, expiry: u32) -> Connect<'static> {
     Connect { will: Some(will), ..resuming("mortal", expiry) }
 }
 
-/// A node and somebody who reads Wills.
+/// A node with a subscriber to the Will Topic.
 fn watched() -> (Node, Peer) {
     let node = Node::new();
     let watcher = node.client("watcher");
@@ -20,7 +20,7 @@ fn watched() -> (Node, Peer) {
 
 /// [MQTT5-3.1.2-8] [MQTT5-3.1.2-10] [MQTT5-3.14.4-3] [MQTT5-3.1.3-9]: after how many seconds the Will comes.
 #[test]
-fn the_way_of_going_decides_on_the_will() {
+fn will_depends_on_disconnect_reason_delay_and_session_expiry() {
     type End = fn(&Peer);
     let network: End = Peer::lose_connection;
     let keep_alive: End = |peer| peer.be_refused(ReasonCode::KeepAliveTimeout);
@@ -67,9 +67,9 @@ fn the_way_of_going_decides_on_the_will() {
     check(&old(V311), goodbye, None);
 }
 
-/// [MQTT5-3.1.3-9]: a client that is back in time has no Will from before.
+/// [MQTT5-3.1.3-9]: reconnecting within the Will delay cancels the Will.
 #[test]
-fn who_comes_back_in_time_has_not_gone() {
+fn will_delay_lets_a_reconnect_cancel_the_will() {
     let (node, watcher) = watched();
     node.welcome(&mortal(10, 60)).lose_connection();
     node.advance(secs(9));
@@ -147,9 +147,9 @@ fn a_will_reaches_a_shared_subscription() {
     assert_eq!(other.consume(), ["will:gone"]);
 }
 
-/// A node that stops takes its sessions along, so what is still delayed is published.
+/// Sessions in memory end at shutdown, so delayed Wills are published too.
 #[test]
-fn a_node_that_stops_publishes_every_will() {
+fn shutdown_publishes_every_pending_will() {
     let node = Node::new();
     let retained = |client_id, topic| {
         let mut connect = Connect { client_id, ..mortal(10, 60) };

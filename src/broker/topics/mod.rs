@@ -25,12 +25,12 @@ pub(super) struct TopicRules {
     delay_limits: DelayedSettings,
 }
 
-/// Where a message of a client goes. Whoever has one may publish it.
+/// The destination of a client's message. A value proves that clients may publish to the topic.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Destination<'a> {
-    /// To everybody who wants it.
+    /// Publish immediately.
     Now,
-    /// The same, later.
+    /// Publish after a delay.
     Later(Delay<'a>),
 }
 
@@ -44,8 +44,8 @@ impl TopicRules {
         Self { context: context.clone(), clients: Arc::clone(clients), rewrites, delay_limits }
     }
 
-    /// Decides about the Topic Name that a client publishes to, by PUBLISH or by Will: what begins with `$` is the
-    /// node's own [MQTT5-4.7.2-1], but for `$delayed/…`. A message that is refused is counted.
+    /// Resolves the Topic Name of a PUBLISH or Will. Topics that begin with `$` are reserved for the node
+    /// [MQTT5-4.7.2-1], except `$delayed/…`. Counts a refused message.
     ///
     /// # Errors
     /// The code to acknowledge the message with.
@@ -57,7 +57,7 @@ impl TopicRules {
         destination
     }
 
-    /// The same, and nothing is counted: no message is at hand.
+    /// Resolves a Topic Name without counting a refusal.
     pub(super) fn look_up_destination<'a>(&self, topic: TopicRef<'a>) -> Result<Destination<'a>, ReasonCode> {
         if !topic.is_dollar() {
             return Ok(Destination::Now);

@@ -1,7 +1,8 @@
-//! Other topics than clients ask for: the rules of `[[rewrite]]` where a client's topics come in.
+//! Topic rewriting: applies the rules of `[[rewrite]]` to the topics and filters that clients send.
 //!
-//! PUBLISH after its Topic Alias, Wills when the client is accepted, SUBSCRIBE and UNSUBSCRIBE without the share.
-//! What peers forward has been rewritten where it was published.
+//! A PUBLISH is rewritten after its Topic Alias is resolved, a Will when the client is accepted, and
+//! SUBSCRIBE and UNSUBSCRIBE filters without their share prefix. Messages forwarded by peers were rewritten
+//! on the publishing node.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::topic::{
 };
 
 impl TopicRules {
-    /// The topic to which a client's message goes; `None` when it stays where it was sent.
+    /// Returns the rewritten topic of a client's message; `None` if no rule applies.
     pub(in crate::broker) fn rewrite_topic(
         &self,
         client: &Client,
@@ -31,8 +32,8 @@ impl TopicRules {
         self.name(delay, &rule, &whose, &settings).map(Some)
     }
 
-    /// What [`TopicRules::rewrite_topic`] would do for a client of this name, connected or not, with nothing counted. The
-    /// error says why there is no topic.
+    /// Dry run of [`TopicRules::rewrite_topic`] for a client, connected or not; counts nothing. The error
+    /// says why the rule yields no topic.
     pub(in crate::broker) fn look_up_rewrite(
         &self,
         client_id: Option<&str>,
@@ -45,7 +46,7 @@ impl TopicRules {
         });
         let (user, settings) = known.unzip();
         let user = user.flatten();
-        // Nobody is called that, so a rule that asks for the name gets none.
+        // `+` cannot be substituted into a topic, so a rule that needs the Client Identifier fails.
         let whose = Whose { client_id: client_id.unwrap_or("+"), user: user.as_deref() };
         match result_of(delay, &rule, &whose) {
             Err(RewriteRefusal::Unfilled(Unfilled::UnfitName | Unfilled::Nameless))
@@ -59,10 +60,10 @@ impl TopicRules {
         }
     }
 
-    /// The same for the Will of a client that is about to be accepted.
+    /// Rewrites the Will Topic of a client that is about to be accepted.
     ///
     /// # Errors
-    /// 0x90: a rule has no topic for it.
+    /// 0x90: the matching rule yields no valid topic.
     pub(in crate::broker) fn rewrite_will(
         &self,
         mut negotiated: Negotiated,
@@ -77,8 +78,8 @@ impl TopicRules {
         Ok(negotiated)
     }
 
-    /// Puts the filters that the rules make into the place of those that a client has sent; one for which a rule
-    /// has none gets the code 0x8F. `filter` finds the filter of an entry.
+    /// Rewrites a client's filters in place; an entry whose rule yields no valid filter gets reason code
+    /// 0x8F. `filter` selects an entry's filter.
     pub(in crate::broker) fn rewrite_filters<T>(
         &self,
         client: &Client,
@@ -114,7 +115,8 @@ impl TopicRules {
         Err(ReasonCode::TopicFilterInvalid)
     }
 
-    /// The rule for a topic, or else for the one that it is delayed for; then with what says how long.
+    /// Finds the rule for a topic or, failing that, for the target of a `$delayed/` topic. Also returns the
+    /// delay prefix, if it was split off.
     fn rule_for<'a>(&'a self, topic: TopicRef<'a>) -> Option<(&'a str, Rewriting<'a>)> {
         let topic = topic.as_str();
         let whole = self.rewrites.for_name(topic).map(|rule| ("", rule));
@@ -145,7 +147,7 @@ fn takes(settings: &Settings, topic: &str) -> bool {
     settings.takes_topic(topic, topic.split('/').count())
 }
 
-/// What a rule makes, with the delay in front that stood there before.
+/// Applies a rule and restores the delay prefix.
 fn result_of(delay: &str, rule: &Rewriting<'_>, whose: &Whose<'_>) -> Result<TopicName, RewriteRefusal> {
     let name = rule.name(whose)?;
     if delay.is_empty() {

@@ -1,6 +1,6 @@
-//! Wills of clients whose node was killed, and whose sessions ended with it: the store has each as long as its client is
-//! connected. After the restart they wait for a while, because their clients may come back, and other nodes may have
-//! published them.
+//! Recovered Wills of non-persistent sessions. Each Will is stored while its client is connected, so it
+//! survives a crash of the node. After the restart it is delayed, because the client may reconnect or a peer
+//! may have published it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -21,15 +21,15 @@ use crate::metrics::DropReason;
 use crate::session::{ClientId, Snapshot, Will};
 use crate::storage::{LastWill, Store, WillWrite, Write};
 
-/// Least time between the moment at which this node has caught up with the others and the Wills of its earlier life: the others
-/// may be about to publish them.
+/// Minimum delay between catching up with the cluster and publishing the Wills of an earlier incarnation:
+/// peers may be about to publish them.
 const PEERS_PAUSE: Duration = Duration::from_secs(5);
 
 /// The Wills that the store had when the node started.
 #[derive(Default)]
 pub(super) struct LastWills {
     waiting: Mutex<BTreeMap<ClientId, RecoveredWill>>,
-    /// Whether there are none, for those who look without the lock. Written with it.
+    /// Whether no Wills are waiting. Read without the lock, written with it.
     is_over: AtomicBool,
 }
 
@@ -63,7 +63,7 @@ impl LastWills {
 }
 
 impl Wills {
-    /// Takes back the Wills that the disk had.
+    /// Restores the Wills loaded from disk.
     pub(in crate::broker) fn recover_last_wills(
         &self,
         now: Instant,
@@ -72,7 +72,7 @@ impl Wills {
     ) {
         let mut waiting = self.last_wills.waiting.lock();
         let at = now + self.clients.settings().will_after_restart;
-        // The newer one of two of one client counts.
+        // If a client has two Wills, the newer one wins.
         for LastWill { number, client, epoch, snapshot } in wills.into_iter().rev() {
             let (mut epoch, Some((will, _))) = (cluster_stamp(epoch), snapshot.will) else { continue };
             match waiting.entry(client) {
@@ -92,14 +92,15 @@ impl Wills {
         clients.iter().for_each(|client| self.replicate(now, client));
     }
 
-    /// The client has connected here since.
+    /// Cancels a recovered Will because its client has reconnected to this node.
     pub(in crate::broker) fn void_last_will(&self, client: &ClientId) {
         if let Some(will) = self.last_wills.take(client, |_| true) {
             self.forget_last_will(&will);
         }
     }
 
-    /// Another node has, or had, a session of the client under this epoch, or has published its Will.
+    /// Cancels a recovered Will that is not newer than `epoch`: another node has seen the client's session
+    /// under that epoch, or has published the Will.
     pub(in crate::broker) fn void_last_will_before(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         if let Some(will) = self.last_wills.take(client, |own| own <= epoch) {
             debug!(%client, "the client was elsewhere since, or its Will was published there");
@@ -114,7 +115,7 @@ impl Wills {
         }
     }
 
-    /// The Will that the client leaves behind if this node dies once more.
+    /// Returns the replica of a recovered Will, for peers to publish if this node dies again.
     pub(super) fn replica_of_last_will(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
         if self.last_wills.is_over.load(Ordering::Acquire) {
             return None;
@@ -131,20 +132,20 @@ impl Wills {
         self.last_wills.waiting.lock().iter().map(|(client, it)| (client.clone(), it.epoch)).collect()
     }
 
-    /// Whether the Wills of an earlier life may be published: before that the other nodes may do so, or have done so and not
-    /// said it yet.
+    /// Whether the Wills of an earlier incarnation may be published. Until then a peer may publish them, or
+    /// may have done so without reporting it yet.
     fn may_publish_late_wills(&self, now: Instant) -> bool {
         let is_settled = |since: &Instant| PEERS_PAUSE <= now.saturating_duration_since(*since);
         self.context.cluster.is_none() || self.catch_up.done_at().is_some_and(is_settled)
     }
 
-    /// Whether the client has a Will of an earlier life that may not be published yet.
+    /// Whether the client has a recovered Will that may not be published yet.
     pub(in crate::broker) fn is_early_for_will(&self, now: Instant, client: &Client) -> bool {
         !self.may_publish_late_wills(now)
             && client.with_state(|state| state.pending_will.is_some() && !state.has_been_connected())
     }
 
-    /// Publishes the Wills whose clients have not come back in time. True when there is more than is published at once.
+    /// Publishes the Wills of clients that did not reconnect in time. Returns true if more are due.
     pub(in crate::broker) fn publish_last_wills(&self, now: Instant, burst: &mut Burst) -> bool {
         if self.last_wills.is_over.load(Ordering::Acquire) || !self.may_publish_late_wills(now) {
             return false;
@@ -158,8 +159,8 @@ impl Wills {
         false
     }
 
-    /// The node stops, and may not come back: publishes them all, due or not. Where the other nodes may do so or have done so, they
-    /// are left to the next start.
+    /// Publishes all recovered Wills at shutdown, due or not, since the node may never return. If peers may
+    /// still publish them or may have done so, leaves them for the next start.
     pub(in crate::broker) fn publish_all_last_wills(&self, now: Instant, burst: &mut Burst) {
         if !self.may_publish_late_wills(now) {
             return;
@@ -177,9 +178,9 @@ impl Wills {
         }
     }
 
-    /// Publishes a Will of an earlier life, whose client had connected at `epoch`. What is retained is retained as if that had
-    /// been done when the node was killed: it must not replace what the client has said elsewhere since, whether this node
-    /// knows of that or hears of it later.
+    /// Publishes a recovered Will whose client connected at `epoch`. A retained Will is backdated to the
+    /// crash: it must not replace a message that the client has retained elsewhere since, whether this node
+    /// already has that message or receives it later.
     pub(super) fn publish_late_will(
         &self,
         now: Instant,

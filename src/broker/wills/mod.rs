@@ -36,7 +36,7 @@ pub(super) struct Wills {
     last_wills: LastWills,
     /// Memory of the Wills that wait for their delay.
     pending_bytes: AtomicUsize,
-    /// Held while the others are told of a Will, so that they hear the last state last.
+    /// Held while a Will is replicated, so that peers receive its latest state last.
     replication_lock: Mutex<()>,
 }
 
@@ -83,7 +83,7 @@ impl Wills {
         {
             cluster.publish_order().note_publish(client);
         }
-        // Nobody is there to be told.
+        // There is no client to report the error to.
         if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {
             debug!(%client, ?reason, "a Will is not published");
         }
@@ -98,7 +98,7 @@ impl Wills {
         burst: &mut Burst,
     ) -> bool {
         let (will, late) = client.with_state(|state| {
-            // Its client has had no connection in this life of the node.
+            // The Will was recovered if its client has not connected in this incarnation of the node.
             let late = (!state.has_been_connected()).then_some(state.epoch);
             (if state.generation == generation { self.take_pending(state) } else { None }, late)
         });
@@ -129,7 +129,7 @@ impl Wills {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// The session of this epoch is not here any more.
+    /// Tells the cluster that the session with this epoch is no longer on this node.
     pub(super) fn on_session_gone(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         if let Some(cluster) = &self.context.cluster {
             cluster.publish_order().forget_session(client, epoch);
@@ -137,7 +137,8 @@ impl Wills {
         self.replicate(now, client);
     }
 
-    /// The Wills of clients that have not been here in this life: an earlier one has seen to them.
+    /// Cancels the Wills of clients that have not connected in this incarnation; an earlier incarnation has
+    /// handled them.
     pub(super) fn void_recovered_wills(&self, now: Instant) -> usize {
         let clients = self.clients.all();
         let last_wills = self.last_wills();

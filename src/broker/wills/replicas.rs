@@ -1,5 +1,5 @@
-//! Wills for the case that a node dies: what the others are told of this node's clients, and those that this node
-//! publishes in the place of a dead one.
+//! Will replication: sends the Wills of this node's clients to peers, and publishes the Wills of a dead
+//! node's clients.
 
 use std::time::Instant;
 
@@ -11,15 +11,14 @@ use crate::cluster::{Stamp, WillReplica};
 use crate::session::{ClientId, Snapshot};
 
 impl Wills {
-    /// Tells the others what the client leaves behind, after it may have changed. Not to be called with the client's
-    /// lock held.
+    /// Replicates the client's Will after a possible change. Must not be called with the client's lock held.
     pub(in crate::broker) fn replicate(&self, now: Instant, client: &ClientId) {
         let Some(cluster) =
             self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
         else {
             return;
         };
-        // So that what was found last is told last.
+        // Serialize reading and sending, so that the latest state is replicated last.
         let _guard = self.replication_lock.lock();
         cluster.wills().replicate(client, self.replica_of(now, client));
     }
@@ -43,7 +42,7 @@ impl Wills {
         burst.flush(&self.context);
     }
 
-    /// The Will was published elsewhere, while this node was cut off.
+    /// Discards a Will that a peer published while this node was partitioned.
     pub(in crate::broker) fn disarm(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         self.void_last_will_before(now, client, epoch);
         if let Some(found) = self.clients.get(client.as_str()) {

@@ -1,4 +1,4 @@
-//! Whether nodes hold the same routes, as each of them says over HTTP.
+//! Polls nodes over HTTP until their route tables have converged.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use crate::cli::api::{get, parse};
 use crate::cli::console::{Failure, Progress};
 use crate::net::clock::now;
 
-/// How often nodes are asked; the times that are reported are no finer.
+/// Polling interval, and thus the resolution of the reported times.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// GET /api/v1/cluster, as far as it matters here.
+/// The fields of GET /api/v1/cluster that are used here.
 #[derive(Debug, Deserialize)]
 struct Status {
     name: String,
@@ -27,8 +27,8 @@ struct Node {
     digest: String,
 }
 
-/// Asks these nodes until each holds of each other what that one says of itself, and they own at least so many routes
-/// together. Returns when that was.
+/// Polls until every node's copy of each route table matches its owner's, with at least `routes_min` routes
+/// in total. Returns the time of convergence.
 pub(super) async fn reached(
     http: &[String],
     routes_min: u64,
@@ -53,7 +53,7 @@ pub(super) async fn reached(
     }
 }
 
-/// Why the nodes do not hold the same; `None` when they do.
+/// Describes the first difference between the nodes; `None` if they have converged.
 fn missing(statuses: &[Status], routes_min: u64) -> Option<String> {
     let mut owned = 0;
     for status in statuses {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_agree_when_each_holds_what_the_owners_say() {
+    fn routes_converge_when_every_copy_matches_its_owner() {
         let check = |second: &[(&str, u64, &str)], routes_min: u64, expected: Option<&str>| {
             let first = status("a", &[("a", 5, "x"), ("b", 2, "y")]);
             assert_eq!(missing(&[first, status("b", second)], routes_min).as_deref(), expected);

@@ -1,4 +1,4 @@
-//! Many clients at once, each doing one thing after the other in a task of its own.
+//! Runs many clients concurrently, each in its own task.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,16 +13,16 @@ use crate::codec::{Connect, ProtocolVersion, SubscribeFilter, SubscribeOptions};
 use crate::net::clock::now;
 use crate::tasks::Tasks;
 
-/// The longest that there is, for clients that have nothing to say. There are brokers that refuse 0.
+/// The longest Keep Alive, for idle clients. Some brokers refuse 0.
 pub(super) const KEEP_ALIVE_S: u16 = u16::MAX;
-/// How often progress is shown.
+/// Interval between progress updates.
 const SHOWN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Subscriptions and unsubscriptions of many clients that were acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     done: AtomicU64,
-    /// Of the SUBACKs.
+    /// SUBACK latencies.
     pub(super) latencies: Latencies,
 }
 
@@ -36,15 +36,15 @@ impl Changes {
     }
 }
 
-/// Runs the jobs side by side, shows how far `done` has come meanwhile, and returns what they gave, in no order. The
-/// first that fails ends all.
+/// Runs the jobs concurrently while showing progress, and returns their results in any order. The first
+/// failure cancels the rest.
 pub(super) async fn run_all<T: Send + 'static>(
     jobs: Vec<impl Future<Output = Result<T, ClientError>> + Send + 'static>,
     progress: &mut Progress,
     shown: impl Fn() -> String,
 ) -> Result<Vec<T>, Failure> {
     let tasks = Tasks::new();
-    // Also when nobody waits any more: what goes on could come in the way of whoever cleans up.
+    // Cancel the jobs even if this future is dropped, so that they cannot interfere with cleanup.
     let _ended = tasks.stopping().clone().drop_guard();
     let count = jobs.len();
     let (sender, mut results) = mpsc::channel(count.max(1));
@@ -79,7 +79,7 @@ pub(super) async fn connect(
     Client::connect(&Session { address: &address, connect, patience }).await
 }
 
-/// Subscribes to all filters, so many in one packet, and waits for each SUBACK before the next packet.
+/// Subscribes to all filters, `per_packet` at a time, waiting for each SUBACK before the next packet.
 pub(super) async fn subscribe(
     mut client: Client,
     filters: impl Iterator<Item = String> + Send,
@@ -97,19 +97,19 @@ pub(super) async fn subscribe(
     Ok(client)
 }
 
-/// How one client changes its mind.
+/// The schedule of one client's subscription churn.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
-    /// When it begins, and when it begins nothing new.
+    /// The start time, and the time after which no new round starts.
     pub(super) from: Instant,
     pub(super) until: Instant,
-    /// Between the beginnings of two packets; when answers take longer, the client catches up.
+    /// Interval between packets. After slow replies the client catches up.
     pub(super) interval: Duration,
     pub(super) per_packet: usize,
 }
 
-/// Subscribes to what `filter` gives for 0, 1, 2 and so on, and unsubscribes from it again, in turn. It ends without
-/// any of them.
+/// Alternately subscribes to and unsubscribes from `filter(0)`, `filter(1)` and so on. Leaves no subscription
+/// behind.
 pub(super) async fn churn(
     mut client: Client,
     filter: impl Fn(u64) -> String + Send,
@@ -137,7 +137,7 @@ pub(super) async fn churn(
     Ok(client)
 }
 
-/// Keeps the connection for so long.
+/// Keeps the connection open until `until`.
 pub(super) async fn hold(mut client: Client, until: Instant) -> Result<Client, ClientError> {
     while let Ok(message) = tokio::time::timeout_at(until.into(), client.next_message()).await {
         message?;

@@ -1,4 +1,4 @@
-//! `flockmq bench cluster`: how fast routes become known everywhere.
+//! `flockmq bench cluster`: measures how fast routes propagate to all nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use crate::net::clock::now;
 
 /// Subscriptions of one client; a node grants 10,000 by default.
 const ROUTES_PER_CLIENT: u64 = 8_000;
-/// Changes a second that one client makes, so that waiting for answers does not hold it back.
+/// Changes per second for each client; low enough that waiting for replies does not limit the rate.
 const CHANGES_PER_CLIENT: u64 = 100;
 const CLIENTS_MAX: u64 = 10_000;
 
@@ -39,28 +39,28 @@ pub(super) struct Arguments {
     /// Topic filters to subscribe to
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(..=16_777_216))]
     routes: u64,
-    /// Clients; without it as many as are needed
+    /// Number of clients; by default as many as needed
     #[arg(long, value_name = "C", value_parser = clap::value_parser!(u64).range(1..=CLIENTS_MAX))]
     connections: Option<u64>,
     /// Topic filters in one SUBSCRIBE
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..))]
     per_packet: u16,
-    /// Afterwards so many subscriptions and unsubscriptions a second, of filters that never come again
+    /// Then churn: subscribe and unsubscribe at this rate per second, always with new filters
     #[arg(long, value_name = "CHANGES_PER_S", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     rate: Option<u64>,
-    /// For how long: seconds, or a duration such as 500ms
+    /// Length of the churn: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "10", value_parser = parse_seconds)]
     duration: Duration,
-    /// Topic filters in one SUBSCRIBE or UNSUBSCRIBE of those changes
+    /// Topic filters in one SUBSCRIBE or UNSUBSCRIBE during the churn
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     changes_per_packet: u16,
-    /// Keep the subscriptions for so long after the results are printed, or until Ctrl-C
+    /// Keep the subscriptions this long after printing the results, or until Ctrl-C
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     hold: Duration,
     /// The longest wait for each answer, and for the nodes to agree
     #[arg(long, value_name = "S", default_value = "60", value_parser = parse_seconds)]
     timeout: Duration,
-    /// First level of the filters and beginning of the Client Identifiers; differs between benches at the same time
+    /// Prefix of the filters and Client Identifiers; use a different one for each concurrent benchmark
     #[arg(long, value_name = "TEXT", default_value = "bench")]
     name: String,
     /// Print JSON instead of a table
@@ -68,14 +68,14 @@ pub(super) struct Arguments {
     json: bool,
 }
 
-/// What one part of the bench came to.
+/// The result of one benchmark phase.
 struct Phase {
     name: &'static str,
     /// Subscriptions and unsubscriptions that were acknowledged.
     changes: u64,
-    /// Until the last of them was acknowledged.
+    /// Time until the last change was acknowledged.
     acknowledged: Duration,
-    /// From the same beginning until all nodes held the same.
+    /// Time from the same start until all nodes had converged.
     agreed: Duration,
     subacks: Summary,
 }
@@ -115,7 +115,7 @@ async fn keep(time: Duration, clients: Vec<Client>) -> Result<(), Failure> {
     let jobs = clients.into_iter().map(|client| hold(client, until)).collect();
     let mut progress = Progress::new();
     for client in run_all(jobs, &mut progress, || "keeping the subscriptions".to_owned()).await? {
-        // What was to be measured is measured: that a node is gone by now is no failure.
+        // The measurement is complete, so a node that has gone by now is not a failure.
         let _ = client.disconnect().await;
     }
     Ok(())

@@ -20,13 +20,13 @@ use crate::net::clock::now;
 
 Each connection takes a descriptor here and one at the broker: `ulimit -n` has to allow them.")]
 pub(super) struct Arguments {
-    /// Clients
+    /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     clients: u32,
-    /// Connections a second; without it 256 at a time, as fast as the broker takes them
+    /// Connections per second; by default 256 at a time, as fast as the broker accepts them
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
-    /// Keep them idle for so long, and say what the broker used meanwhile
+    /// Keep the connections idle this long, and report the broker's resource use meanwhile
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     hold: Duration,
     #[command(flatten)]

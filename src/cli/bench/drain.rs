@@ -1,4 +1,4 @@
-//! `flockmq bench drain`: messages wait in sessions, and their clients come back and take them.
+//! `flockmq bench drain`: queues messages for offline sessions, then reconnects the clients to receive them.
 
 use serde_json::json;
 
@@ -18,16 +18,16 @@ use crate::codec::{ProtocolVersion, Qos};
 Each client subscribes and leaves; then the messages are published, and then all clients come back to the nodes where they \
 were. What is lost may have been more than the broker lets a session keep.")]
 pub(super) struct Arguments {
-    /// Clients
+    /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     clients: u32,
-    /// Messages that wait for each of them
+    /// Messages queued for each client
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     queued: u32,
-    /// Quality of Service of messages and subscriptions; nothing waits at 0
+    /// Quality of Service of messages and subscriptions; QoS 0 messages are not queued
     #[arg(short, long, value_name = "1|2", default_value = "1", value_parser = parse_waiting_qos)]
     qos: Qos,
-    /// Bytes of a payload; the first 20 number the message
+    /// Payload size in bytes; the first 20 identify the message
     #[arg(long, value_name = "BYTES", default_value_t = 64, value_parser = clap::value_parser!(u32).range(Mark::BYTES as i64..=16 << 20))]
     size: u32,
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub(super) struct Arguments {
 
 /// Longer than the bench takes.
 const SESSION_EXPIRY_S: u32 = 3_600;
-/// Messages of QoS 2 under way that every broker takes. Before MQTT 5 it cannot say how many.
+/// An in-flight window for QoS 2 that every broker accepts. Before MQTT 5 a broker cannot announce its limit.
 const MQTT3_WINDOW: u64 = 20;
 
 fn parse_waiting_qos(text: &str) -> Result<Qos, String> {

@@ -1,5 +1,5 @@
-//! `flockmq bench pub|p2p|fanout|fanin|share`: messages from publishers to subscribers, each numbered, so that what is
-//! lost, doubled or out of order is known exactly.
+//! `flockmq bench pub|p2p|fanout|fanin|share`: sends numbered messages from publishers to subscribers, so
+//! that losses, duplicates and reordering are counted exactly.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use crate::tasks::Tasks;
 
 const CLIENTS_MAX: u64 = 20_000;
 
-/// What is published, and how.
+/// Options that shape the published traffic.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Traffic {
     #[command(flatten)]
@@ -29,20 +29,20 @@ pub(super) struct Traffic {
     /// Quality of Service of messages and subscriptions
     #[arg(short, long, value_name = "0|1|2", default_value = "0", value_parser = parse_qos)]
     qos: Qos,
-    /// Bytes of a payload; the first 20 number the message
+    /// Payload size in bytes; the first 20 identify the message
     #[arg(long, value_name = "BYTES", default_value_t = 64, value_parser = clap::value_parser!(u32).range(Mark::BYTES as i64..=16 << 20))]
     size: u32,
-    /// For how long: seconds, or a duration such as 500ms
+    /// Length of the run: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "10", value_parser = parse_seconds)]
     duration: Duration,
-    /// Messages a second of all publishers together; without it as fast as the window allows
+    /// Messages per second across all publishers; by default as fast as the window allows
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     rate: Option<u64>,
-    /// Messages of one publisher under way at most: not acknowledged, or not arrived. At QoS 2 with MQTT 3 some brokers drop what
-    /// is beyond 20
+    /// Most messages in flight per publisher: unacknowledged or not yet delivered. At QoS 2 with MQTT 3, some
+    /// brokers drop messages beyond 20
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     window: u64,
-    /// MQTT addresses for the subscribers, to see messages cross from node to node; without it those of --nodes
+    /// MQTT addresses for the subscribers, to measure forwarding between nodes; defaults to --nodes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     subscribers_at: Vec<String>,
 }
@@ -100,7 +100,7 @@ pub(super) struct FanInArguments {
 #[command(after_help = "Example:
   flockmq bench share --publishers 50 --members 50")]
 pub(super) struct ShareArguments {
-    /// Publishers
+    /// Number of publishers
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX as i64))]
     publishers: u32,
     /// Members of one shared subscription; each message goes to one of them
@@ -138,17 +138,17 @@ pub(super) fn run_share(arguments: &ShareArguments) -> Result<(), Failure> {
     run(traffic, &Flow { publishers: arguments.publishers, filters, is_shared: true })
 }
 
-/// Who sends and who gets.
+/// The publishers and subscribers of a benchmark.
 pub(super) struct Flow {
     pub(super) publishers: u32,
-    /// One for each subscriber.
+    /// The Topic Filter of each subscriber.
     pub(super) filters: Vec<String>,
     /// Each message goes to one subscriber, and not to each that matches.
     pub(super) is_shared: bool,
 }
 
 impl Flow {
-    /// Copies of one message that are to arrive: topics are alike, so each has as many.
+    /// Expected deliveries per message, which is the same for every topic.
     fn copies(&self) -> u64 {
         match (self.filters.len() as u64, self.is_shared) {
             (0, _) => 0,
@@ -158,14 +158,14 @@ impl Flow {
     }
 }
 
-/// What came of it.
+/// The result of a benchmark.
 pub(super) struct Outcome {
     sent: u64,
     refused: u64,
     expected: u64,
     arrivals: Arrivals,
     strange: u64,
-    /// Until the last message had arrived, and none was sent any more.
+    /// Time until the last message had arrived and all publishers had finished.
     time: Duration,
     latencies: Summary,
     cost: Cost,
@@ -179,7 +179,7 @@ fn run(traffic: &Traffic, flow: &Flow) -> Result<(), Failure> {
 }
 
 impl Traffic {
-    /// Above all topics of this bench. What an earlier one left on its way is not for this one.
+    /// The topic prefix of this run. Unique, so that leftovers of an earlier run are not counted.
     fn root(&self) -> String {
         format!("{}/{}", self.load.name, std::process::id())
     }
@@ -204,7 +204,7 @@ impl Traffic {
             let job = subscribe(client, Arc::clone(&audience));
             let sender = sender.clone();
             tasks.spawn("bench-subscriber", async move {
-                // Whoever waited may have given up.
+                // The receiver may be gone.
                 let _ = sender.send(job.await).await;
             });
         }
@@ -274,7 +274,7 @@ impl Traffic {
 }
 
 impl Outcome {
-    /// What rate and cost are about: messages that arrived, or were taken when nobody subscribed.
+    /// The basis of rate and cost: messages delivered or, without subscribers, accepted.
     fn counted(&self) -> u64 {
         if self.expected == 0 { self.sent - self.refused } else { self.arrivals.came }
     }
@@ -296,7 +296,7 @@ impl Outcome {
         })
     }
 
-    /// As a table.
+    /// Prints the result as a table.
     pub(super) fn say(&self) -> Result<(), Failure> {
         let Self { sent, refused, expected, arrivals, latencies, cost, .. } = self;
         let Summary { p50_ms, p99_ms, p999_ms, max_ms } = latencies;
@@ -312,7 +312,7 @@ impl Outcome {
     }
 }
 
-/// Of a shared subscription all members are one; else each subscriber counts for itself.
+/// Sums the arrivals. The members of a shared subscription count as one subscriber.
 fn sum(received: Vec<Received>, is_shared: bool) -> Arrivals {
     if is_shared {
         let mut all = Seen::default();

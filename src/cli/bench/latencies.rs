@@ -1,4 +1,4 @@
-//! How long answers took.
+//! Latency histograms.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-/// Longer times count as this: an hour, in microseconds.
+/// Latencies are capped at one hour, in microseconds.
 const TIME_MAX_US: u64 = 3_600_000_000;
-/// Digits of a time that are kept.
+/// Significant digits of the histogram.
 const DIGITS: u8 = 3;
 
-/// Times of many answers, in the same little memory however many there are.
+/// A latency histogram of constant size.
 #[derive(Debug)]
 pub(super) struct Latencies {
     micros: Mutex<Histogram<u64>>,
@@ -29,7 +29,7 @@ impl Latencies {
         self.add_micros(&mut vec![u64::try_from(latency.as_micros()).unwrap_or(u64::MAX)]);
     }
 
-    /// Adds several, and leaves none.
+    /// Drains `several` into the histogram.
     pub(super) fn add_micros(&self, several: &mut Vec<u64>) {
         if !several.is_empty() {
             let mut micros = self.micros.lock();
@@ -37,7 +37,7 @@ impl Latencies {
         }
     }
 
-    /// Milliseconds below which half of them, 99 of 100, 999 of 1,000, and all lie.
+    /// The p50, p99, p99.9 and maximum, in milliseconds.
     pub(super) fn summary(&self) -> Summary {
         let micros = self.micros.lock();
         let at = |quantile| micros.value_at_quantile(quantile).min(micros.max()) as f64 / 1_000.0;
@@ -45,7 +45,7 @@ impl Latencies {
     }
 }
 
-/// What is told of them.
+/// The reported percentiles.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Summary {
     pub(super) p50_ms: f64,
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_is_true_to_a_thousandth() {
+    fn latency_percentiles_are_accurate_to_a_thousandth() {
         let check = |millis: &[u64], expected: [f64; 4]| {
             let latencies = Latencies::default();
             millis.iter().for_each(|&millis| latencies.add(Duration::from_millis(millis)));

@@ -1,4 +1,4 @@
-//! What all benches of clients have in common: whom they connect to and as whom, and what the broker's processes use.
+//! Shared by all client benchmarks: connection options, and measurement of the broker's resource use.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use crate::cli::signal;
 use crate::codec::{Connect, ProtocolVersion, Qos, SubscribeFilter, SubscribeOptions};
 use crate::net::clock::now;
 
-/// Clients that connect at the same time, where there is no rate.
+/// Most concurrent connection attempts when no rate is set.
 pub(super) const CONNECTING_MAX: usize = 256;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -30,16 +30,16 @@ pub(super) struct Load {
     /// User Name of all clients
     #[arg(short = 'u', long, value_name = "NAME")]
     username: Option<String>,
-    /// Their password; the environment hides it from other users of the machine
+    /// Password of all clients; the environment variable keeps it hidden from other users of the machine
     #[arg(short = 'P', long, value_name = "PASSWORD", env = "FLOCKMQ_PASSWORD", hide_env_values = true)]
     password: Option<String>,
-    /// Processes of the broker on this machine, to tell what they use
+    /// Process ids of the broker on this machine, to report their CPU and memory use
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pid: Vec<u32>,
     /// The longest wait for each answer of the broker: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "30", value_parser = parse_seconds)]
     pub(super) timeout: Duration,
-    /// First level of all topics and beginning of the Client Identifiers; differs between benches at the same time
+    /// Prefix of all topics and Client Identifiers; use a different one for each concurrent benchmark
     #[arg(long, value_name = "TEXT", default_value = "bench")]
     pub(super) name: String,
     /// Print JSON instead of a table
@@ -53,10 +53,10 @@ pub(super) struct Guest {
     pub(super) node: String,
     pub(super) client_id: String,
     pub(super) clean_start: bool,
-    /// How long its session outlives the connection, in seconds.
+    /// The Session Expiry Interval in seconds.
     pub(super) session_expiry: Option<u32>,
     pub(super) receive_maximum: Option<std::num::NonZeroU16>,
-    /// Subscribed to at once, when there is one.
+    /// A filter to subscribe to right after connecting.
     pub(super) filter: Option<(String, Qos)>,
 }
 
@@ -66,7 +66,7 @@ impl Load {
         self.run_and_clean_up(bench, async { Ok(()) })
     }
 
-    /// The same, and then what leaves nothing of it in the broker, however it ended.
+    /// Runs a benchmark, then `clean_up` to remove its state from the broker, however the benchmark ended.
     pub(super) fn run_and_clean_up(
         &self,
         bench: impl Future<Output = Result<(), Failure>>,
@@ -74,12 +74,13 @@ impl Load {
     ) -> Result<(), Failure> {
         runtime()?.block_on(async {
             let done = until_stopped(bench).await;
-            // The first error is the one that says why.
+            // Report the first error, which is the cause.
             done.and(until_stopped(clean_up).await)
         })
     }
 
-    /// The client with this number of a kind, at the node whose turn it is. Its session ends with it.
+    /// Describes client `number` of a kind, with nodes assigned round-robin. Its session ends with its
+    /// connection.
     pub(super) fn guest(&self, kind: &str, number: u32) -> Guest {
         Guest {
             node: self.nodes[number as usize % self.nodes.len()].clone(),
@@ -113,13 +114,13 @@ impl Load {
         Ok((client, took))
     }
 
-    /// The same as soon as the gate lets it, so that not all connect at once.
+    /// Like `connect`, with `gate` limiting concurrent attempts.
     pub(super) async fn connect_through(
         &self,
         gate: &Semaphore,
         guest: &Guest,
     ) -> Result<(Client, Duration), ClientError> {
-        // Never closed.
+        // The semaphore is never closed.
         let _permit = gate.acquire().await;
         self.connect(guest).await
     }
@@ -147,7 +148,7 @@ impl Load {
         Ok(clients)
     }
 
-    /// Connects them, and ends their connections in order.
+    /// Connects the clients, then disconnects them cleanly.
     pub(super) async fn visit_all(&self, guests: Vec<Guest>, progress: &mut Progress) -> Result<(), Failure> {
         for client in self.connect_all(guests, progress).await? {
             client.disconnect().await.map_err(|error| Failure::new(error.to_string()))?;
@@ -155,7 +156,7 @@ impl Load {
         Ok(())
     }
 
-    /// Begins to watch what this process and the broker's use.
+    /// Starts measuring the resource use of this process and the broker.
     pub(super) fn meter(&self) -> Result<Meter<'_>, Failure> {
         Ok(Meter { pids: &self.pid, begun: now(), own: Usage::own(), broker: Usage::of(&self.pid)? })
     }
@@ -168,7 +169,7 @@ async fn until_stopped(work: impl Future<Output = Result<(), Failure>>) -> Resul
     }
 }
 
-/// What was used when a measurement began.
+/// The resource use at the start of a measurement.
 pub(super) struct Meter<'a> {
     pids: &'a [u32],
     begun: Instant,
@@ -176,12 +177,12 @@ pub(super) struct Meter<'a> {
     broker: Usage,
 }
 
-/// What a measurement has cost.
+/// The resources used during a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cost {
     pub(super) wall: Duration,
     pub(super) own_cpu: Duration,
-    /// Of the broker's processes, when they are known.
+    /// Use by the broker's processes, if they are known.
     pub(super) broker: Option<Usage>,
 }
 
@@ -198,7 +199,7 @@ impl Meter<'_> {
 }
 
 impl Cost {
-    /// CPU seconds of the broker for a million of what was counted.
+    /// The broker's CPU seconds per million counted operations.
     pub(super) fn per_million(&self, count: u64) -> Option<f64> {
         let cpu = self.broker?.cpu.as_secs_f64();
         (count > 0).then(|| cpu * 1e6 / count as f64)

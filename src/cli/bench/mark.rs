@@ -1,16 +1,16 @@
-//! What the bench writes into each message, and which of them came.
+//! The header that identifies each benchmark message, and the tracking of arrivals.
 
 use std::collections::BTreeMap;
 
-/// What tells our payloads from those of others.
+/// Magic bytes that identify benchmark payloads.
 const MAGIC: &[u8; 4] = b"flck";
-/// Bytes of a number, and of a time.
+/// Encoded size of the sequence number and of the timestamp.
 const NUMBER_BYTES: usize = 6;
 
 /// The beginning of every payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
-    /// Who sent it.
+    /// The publisher's number.
     pub(super) publisher: u32,
     /// Counts the publisher's messages from 0.
     pub(super) number: u64,
@@ -41,7 +41,7 @@ impl Mark {
     }
 }
 
-/// Which messages one subscriber got: a bit for each.
+/// A bitmap of the messages that one subscriber received.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     of: BTreeMap<u32, Row>,
@@ -58,14 +58,14 @@ struct Row {
     next: u64,
 }
 
-/// What became of many messages.
+/// Counts of received messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Arrivals {
-    /// Different ones.
+    /// Distinct messages.
     pub(super) came: u64,
-    /// Those that came again.
+    /// Duplicates.
     pub(super) doubled: u64,
-    /// Those that came after a younger one of the same publisher.
+    /// Messages that arrived after a later one from the same publisher.
     pub(super) late: u64,
 }
 
@@ -80,7 +80,7 @@ impl std::iter::Sum for Arrivals {
 }
 
 impl Seen {
-    /// Whether it had not come yet.
+    /// Records an arrival. Returns false for a duplicate.
     pub(super) fn note(&mut self, mark: Mark) -> bool {
         let row = self.of.entry(mark.publisher).or_default();
         let (at, bit) = ((mark.number / 64) as usize, 1 << (mark.number % 64));
@@ -98,7 +98,8 @@ impl Seen {
         true
     }
 
-    /// Adds what another member of a shared subscription got: what both have is doubled.
+    /// Merges the arrivals of another member of a shared subscription. Messages that both received are
+    /// duplicates.
     pub(super) fn merge(&mut self, other: Self) {
         for (publisher, theirs) in other.of {
             let row = self.of.entry(publisher).or_default();
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_reads_back_as_it_was_written() {
+    fn payload_header_round_trips() {
         let mark = Mark { publisher: 3, number: (1 << 48) - 2, sent_us: 12_345 };
         let mut payload = [0; 32];
         mark.write(&mut payload);
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn doubled_and_late_messages_are_told_apart() {
+    fn duplicate_and_reordered_messages_are_counted_separately() {
         let check = |numbers: &[u64], came, doubled, late| {
             assert_eq!(seen(numbers).arrivals(), Arrivals { came, doubled, late }, "{numbers:?}");
         };
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_members_got_counts_once() {
+    fn shared_subscription_members_count_a_message_once() {
         let mut both = seen(&[0, 2, 70]);
         both.merge(seen(&[1, 2]));
         assert_eq!(both.arrivals(), Arrivals { came: 4, doubled: 1, late: 0 });

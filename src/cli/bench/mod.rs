@@ -34,9 +34,9 @@ pub(super) struct Arguments {
 enum Command {
     /// Connect many clients, and see what they cost while they are idle
     Conn(conn::Arguments),
-    /// Publish where nobody subscribes
+    /// Publish to topics without subscribers
     Pub(flow::PubArguments),
-    /// Subscribe, and count what somebody else publishes
+    /// Subscribe, and count the messages of an external publisher
     Sub(sub::Arguments),
     /// Send messages between pairs of clients, as fast as possible or at a rate
     P2p(flow::PairArguments),
@@ -46,17 +46,17 @@ enum Command {
     Fanin(flow::FanInArguments),
     /// Share the messages of many publishers among the members of one shared subscription
     Share(flow::ShareArguments),
-    /// Send messages between pairs of clients, beside many subscriptions with a wildcard
+    /// Send messages between pairs of clients while many wildcard subscriptions exist
     Wildcard(wildcard::Arguments),
     /// Store many retained messages, have them replayed, and remove them
     Retain(retain::Arguments),
-    /// Let messages wait in sessions, and have their clients come back and take them
+    /// Queue messages for offline sessions, then reconnect the clients to receive them
     Drain(drain::Arguments),
     /// Move sessions from node to node, and see how long their clients wait
     Takeover(takeover::Arguments),
-    /// Subscribe to many topic filters, change some, and wait until every node knows
+    /// Subscribe to many topic filters, change some, and measure how fast the routes reach every node
     Cluster(cluster::Arguments),
-    /// Kill the node of many clients, and see when they are all back at the others
+    /// Kill a node with many clients, and measure how fast they reconnect to the others
     Storm(storm::Arguments),
 }
 

@@ -1,4 +1,4 @@
-//! Parts of a bench that come one after the other, such as storing messages and taking them.
+//! Sequential phases of a benchmark, such as storing messages and then receiving them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,23 +15,23 @@ use super::subscriber::{Audience, subscribe};
 use crate::cli::console::{Failure, Progress, say_json, say_table};
 use crate::net::clock::now;
 
-/// How often is looked whether all clients are there.
+/// Polling interval while waiting for all clients to connect.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What one part came to.
+/// The result of one phase.
 pub(super) struct Phase {
     name: &'static str,
     /// Messages that were acknowledged, or that arrived.
     messages: u64,
     lost: u64,
     doubled: u64,
-    /// `None` where there is no order.
+    /// `None` if no order is guaranteed.
     out_of_order: Option<u64>,
     time: Duration,
     cost: Cost,
 }
 
-/// One client publishes what the plan says. All of it has to be accepted.
+/// Publishes the plan's messages from one client. Fails if the broker refuses any.
 pub(super) async fn store(
     load: &Load,
     name: &'static str,
@@ -54,8 +54,8 @@ pub(super) async fn store(
     Ok(Phase { name, messages, lost: 0, doubled: 0, out_of_order: None, time, cost })
 }
 
-/// Clients connect, and each takes what waits for it, until so many messages have come or nothing more does. Where the broker
-/// promises an order it is looked at.
+/// Connects the clients and receives their pending messages, until `expected` have arrived or the flow stops.
+/// Reports reordering if `has_order` is set.
 pub(super) async fn take(
     load: &Load,
     name: &'static str,
@@ -127,7 +127,7 @@ impl Phase {
     }
 }
 
-/// Prints all parts. JSON has them beside what else is said of the bench.
+/// Prints all phases. In JSON they are added to the fields of `about`.
 pub(super) fn say(mut about: Value, phases: &[Phase], is_json: bool) -> Result<(), Failure> {
     if is_json {
         about["phases"] = phases.iter().map(Phase::json).collect();

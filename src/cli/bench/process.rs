@@ -1,4 +1,4 @@
-//! What processes of this machine use, as `/proc` says it.
+//! Resource use of local processes, read from `/proc`.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Of these processes together.
+    /// The total use of these processes.
     pub(super) fn of(processes: &[u32]) -> Result<Self, Failure> {
         let mut sum = Self::default();
         for process in processes {
@@ -25,13 +25,13 @@ impl Usage {
         Ok(sum)
     }
 
-    /// Of this process. Nothing where there is no `/proc`.
+    /// The use of this process; zero without `/proc`.
     pub(super) fn own() -> Self {
         read("self").unwrap_or_default()
     }
 }
 
-/// Clock ticks of a second in what `/proc` says: USER_HZ, the same on every machine that Linux runs on today.
+/// Clock ticks per second in `/proc`: USER_HZ, the same on all current Linux platforms.
 const TICKS_PER_S: f64 = 100.0;
 
 fn read(process: &str) -> Option<Usage> {
@@ -39,7 +39,8 @@ fn read(process: &str) -> Option<Usage> {
     Some(Usage { cpu: cpu(&file("stat")?)?, rss_bytes: rss_bytes(&file("status")?)? })
 }
 
-/// The name of the program stands in parentheses and may have any character, so fields are counted from behind it.
+/// Parses the CPU time. The program name, in parentheses, may contain any character, so fields are counted
+/// from its end.
 fn cpu(stat: &str) -> Option<Duration> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let (user, system): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_what_is_resident() {
+    fn memory_is_read_from_vm_rss() {
         assert_eq!(rss_bytes("Name:\ta\nVmSize:\t  99 kB\nVmRSS:\t    12 kB\n"), Some(12 << 10));
         assert_eq!(rss_bytes("Name:\ta\n"), None);
     }

@@ -14,10 +14,11 @@ use crate::cli::client::{Client, ClientError};
 use crate::codec::{Packet, PacketId, PubRel, Publish, Qos, ReasonCode};
 use crate::net::clock::now;
 
-/// When nothing has arrived for so long, what is missing is taken for lost, and the publisher goes on.
+/// After this long without an arrival, missing messages are presumed lost and the publisher continues.
 const STALL_MAX: Duration = Duration::from_millis(500);
 
-/// How many copies of a publisher's messages have arrived; subscribers count, the publisher waits.
+/// The number of delivered copies of one publisher's messages. Subscribers increment it and the publisher
+/// waits on it.
 #[derive(Debug, Default)]
 pub(super) struct Arrived {
     copies: AtomicU64,
@@ -35,20 +36,20 @@ impl Arrived {
     }
 }
 
-/// What a publisher does.
+/// A publisher's workload.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) number: u32,
     pub(super) topics: Topics,
     pub(super) qos: Qos,
     pub(super) retain: bool,
-    /// Bytes of a payload; 0 removes what is retained.
+    /// Payload size in bytes; 0 deletes a retained message.
     pub(super) size: usize,
     /// Copies of each message that subscribers of this bench get.
     pub(super) copies: u64,
-    /// Messages under way at most: not acknowledged, or not arrived.
+    /// Most messages in flight: unacknowledged or not yet delivered.
     pub(super) window: u64,
-    /// Between two messages, when there is a rate.
+    /// Time between messages, if there is a rate.
     pub(super) interval: Option<Duration>,
     pub(super) messages_max: u64,
     pub(super) begun: Instant,
@@ -56,13 +57,13 @@ pub(super) struct Plan {
     pub(super) patience: Duration,
 }
 
-/// Messages of a batch under way.
+/// The in-flight window of a batch.
 const BATCH_WINDOW: u64 = 1_000;
-/// Nobody waits for a batch that long.
+/// Time limit of a batch; effectively unlimited.
 const BATCH_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 impl Plan {
-    /// So many messages at QoS 1, as fast as the broker acknowledges them.
+    /// A fixed number of QoS 1 messages, sent as fast as the broker acknowledges them.
     pub(super) fn batch(topics: Topics, messages: u64, size: usize, patience: Duration) -> Self {
         let begun = now();
         Self {
@@ -82,13 +83,13 @@ impl Plan {
     }
 }
 
-/// Where a publisher's messages go.
+/// The topics that a publisher uses.
 #[derive(Clone, Debug)]
 pub(super) enum Topics {
     One(String),
-    /// Each message to the next of so many topics below this one.
+    /// Round-robin over this many topics under the prefix.
     Below(String, u64),
-    /// The same, and those of each topic have numbers of their own, as if it had its own publisher.
+    /// Like `Below`, but each topic's messages are numbered separately, as if it had its own publisher.
     Apart(String, u64),
 }
 
@@ -106,12 +107,12 @@ impl Topics {
     }
 }
 
-/// What all publishers of a bench did.
+/// Totals over all publishers of a benchmark.
 #[derive(Debug, Default)]
 pub(super) struct Published {
     sent: AtomicU64,
     refused: AtomicU64,
-    /// From each message to its last acknowledgement.
+    /// Time from each PUBLISH to its final acknowledgement.
     pub(super) latencies: Latencies,
 }
 
@@ -120,7 +121,7 @@ impl Published {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// Acknowledged with a Reason Code that says no.
+    /// Messages acknowledged with an error Reason Code.
     pub(super) fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
@@ -155,11 +156,11 @@ struct Publisher {
     payload: Vec<u8>,
     topic: String,
     next_id: PacketId,
-    /// When each was sent.
+    /// Send time of each unacknowledged message.
     unacknowledged: BTreeMap<PacketId, Instant>,
-    /// From messages to their acknowledgements that were just read.
+    /// Latencies of the acknowledgements just read, in microseconds.
     micros: Vec<u64>,
-    /// When something was acknowledged last, or sent after everything was.
+    /// Time of the last acknowledgement, or of the first send after everything was acknowledged.
     heard_at: Instant,
     sent: u64,
     /// Messages that are not waited for any more.

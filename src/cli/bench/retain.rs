@@ -18,7 +18,7 @@ pub(super) struct Arguments {
     /// Topics with a retained message each
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     topics: u32,
-    /// Bytes of a payload
+    /// Payload size in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 64, value_parser = clap::value_parser!(u32).range(Mark::BYTES as i64..=16 << 20))]
     size: u32,
     /// Leave the messages in the broker
@@ -31,7 +31,7 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let is_clean = Cell::new(arguments.keep);
     arguments.load.run_and_clean_up(arguments.measure(&is_clean), async {
-        // Whoever stops it in the middle has not asked for messages that stay.
+        // Remove the retained messages of an interrupted run, too.
         if !is_clean.get() {
             arguments.publish("remove", 0, &mut Progress::new()).await?;
         }

@@ -24,11 +24,11 @@ use crate::codec::{Connect, ProtocolVersion};
 use crate::net::clock::now;
 use crate::tasks::Tasks;
 
-/// What the clients ask for: sessions that the other nodes have to look for.
+/// Sessions are persistent, so the surviving nodes have to search for them.
 const SESSION_EXPIRY_S: u32 = 3_600;
-/// The pause before the next attempt, when nobody says how long it is to be.
+/// Retry delay in milliseconds when the broker gives no hint.
 const PAUSE_MS: std::ops::Range<u64> = 50..500;
-/// How often the survivors are asked what they think of each other.
+/// Polling interval for the survivors' view of each other.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, clap::Args)]
@@ -42,13 +42,13 @@ pub(super) struct Arguments {
     /// MQTT addresses: of the node that is killed, then of those that survive
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
-    /// HTTP addresses of those that survive
+    /// HTTP addresses of the surviving nodes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
     http: Vec<String>,
-    /// Clients
+    /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     clients: u64,
-    /// Process of the first node
+    /// Process id of the first node, which is killed
     #[arg(long, value_name = "PID")]
     kill: u32,
     /// The longest wait for each answer, and for all clients to be back
@@ -71,26 +71,26 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
-/// What happened to all clients together.
+/// Counters over all clients.
 #[derive(Debug, Default)]
 struct Tally {
     connected: AtomicU64,
     back: AtomicU64,
-    /// Answered with a time to come again.
+    /// Attempts refused with a retry hint.
     busy: AtomicU64,
     /// Refused in another way, closed, or not reached.
     failed: AtomicU64,
 }
 
-/// One client's part.
+/// One client in the reconnect storm.
 struct Sufferer {
     number: u64,
     nodes: Arc<Vec<String>>,
     patience: Duration,
     tally: Arc<Tally>,
-    /// When the node was killed, as soon as it was.
+    /// The time of the kill, once it has happened.
     killed: watch::Receiver<Option<Instant>>,
-    /// At most so many connect at the same time before that.
+    /// Limits concurrent connection attempts before the kill.
     gate: Arc<tokio::sync::Semaphore>,
 }
 
@@ -104,15 +104,15 @@ impl Sufferer {
         Client::connect(&Session { address: node, connect, patience: self.patience }).await
     }
 
-    /// Connects, loses its node, and comes back: how long after the kill, and with its connection.
+    /// Connects, loses its node and reconnects. Returns the time since the kill, and the new connection.
     async fn suffer(mut self) -> Result<(Duration, Client), ClientError> {
         let mut client = {
-            // Never closed.
+            // The semaphore is never closed.
             let _permit = self.gate.acquire().await;
             self.come_in(&[self.nodes[0].clone()], true).await?
         };
         self.tally.connected.fetch_add(1, Ordering::Relaxed);
-        // It ends with the node.
+        // This loop ends when the node dies.
         while client.next_message().await.is_ok() {}
         drop(client);
         let survivors: Vec<String> = self.nodes[1..].to_vec();
@@ -122,7 +122,7 @@ impl Sufferer {
         Ok((killed.map_or(Duration::ZERO, |at| now().saturating_duration_since(at)), client))
     }
 
-    /// Tries one node after the other until one lets it in.
+    /// Tries the nodes in turn until one accepts the connection.
     async fn come_in(&self, nodes: &[String], clean_start: bool) -> Result<Client, ClientError> {
         let deadline = now() + self.patience;
         let mut attempt = self.number as usize;
@@ -190,7 +190,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
     drop(progress);
     tasks.stopping().cancel();
     let latencies = Latencies::default();
-    // They keep their connections until all are back.
+    // Clients keep their connections until all have reconnected.
     finished.iter().for_each(|(time, _)| latencies.add(*time));
     let seen = std::mem::take(&mut *seen.lock());
     print(arguments, &tally, latencies.summary(), &seen)
@@ -208,18 +208,18 @@ async fn kill_when_all_are_there(
     kill.send_replace(Some(now()));
     let killing = std::process::Command::new("kill").args(["-KILL", &process.to_string()]).status();
     if !killing.is_ok_and(|status| status.success()) {
-        // Nothing breaks, and the bench says that nobody came back.
+        // The node keeps running, so the benchmark shows no client reconnecting.
         tracing::error!(process, "cannot kill it");
     }
 }
 
-/// What the survivors thought of each other meanwhile.
+/// The survivors' view of each other during the storm.
 #[derive(Debug, Default)]
 struct Seen {
     looks: u64,
-    /// Looks at which a survivor was not live for another one.
+    /// Polls in which one survivor did not see another as live.
     not_live: u64,
-    /// The longest that one had heard nothing of another.
+    /// The longest time that one survivor heard nothing from another.
     silence_ms_max: u64,
 }
 
@@ -237,7 +237,7 @@ struct Node {
     seen_ms_ago: u64,
 }
 
-/// Who answers at these addresses.
+/// The ids of the nodes at these addresses.
 async fn ids(http: &[String]) -> Result<BTreeSet<String>, Failure> {
     let mut ids = BTreeSet::new();
     for address in http {
@@ -247,7 +247,7 @@ async fn ids(http: &[String]) -> Result<BTreeSet<String>, Failure> {
     Ok(ids)
 }
 
-/// Asks one survivor again and again, from the kill on.
+/// Polls one survivor, starting at the kill.
 async fn look(
     http: String,
     survivors: Arc<BTreeSet<String>>,

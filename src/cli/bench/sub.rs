@@ -1,4 +1,4 @@
-//! `flockmq bench sub`: subscribers that count whatever somebody else publishes.
+//! `flockmq bench sub`: subscribers that count the messages of an external publisher.
 
 use std::time::Duration;
 
@@ -20,16 +20,16 @@ use crate::net::clock::now;
 
 Numbered messages of `flockmq bench pub` on another machine are checked for repetitions and order.")]
 pub(super) struct Arguments {
-    /// Subscribers
+    /// Number of subscribers
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     clients: u32,
-    /// What each of them subscribes to; without it all topics of --name
+    /// Topic Filter of every subscriber; by default all topics under --name
     #[arg(long, value_name = "FILTER")]
     filter: Option<String>,
     /// Quality of Service of the subscriptions
     #[arg(short, long, value_name = "0|1|2", default_value = "0", value_parser = parse_qos)]
     qos: Qos,
-    /// For how long: seconds, or a duration such as 500ms
+    /// Length of the run: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "10", value_parser = parse_seconds)]
     duration: Duration,
     #[command(flatten)]
@@ -48,7 +48,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
         .map(|number| Guest { filter: Some((filter.clone(), *qos)), ..load.guest("sub", number) });
     let subscribers = load.connect_all(guests.collect(), &mut progress).await?;
     let meter = load.meter()?;
-    // Nobody here publishes.
+    // This process has no publishers.
     let audience = Audience::new(now(), 0);
     let jobs = subscribers.into_iter().map(|client| subscribe(client, audience.clone()));
     let timer = async {

@@ -1,4 +1,4 @@
-//! Clients that take messages and note which came.
+//! Subscribers that receive messages and record which arrived.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,21 +13,21 @@ use crate::cli::client::{Client, ClientError};
 use crate::codec::{Packet, PubAck, PubComp, PubRec, Qos, ReasonCode};
 use crate::net::clock::now;
 
-/// When nothing more has come for so long, the rest is lost.
+/// After this long without an arrival, the remaining messages count as lost.
 const QUIET_MAX: Duration = Duration::from_secs(3);
-/// How often is looked whether everything has come.
+/// Polling interval while waiting for all messages.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What all subscribers of a bench have in common.
+/// State shared by all subscribers of a benchmark.
 #[derive(Debug)]
 pub(super) struct Audience {
-    /// When the bench began, from which messages say when they were sent.
+    /// The start of the benchmark, to which message timestamps are relative.
     begun: Instant,
-    /// What has come of each publisher.
+    /// Delivery counts by publisher.
     pub(super) arrived: Vec<Arc<Arrived>>,
-    /// From publisher to subscriber.
+    /// End-to-end latencies.
     pub(super) latencies: Latencies,
-    /// Ends all of them.
+    /// Stops all subscribers.
     pub(super) stop: CancellationToken,
 }
 
@@ -37,12 +37,12 @@ impl Audience {
         Arc::new(Self { begun, arrived, latencies: Latencies::default(), stop: CancellationToken::new() })
     }
 
-    /// How many messages have come to all subscribers together.
+    /// Total messages received by all subscribers.
     pub(super) fn copies(&self) -> u64 {
         self.arrived.iter().map(|arrived| arrived.copies()).sum()
     }
 
-    /// Until so many have come, or nothing more does.
+    /// Waits until `expected` messages have arrived or the flow stops.
     pub(super) async fn wait_for(&self, expected: u64) {
         let (mut last, mut moved_at) = (self.copies(), now());
         while last < expected && now() < moved_at + QUIET_MAX {
@@ -54,14 +54,14 @@ impl Audience {
     }
 }
 
-/// What a subscriber got.
+/// One subscriber's results.
 #[derive(Debug, Default)]
 pub(super) struct Received {
     pub(super) seen: Seen,
     /// Messages that are not from this bench.
     pub(super) strange: u64,
     pub(super) last_at: Option<Instant>,
-    /// From publishers to here, of messages that were just read.
+    /// End-to-end latencies of the messages just read, in microseconds.
     micros: Vec<u64>,
 }
 
@@ -77,11 +77,11 @@ pub(super) async fn subscribe(client: Client, audience: Arc<Audience>) -> Result
 }
 
 impl Received {
-    /// Takes what was read, and acknowledges it.
+    /// Records and acknowledges the packets that were read.
     fn take(&mut self, wire: &mut Wire, audience: &Audience) -> Result<(), ClientError> {
         let time = now();
         let elapsed_us = (time - audience.begun).as_micros() as u64;
-        // Of the publisher whose messages came last: those of one come together.
+        // A running count for the most recent publisher, since one publisher's messages arrive in runs.
         let mut counted: (usize, u64) = (0, 0);
         let tell = |(publisher, copies): (usize, u64)| {
             if let Some(arrived) = audience.arrived.get(publisher).filter(|_| copies > 0) {

@@ -22,10 +22,10 @@ use crate::codec::{ProtocolVersion, Qos};
 One client after the other leaves a session with its queue at the first node, comes back to the same node, and then goes to \
 each of the others. MQTT 5 only.")]
 pub(super) struct Arguments {
-    /// Clients
+    /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: u32,
-    /// Messages that wait in each session
+    /// Messages queued in each session
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
     queued: u32,
     /// HTTP addresses of the nodes, to count the frames that they send each other
@@ -37,9 +37,9 @@ pub(super) struct Arguments {
 
 /// Longer than the bench takes.
 const SESSION_EXPIRY_S: u32 = 3_600;
-/// Bytes of a message that waits.
+/// Payload size of a queued message.
 const PAYLOAD_BYTES: usize = 64;
-/// What the metric of frames between nodes is called.
+/// The metric that counts session frames between nodes.
 const FRAMES: &str = "flockmq_cluster_session_frames_total";
 
 /// CONNECTs of one kind.
@@ -47,7 +47,7 @@ struct Visits {
     name: &'static str,
     latencies: Latencies,
     count: u64,
-    /// Without the session that was there.
+    /// CONNECTs that did not find their existing session.
     lost: u64,
     frames: f64,
 }
@@ -65,10 +65,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
-/// `unfinished` is the client whose session is left.
+/// Runs the benchmark. `unfinished` tracks the client whose session needs cleanup.
 async fn measure(arguments: &Arguments, unfinished: &Cell<Option<u32>>) -> Result<(), Failure> {
     let Arguments { clients, load, .. } = arguments;
-    // Before anything is left in the broker.
+    // Check the HTTP addresses before creating any state in the broker.
     arguments.frames().await?;
     let mut progress = Progress::new();
     let visits = |name| Visits { name, latencies: Latencies::default(), count: 0, lost: 0, frames: 0.0 };
@@ -80,7 +80,7 @@ async fn measure(arguments: &Arguments, unfinished: &Cell<Option<u32>>) -> Resul
         let guest = Guest {
             node: load.nodes[0].clone(),
             session_expiry: Some(SESSION_EXPIRY_S),
-            // The queue stays where it is: one message is under way, and is not acknowledged.
+            // Keep the queue from draining: one message is in flight and is never acknowledged.
             receive_maximum: std::num::NonZeroU16::new(1),
             ..load.guest("takeover", number)
         };
@@ -116,7 +116,7 @@ impl Arguments {
         self.load.visit_all(vec![self.load.guest("takeover", number)], &mut Progress::new()).await
     }
 
-    /// Publishes what is to wait.
+    /// Publishes the messages to be queued.
     async fn fill(&self, topic: &str) -> Result<(), ClientError> {
         if self.queued == 0 {
             return Ok(());
@@ -140,7 +140,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// What the nodes have sent each other for sessions so far.
+    /// Total session frames that the nodes have sent so far.
     async fn frames(&self) -> Result<f64, Failure> {
         let mut sum = 0.0;
         for address in &self.http {

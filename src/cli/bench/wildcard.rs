@@ -1,4 +1,5 @@
-//! `flockmq bench wildcard`: what a message costs beside many subscriptions with a wildcard, and what those cost.
+//! `flockmq bench wildcard`: measures the cost of many wildcard subscriptions, and their effect on the cost
+//! of a message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,7 +30,7 @@ pub(super) struct Arguments {
     /// Subscriptions, each with a filter of its own that has a wildcard
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=16_777_216))]
     subscriptions: u64,
-    /// Wait for so long before their memory is looked at: what a broker has freed goes back to the system late
+    /// Wait this long before measuring memory, since brokers return freed memory to the system late
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     hold: Duration,
     /// Pairs of a publisher and a subscriber, each with a topic of its own
@@ -39,10 +40,10 @@ pub(super) struct Arguments {
     traffic: Traffic,
 }
 
-/// Nobody measures that long.
+/// Hold time of the idle clients; effectively unlimited.
 const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// What the subscriptions cost.
+/// The cost of the subscriptions.
 struct Crowd {
     cost: Cost,
     rss_bytes_each: Option<u64>,

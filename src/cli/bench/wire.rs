@@ -9,12 +9,12 @@ use crate::cli::client::{Client, ClientError};
 use crate::codec::{Packet, ProtocolVersion, decode, peek};
 use crate::net::TcpStream;
 
-/// Room that each read finds.
+/// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 << 10;
 /// Enough for one write; nothing is added beyond it.
 const OUTBOX_BYTES: usize = 64 << 10;
 
-/// A connected client's stream, with what is to be written and what has been read.
+/// A connected client's stream, with its read and write buffers.
 pub(super) struct Wire {
     stream: TcpStream,
     version: ProtocolVersion,
@@ -24,7 +24,7 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    /// Takes over a client that has connected, and subscribed if it is to.
+    /// Takes over a client that has connected and, if needed, subscribed.
     pub(super) fn new(client: Client) -> Self {
         let (stream, version, inbox) = client.into_parts();
         Self { stream, version, inbox, outbox: Vec::with_capacity(OUTBOX_BYTES), written: 0 }
@@ -40,13 +40,13 @@ impl Wire {
         self.outbox.is_empty()
     }
 
-    /// Adds a packet to what is to be written.
+    /// Appends a packet to the write buffer.
     pub(super) fn add(&mut self, packet: &Packet<'_>) -> Result<(), ClientError> {
         Ok(packet.encode(self.version, &mut self.outbox)?)
     }
 
-    /// Writes what the socket takes and reads what is there. When neither is possible it waits until one is, or until
-    /// `wake` is done. May be dropped while it waits.
+    /// Writes and reads as much as the socket allows. If neither is possible, waits until one is or `wake`
+    /// completes. Cancel-safe.
     pub(super) async fn turn(&mut self, wake: impl Future<Output = ()>) -> Result<(), ClientError> {
         self.write()?;
         let mut interest = Interest::READABLE;
@@ -88,7 +88,7 @@ impl Wire {
         }
     }
 
-    /// Hands over every whole packet that was read, each with room for an answer.
+    /// Calls `take` for every complete packet read, with a sink for replies.
     pub(super) fn take_packets(
         &mut self,
         mut take: impl FnMut(Packet<'_>, &mut Answers<'_>) -> Result<(), ClientError>,
@@ -114,7 +114,7 @@ impl Wire {
     }
 }
 
-/// Where answers to packets go.
+/// A sink for reply packets.
 pub(super) struct Answers<'a> {
     version: ProtocolVersion,
     outbox: &'a mut Vec<u8>,

@@ -4,7 +4,7 @@ fn copy(client: &str, outcome: &str, reason: &str) -> Value {
     json!({ "client": client, "filters": ["a"], "qos": 1, "outcome": outcome, "reason": reason, "why": "it is so" })
 }
 
-/// A node's answer; `extra` takes the place of what an uninteresting one says.
+/// A node's answer; the fields in `extra` override the defaults.
 fn answer(name: &str, copies: &[Value], extra: Value) -> Answer {
     let mut value = json!({
         "id": name, "name": name, "published_as": "a", "rewritten": false, "refused": null,
@@ -33,7 +33,7 @@ fn check(first: Answer, others: Vec<Other>, client: Option<&str>, expected: &str
 }
 
 #[test]
-fn the_first_line_says_how_many_get_it_and_why_others_do_not() {
+fn verdict_counts_receivers_and_lists_drop_reasons() {
     let plain = |copies: &[Value]| answer("n1", copies, json!({}));
     let there = |copies: &[Value]| Ok(answer("n2", copies, json!({})));
     let got =
@@ -68,7 +68,7 @@ fn the_first_line_says_how_many_get_it_and_why_others_do_not() {
 }
 
 #[test]
-fn what_does_not_go_to_a_node_is_not_got_there() {
+fn verdict_excludes_nodes_that_the_message_is_not_forwarded_to() {
     let first = answer("n1", &[], json!({}));
     let there = answer("n2", &[copy("c1", "sent", "matched")], json!({}));
     let expected = "nobody on any node would get it; 1 would not: not forwarded";
@@ -88,7 +88,7 @@ fn nodes_that_do_not_answer_are_named() {
 }
 
 #[test]
-fn a_question_about_one_client_is_answered_for_it() {
+fn verdict_for_a_single_client() {
     let with =
         |session: Value, copies: &[Value]| answer("n1", copies, json!({ "client": { "session": session } }));
     let expected = "c1 would not get it: no node that answers has a session of that name";
@@ -104,7 +104,7 @@ fn a_question_about_one_client_is_answered_for_it() {
 }
 
 #[test]
-fn what_else_nodes_know_of_a_client_is_said_behind() {
+fn verdict_appends_notes_about_the_client() {
     let note =
         |why: &str| json!({ "client": { "session": null, "notes": [{ "reason": "expired", "why": why }] } });
     let there = Ok(answer("n2", &[], note("it was so")));
@@ -113,7 +113,7 @@ fn what_else_nodes_know_of_a_client_is_said_behind() {
 }
 
 #[test]
-fn what_comes_before_the_subscriptions_is_said_first() {
+fn verdict_leads_with_refusal_or_delay() {
     let refused = answer("n1", &[copy("c1", "sent", "matched")], json!({ "refused": "it is the node's" }));
     check(refused, vec![], None, "nobody on any node would get it: it is the node's");
     let later = answer("n1", &[copy("c1", "sent", "matched")], json!({ "delay_seconds": 5 }));

@@ -1,10 +1,10 @@
-//! Which beliefs are in doubt. Positions tell a difference from a change that is on its way.
+//! Finds suspect route views. Log positions distinguish real divergence from replication lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
-/// What one node holds of every owner.
+/// One node's views of every owner's routes.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Beliefs {
     pub(super) id: String,
@@ -12,7 +12,7 @@ pub(super) struct Beliefs {
     pub(super) owners: Vec<Belief>,
 }
 
-/// What it holds of one.
+/// A node's view of one owner's routes.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Belief {
     pub(super) owner: String,
@@ -28,21 +28,21 @@ impl Belief {
     }
 }
 
-/// A node whose routes of an owner are not, or not yet, the owner's.
+/// A node whose copy of an owner's routes differs from the owner's, possibly only through lag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Doubt {
     pub(super) node: String,
     pub(super) owner: String,
-    /// Where the owner itself stood at the first look that found it so.
+    /// The owner's log position when the difference was first seen.
     seen: (u64, u64),
 }
 
-/// What is in doubt after this look, by node and owner; `unasked` are the known nodes that could not be asked, and
-/// `before` is what was in doubt at the look before.
+/// Returns the suspected differences after this check, by node and owner. `unasked` lists known nodes that
+/// could not be queried, and `before` is the previous check's result.
 ///
-/// A node whose position has come up to where the owner stood at an earlier look keeps up with changes that go on:
-/// no doubt. One at the owner's very position with other contents, or with routes of a node that nobody
-/// knows, is in doubt as long as it is so.
+/// A node that has reached the owner's position from an earlier check is merely following ongoing changes,
+/// and is cleared. A node stays suspect while it has different contents at the owner's exact position, or has
+/// routes of an unknown node.
 pub(super) fn compare(
     beliefs: &[Beliefs],
     unasked: &BTreeSet<String>,
@@ -91,7 +91,7 @@ mod tests {
         Beliefs { id: id.to_owned(), name: id.to_owned(), owners: owners.to_vec() }
     }
 
-    /// What `b` holds of `a` at each look, beside what `a` itself holds: is it in doubt at the end?
+    /// Given `b`'s copy and `a`'s own routes at each check, asserts whether `b` is suspect at the end.
     fn check(looks: &[(Option<Belief>, Belief)], expected: bool) {
         let mut doubts = BTreeMap::new();
         for (held, owned) in looks {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_that_goes_is_no_difference_and_one_that_stays_is() {
+    fn only_persistent_route_lag_is_a_difference() {
         let at = |seq, hash| belief("a", seq, hash);
         check(&[(Some(at(5, 1)), at(5, 1))], false);
         check(&[(Some(at(5, 1)), at(5, 2))], true);
@@ -116,7 +116,7 @@ mod tests {
         check(&[(Some(at(4, 1)), at(5, 2))], true);
         check(&[(Some(at(4, 1)), at(5, 2)), (Some(at(4, 1)), at(5, 2))], true);
         check(&[(Some(at(4, 1)), at(5, 2)), (Some(at(5, 2)), at(5, 2))], false);
-        // Changes go on: it is always behind, and always catches up with where the owner was.
+        // Under continuous changes the copy always lags, but reaches the owner's earlier position.
         check(&[(Some(at(4, 1)), at(5, 2)), (Some(at(6, 3)), at(8, 4))], false);
         check(&[(Some(at(4, 1)), at(5, 2)), (Some(at(6, 3)), at(6, 4))], true);
         check(&[(None, at(0, 0))], true);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_of_a_node_that_nobody_knows_are_in_doubt_and_those_of_one_that_was_not_asked_are_not() {
+    fn routes_of_an_unknown_owner_are_suspect_but_not_of_an_unreachable_one() {
         let check = |seq, count, unasked: &[&str], expected: usize| {
             let beliefs = [node("a", &[belief("other", seq, count)]), node("b", &[])];
             let unasked = unasked.iter().map(|&id| id.to_owned()).collect();

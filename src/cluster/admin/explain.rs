@@ -1,4 +1,4 @@
-//! Where a message would go from this node, and why not elsewhere: for people who ask, so nothing changes.
+//! Explains which nodes a message would be forwarded to, and why. A read-only diagnostic.
 
 use serde::Serialize;
 
@@ -10,15 +10,15 @@ use crate::cluster::node_id::NodeId;
 use crate::message::Qos;
 use crate::topic::TopicRef;
 
-/// Matching routes of one node that are listed.
+/// Maximum number of matching routes listed per node.
 const ROUTES_MAX: usize = 100;
 
 /// Another node, and whether a message would go there.
 #[derive(Clone, Debug, Serialize)]
 pub struct Hop {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its label.
+    /// The node's name.
     pub name: String,
     /// `host:port` of its HTTP interface; empty when that is not known.
     pub http: String,
@@ -26,21 +26,21 @@ pub struct Hop {
     pub state: &'static str,
     /// `up` or `down`.
     pub link: &'static str,
-    /// Whether its routes are not used at present.
+    /// Whether the node's routes are currently masked, and so not used for forwarding.
     pub masked: bool,
-    /// Changes of its routes that exist and are not applied here.
+    /// Number of the node's route changes that are not applied here yet.
     pub lag: u64,
-    /// Messages to it that it has not acknowledged.
+    /// Number of messages that the node has not acknowledged.
     pub unacked: u64,
-    /// Matching routes of it that are known here.
+    /// The node's matching routes, as known here.
     pub routes: Vec<HopRoute>,
-    /// How many more there are.
+    /// Number of matching routes omitted from the list.
     pub unlisted: usize,
-    /// Whether a copy would be put on the way there.
+    /// Whether a copy would be queued for the node.
     pub forwarded: bool,
-    /// Whether the message would be kept for persistent sessions there until the node is back.
+    /// Whether the message would be spooled for the node's persistent sessions until it returns.
     pub spooled: bool,
-    /// Why, or why not.
+    /// Human-readable reason for the decision.
     pub why: String,
 }
 
@@ -55,7 +55,7 @@ pub struct HopRoute {
     pub durable: bool,
 }
 
-/// What the route table has of one node.
+/// One node's matching routes in the route table.
 #[derive(Clone, Debug, Default)]
 struct Matches {
     routes: Vec<HopRoute>,
@@ -64,7 +64,8 @@ struct Matches {
 }
 
 impl Admin {
-    /// Where a message to this topic would go from here, and why not elsewhere: every peer, in the order of the ids.
+    /// Explains for every peer, sorted by id, whether a message to this topic would be forwarded there and
+    /// why.
     #[must_use]
     pub fn explain(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<Hop> {
         let is_sys = topic.as_str().starts_with(SYS_PREFIX);
@@ -117,26 +118,26 @@ impl Admin {
 }
 
 impl Matches {
-    /// Whether a persistent session there is to get the message, away or not. For members of groups somebody else may be
-    /// chosen.
+    /// Whether a persistent session on the node must get the message, online or not. Shared subscriptions do
+    /// not count, since another member may be chosen.
     fn is_durable(&self) -> bool {
         self.routes.iter().any(|route| route.durable && route.share.is_none())
     }
 }
 
-/// What decides beside the node's routes and state.
+/// Inputs to the forwarding decision other than the node's routes and state.
 #[derive(Clone, Copy, Debug, Default)]
 struct Chances {
     /// The node has to keep the message for a persistent session.
     is_kept: bool,
-    /// There is no room for it on its way.
+    /// The queue to the node is full.
     is_full: bool,
     is_sys: bool,
 }
 
 fn hop(node: NodeStatus, matches: Matches, chances: Chances) -> Hop {
     let Chances { is_kept, is_full, is_sys } = chances;
-    // For members of groups there is another way: see `SharedDriver::deliver`.
+    // Shared subscriptions take a separate path: see `SharedDriver::deliver`.
     let has_route = matches.routes.iter().any(|route| route.share.is_none());
     let forwarded = has_route && matches.is_live && !is_full && !is_sys;
     Hop {
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_for_and_against_a_node_is_told() {
+    fn explain_gives_the_reason_for_each_forwarding_decision() {
         let check = |node: NodeStatus, matches: Matches, is_full: bool, forwarded: bool, words: &[&str]| {
             let hop = hop(node, matches, Chances { is_full, ..Chances::default() });
             assert_eq!(hop.forwarded, forwarded, "{hop:?}");
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_persistent_session_is_to_get_is_kept_for_a_node_that_is_away() {
+    fn explain_reports_spooling_for_persistent_sessions_of_an_offline_node() {
         let check = |state, link, is_live, is_full, forwarded: bool, spooled: bool, words: &str| {
             let chances = Chances { is_kept: true, is_full, is_sys: false };
             let hop = hop(node(state, link, 0, 3), matches(is_live, &[true]), chances);
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_node_says_of_itself_goes_nowhere() {
+    fn sys_topics_are_never_forwarded() {
         let chances = Chances { is_sys: true, ..Chances::default() };
         let hop = hop(node("live", "up", 0, 0), matches(true, &[false]), chances);
         assert_eq!((hop.forwarded, hop.why.as_str()), (false, "$SYS is never forwarded"));

@@ -1,4 +1,4 @@
-//! The route table as people read it, a piece at a time: all of it may be more than a reader is worth.
+//! Human-readable listing of the route table, in batches because the table may be very large.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::table::RouteKey;
 use crate::topic::Walk;
 
-/// Between the parts of a key, which no filter has.
+/// Separates the parts of a cursor. No filter contains this character.
 const BETWEEN: char = '\0';
 
 /// One entry of the route table.
@@ -25,7 +25,7 @@ pub struct RouteListing {
     pub nodes: Vec<String>,
 }
 
-/// How far a reader of the table is. What changes meanwhile may be met or not.
+/// A reader's position in the table. Concurrent changes may or may not be seen.
 #[derive(Debug, Default)]
 pub struct RouteCursor {
     walk: Walk,
@@ -33,14 +33,14 @@ pub struct RouteCursor {
 }
 
 impl RouteInspector {
-    /// The route table, for people.
+    /// Lists the whole route table, for diagnostics.
     #[must_use]
     pub fn routes(&self) -> Vec<RouteListing> {
         let mut cursor = RouteCursor::default();
         std::iter::from_fn(|| self.next_routes(&mut cursor)).flatten().collect()
     }
 
-    /// The next routes, in order among themselves; `None` behind the last.
+    /// The next batch of routes, sorted within the batch; `None` after the last.
     #[must_use]
     pub fn next_routes(&self, cursor: &mut RouteCursor) -> Option<Vec<RouteListing>> {
         if cursor.is_over {
@@ -53,7 +53,7 @@ impl RouteInspector {
         Some(self.name_owners(found))
     }
 
-    /// The first `limit` routes behind `after`, in order, and what the next ones are behind, if there are more.
+    /// The first `limit` routes after the cursor `after`, in order, and the next cursor if there are more.
     #[must_use]
     pub fn routes_after(&self, after: &str, limit: usize) -> (Vec<RouteListing>, Option<String>) {
         let mut page = BTreeMap::new();
@@ -64,7 +64,7 @@ impl RouteInspector {
             if is_on_page && (after.is_empty() || after < text(&key).as_str()) {
                 page.insert(key, owners);
             }
-            // One more than asked for says that there are more.
+            // Keep one extra entry to detect a further page.
             if limit + 1 < page.len() {
                 page.pop_last();
             }
@@ -97,7 +97,7 @@ impl RouteInspector {
     }
 }
 
-/// A key for people to give back. Texts are in the order of the keys.
+/// The pagination cursor for a key. Cursors sort like their keys.
 fn text(key: &RouteKey) -> String {
     let share = key.share.as_ref().map_or("", |share| share.as_str());
     format!("{}{BETWEEN}{share}{BETWEEN}{}", key.filter.as_str(), u8::from(key.durable))

@@ -1,4 +1,4 @@
-//! What this node holds of each owner's routes, for whoever compares it with what others hold.
+//! Route views: this node's replica of each owner's routes, exposed for comparison with other nodes.
 
 use serde::Serialize;
 
@@ -7,30 +7,31 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::table::{Digest, RouteKey, Scanned};
 use crate::log_position::LogPosition;
 
-/// Routes on one page at most.
+/// Maximum number of routes on one page.
 const PAGE_ROUTES_MAX: usize = 20_000;
 
-/// What this node holds of every owner.
+/// This node's view of every owner's routes.
 #[derive(Clone, Debug, Serialize)]
 pub struct RouteViews {
     /// This node.
     pub id: NodeId,
-    /// Its label.
+    /// This node's name.
     pub name: String,
-    /// By id; its own routes are among them.
+    /// One entry per owner, including this node, sorted by id.
     pub owners: Vec<RouteView>,
 }
 
-/// What this node holds of one owner: two nodes that are right and at the same position say the same.
+/// Digest of this node's replica of one owner's routes. Correct replicas at the same position have equal
+/// digests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct RouteView {
-    /// Whose routes.
+    /// The node that owns the routes.
     pub owner: NodeId,
-    /// The owner's life.
+    /// The owner's incarnation.
     pub incarnation: u64,
-    /// Changes of that life that are applied.
+    /// Number of changes applied in that incarnation.
     pub seq: u64,
-    /// Routes.
+    /// Number of routes.
     pub count: u64,
     /// The set hash of the routes, as a number.
     pub hash: u64,
@@ -39,12 +40,12 @@ pub struct RouteView {
 /// A part of one owner's routes, in order.
 #[derive(Clone, Debug, Serialize)]
 pub struct RoutePage {
-    /// What the whole is; a page of another position belongs to another table.
+    /// Digest of the whole table. Pages with different positions come from different versions of the table.
     #[serde(flatten)]
     pub view: RouteView,
     /// The routes from `after` on, at most 20,000.
     pub routes: Vec<OwnedRoute>,
-    /// Where the next page begins; `None` on the last one.
+    /// Offset of the next page; `None` on the last page.
     pub next: Option<usize>,
 }
 
@@ -77,7 +78,7 @@ impl From<&RouteKey> for OwnedRoute {
 }
 
 impl RouteInspector {
-    /// What this node holds of every owner.
+    /// Returns this node's view of every owner's routes.
     #[must_use]
     pub fn route_views(&self) -> RouteViews {
         let digests = self.routing.table().digests();
@@ -86,8 +87,8 @@ impl RouteInspector {
         RouteViews { id: identity.id, name: identity.name.clone(), owners }
     }
 
-    /// The routes of one owner as held here, from the number `after` on; `None` when nothing of it is held. Looks at
-    /// the whole table: for people, not for code.
+    /// Returns a page of one owner's routes from offset `after`, or `None` for an unknown owner. Scans the
+    /// whole table, so use it for diagnostics only.
     #[must_use]
     pub fn routes_of(&self, owner: NodeId, after: usize) -> Option<RoutePage> {
         let mut scan = self.routing.table().start_scan(owner)?;

@@ -1,4 +1,4 @@
-//! What the node tells people about the cluster: peers, lag, digests, routes.
+//! The cluster status for operators: peers, lag, digests, routes.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -16,12 +16,12 @@ use crate::cluster::settings::{SECRET_BYTES_ENOUGH, Settings};
 use crate::log_position::LogPosition;
 use crate::net::clock::now;
 
-/// The state of the node that answers, once the others have had it forgotten.
+/// The state that this node reports once the cluster has forgotten it.
 const FORGOTTEN: &str = "forgotten";
-/// What that is, and what mends it. A node with a data directory does so by itself.
+/// Operator advice for a forgotten node. A node with a data directory restarts by itself.
 pub const FORGOTTEN_ADVICE: &str = "the cluster has forgotten this node: restart it, and it comes back as a new one, without the \
                                     sessions that are only in its memory";
-/// What is wrong with a peer whose identity another process has.
+/// Operator advice for a peer whose id another process also uses.
 pub(in crate::cluster) const TWIN_OF_PEER_ADVICE: &str =
     "another process has the identity of this node and is not let in: is it a copy of its data directory?";
 
@@ -40,7 +40,7 @@ pub struct Status {
     pub converged: bool,
     /// Whether a node is missing that did not say goodbye. From one side a partition cannot be told from a crash.
     pub partition_suspected: bool,
-    /// Names that more than one node has. People and commands then need the ids.
+    /// Names used by more than one node. Commands must identify those nodes by id.
     pub shared_names: Vec<String>,
     /// This node first, then its peers by id.
     pub nodes: Vec<NodeStatus>,
@@ -49,9 +49,9 @@ pub struct Status {
 /// One node as this node sees it.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its label.
+    /// The node's name.
     pub name: String,
     /// `host:port` of its mesh port.
     pub address: String,
@@ -60,45 +60,45 @@ pub struct NodeStatus {
     /// Whether it is the node that answers.
     #[serde(rename = "self")]
     pub is_self: bool,
-    /// Its life.
+    /// The node's incarnation.
     pub incarnation: u64,
-    /// `live`, `joining`, `suspect`, `down` or `left`; of the node that answers also `forgotten`, when the others have had
-    /// this life of it forgotten.
+    /// `live`, `joining`, `suspect`, `down` or `left`. The reporting node shows `forgotten` if the cluster
+    /// has forgotten its incarnation.
     pub state: &'static str,
-    /// How long it has been in that state, to within a gossip round.
+    /// Time in that state, accurate to a gossip round.
     pub state_for_ms: u64,
     /// `up`, `down` or `self`.
     pub link: &'static str,
-    /// The protocol version that is spoken on its link, for this node itself the newest that it speaks; `None` when it
-    /// was never linked to.
+    /// The protocol version of the node's link, or `None` if it was never linked. For the reporting node, its
+    /// newest version.
     pub protocol: Option<u8>,
     /// Routes that it owns, as far as they are known here.
     pub routes: usize,
-    /// Changes of its routes that exist and are not applied here.
+    /// Number of the node's route changes that are not applied here yet.
     pub lag: u64,
     /// The set hash of its routes here, 16 hex digits.
     pub digest: String,
-    /// Whether that is what the node itself says.
+    /// Whether the digest matches the one that the node reports.
     pub digest_agrees: bool,
-    /// Whether it had the same retained messages as this node when it last said what it has; `None` before that, and of
-    /// nodes that keep none.
+    /// Whether the node's latest retained digest matched this node's; `None` if it has sent none.
     pub retained_agrees: Option<bool>,
-    /// How long ago anything was heard of it.
+    /// Time since the node's last sign of life.
     pub seen_ms_ago: u64,
-    /// Messages to it that it has not acknowledged.
+    /// Number of messages that the node has not acknowledged.
     pub unacked: u64,
     /// Why it is not live; empty when it is.
     pub reason: String,
-    /// What gossip and its link have told differently for long, and what mends that; empty when they agree.
+    /// A problem that needs an operator, such as a lasting disagreement between gossip and link, with its
+    /// remedy; otherwise empty.
     pub alarm: Cow<'static, str>,
 }
 
-/// A node that is missing, or of which gossip and link disagree.
+/// A node that is missing or has an alarm.
 #[derive(Clone, Debug, Serialize)]
 pub struct Concern {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its label.
+    /// The node's name.
     pub name: String,
     /// As in [`NodeStatus`].
     pub state: &'static str,
@@ -187,7 +187,8 @@ impl Admin {
         self.context.links.get(peer)?.version()
     }
 
-    /// What people are told of a secret that can be guessed; empty when it cannot, or nobody can try.
+    /// Operator advice for a guessable secret. Empty if the secret is strong or the node listens on loopback
+    /// only.
     pub(in crate::cluster) fn secret_advice(&self) -> String {
         let Settings { listen, secret, .. } = &self.context.settings;
         let Some(secret) = secret.as_ref().filter(|_| !listen.ip().is_loopback()) else {
@@ -207,7 +208,7 @@ impl Admin {
 
 fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
     let state = peer.state();
-    // Who said goodbye owes nothing: its routes are to be gone.
+    // A peer that has left has no lag, since its routes are removed on purpose.
     let has_left = state == PeerState::Left;
     let digest = routes.digest(id);
     let have = digest.map_or(LogPosition::NONE, |digest| digest.position);
@@ -247,7 +248,7 @@ fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
 }
 
 impl Status {
-    /// The nodes that somebody may have to look after.
+    /// The nodes that may need an operator's attention.
     #[must_use]
     pub fn concerns(&self) -> Vec<Concern> {
         let missing = [PeerState::Suspect.as_str(), PeerState::Down.as_str()];
@@ -271,7 +272,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Where others reach an HTTP interface: one that listens on every address is where the links are.
+/// The HTTP address to advertise. A wildcard address is replaced by the host of the mesh address.
 pub(in crate::cluster) fn reachable(http: SocketAddr, mesh_address: &str) -> String {
     match mesh_address.rsplit_once(':') {
         Some((host, _)) if http.ip().is_unspecified() => format!("{host}:{}", http.port()),
@@ -289,17 +290,17 @@ fn lag(claimed: LogPosition, have: LogPosition) -> u64 {
     }
 }
 
-/// Every live node, this one included, has of every live node's log exactly what its owner claims.
+/// Whether every live node, including this one, has every live node's log exactly as its owner reports it.
 fn is_converged(me: NodeId, own: LogPosition, peers: &[(NodeId, Peer)], routes: &Routes) -> bool {
     let live: Vec<&(NodeId, Peer)> = peers.iter().filter(|(_, peer)| !peer.state().is_gone()).collect();
     let all_live = live.iter().all(|(_, peer)| peer.state() == PeerState::Live);
     let here =
         live.iter().all(|(id, peer)| peer.claim.is_some_and(|claim| agrees(routes.digest(*id), claim)));
-    // Claims are as old as the last gossip round; what was applied here since then is news of the owner too.
+    // Use the local positions, which may be newer than the digests from the last gossip round.
     let positions = positions(me, own, live.iter().map(|(id, _)| *id), routes);
     let summary = summary(&positions);
     let there = live.iter().all(|(id, peer)| {
-        // Of many nodes gossip tells the single positions by and by only.
+        // Check the summary first: in a large cluster gossip spreads individual positions slowly.
         peer.summary == Some(summary)
             || positions.iter().filter(|(owner, _)| owner != id).all(|(owner, position)| {
                 let have = if *owner == me { peer.acked.max(told(peer, me)) } else { told(peer, *owner) };
@@ -336,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_http_interface_on_every_address_is_where_the_links_are() {
+    fn wildcard_http_address_is_advertised_with_the_mesh_host() {
         let check = |http: &str, this: &str, expected: &str| {
             assert_eq!(reachable(http.parse().unwrap(), this), expected);
         };

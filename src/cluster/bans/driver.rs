@@ -1,5 +1,5 @@
-//! Tells peers who may not connect, and hears it from them. Whoever has a link is told everything once, and then what is new,
-//! from whomever that came: so all hear of it that anybody reaches.
+//! Replicates bans. Each linked peer gets the full list once and then every new entry, regardless of its
+//! origin, so bans reach all nodes that are connected directly or indirectly.
 
 use std::sync::Arc;
 
@@ -23,18 +23,18 @@ impl BanDriver {
         Arc::new(Self { context: Arc::clone(context) })
     }
 
-    /// This node has new bans: the others are to hear of them.
+    /// Wakes the links to replicate new bans.
     pub fn tell_bans(&self) {
         self.context.links.wake_control();
     }
 
-    /// What a peer that was told up to `told` is to be told next, and up to where that is.
+    /// Returns the next bans for a peer whose cursor is `told`, and the new cursor.
     fn bans_since(&self, told: u64) -> (Vec<Ban>, u64) {
         let bans = self.context.inbound().and_then(|inbound| inbound.bans());
         bans.map_or((Vec::new(), told), |bans| bans.since(now(), told, BANS_PER_FRAME_MAX))
     }
 
-    /// A peer has told these.
+    /// Merges bans received from a peer.
     fn on_bans(&self, from: NodeId, mut told: Vec<Ban>) {
         told.retain(|ban| self.context.observe(from, ban.stamp));
         if let Some(bans) = self.context.inbound().and_then(|inbound| inbound.bans()) {

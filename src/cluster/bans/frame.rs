@@ -1,4 +1,4 @@
-//! The frame by which nodes tell each other who may not connect.
+//! The frame that replicates bans.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const BANS: u8 = 0x3e;
 /// The control frame of bans.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BanFrame {
-    /// Who may not connect.
+    /// The ban table.
     Bans(Vec<Ban>),
 }
 

@@ -1,4 +1,4 @@
-//! Who may not connect, as nodes tell each other. Of two words on one the one with the higher stamp counts, everywhere.
+//! Bans as replicated between nodes. For each target, the entry with the higher timestamp wins on every node.
 
 pub mod driver;
 pub mod frame;
@@ -8,35 +8,37 @@ use std::time::{Duration, Instant};
 use super::frame::CONTROL_FRAME_LEN_MAX;
 use super::stamp::Stamp;
 
-/// Bans of one frame at most.
+/// Maximum number of bans in one frame.
 pub(super) const BANS_PER_FRAME_MAX: usize = 256;
-/// Bytes of whom a ban is for, in its text form.
+/// Maximum length of a ban's target in text form, in bytes.
 pub const BANNED_BYTES_MAX: usize = 1_024;
-/// Bytes of the reason.
+/// Maximum length of the reason, in bytes.
 pub const REASON_BYTES_MAX: usize = 1_024;
 const _: () =
     assert!(BANS_PER_FRAME_MAX * (BANNED_BYTES_MAX + REASON_BYTES_MAX + 64) < CONTROL_FRAME_LEN_MAX);
 
-/// The last word on somebody.
+/// The latest ban entry for one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ban {
-    /// Whom it is for, as people write it. A later release may know kinds that this one does not.
+    /// The target of the ban, in text form. A later release may send kinds of target that this one does not
+    /// know.
     pub who: String,
-    /// When and where it was said.
+    /// The time and node of the change.
     pub stamp: Stamp,
-    /// How long it lasts from now on; `None`: for ever. What is lifted is remembered for so long.
+    /// Remaining duration; `None` means forever. A lifted ban is kept as a tombstone for this long.
     pub left: Option<Duration>,
-    /// For people.
+    /// A human-readable reason.
     pub reason: String,
-    /// The ban is over before its time.
+    /// The ban was lifted before it expired.
     pub is_lifted: bool,
 }
 
-/// The bans that this node has.
+/// This node's ban list.
 pub trait Bans: Send + Sync {
-    /// Some of those that it has got behind `told`, at most `max`, and up to where these go. All are behind 0.
+    /// Returns at most `max` bans recorded after the cursor `told`, and the new cursor. Cursor 0 precedes all
+    /// bans.
     fn since(&self, now: Instant, told: u64, max: usize) -> (Vec<Ban>, u64);
 
-    /// Takes what a peer has, as far as it is news.
+    /// Merges a peer's bans, keeping the newer entry for each target.
     fn take(&self, now: Instant, bans: Vec<Ban>);
 }

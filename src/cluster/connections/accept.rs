@@ -1,4 +1,4 @@
-//! The mesh port: accepts connections, lets nobody in without the proof, and runs what peers dialed.
+//! The mesh listener: accepts, authenticates and runs the connections that peers dial.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::net::clock::now;
 use crate::net::mesh::{TcpListener, TcpStream};
 use crate::net::places::{Newcomer, Place, Places, Source};
 
-/// Connections that may be proving themselves at a time. Who makes room for a further one says [`Places`]: so a crowd that only holds
-/// places keeps no peer out, however far away that is.
+/// Maximum number of concurrent unauthenticated connections. [`Places`] chooses which one to evict for a new
+/// one, so a flood of idle connections cannot lock out a peer, even one with high latency.
 const UNPROVEN_MAX: usize = 256;
-/// Sources of peers that are remembered.
+/// Maximum number of remembered peer source addresses.
 const PROVEN_MAX: usize = 1_024;
 /// The pause after an error of the listener itself, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -64,7 +64,7 @@ pub(in crate::cluster) async fn run_listener(connections: Arc<Connections>, list
     }
 }
 
-/// From where peers have come. Their connections go first.
+/// Source addresses from which peers have authenticated. Their connections get priority.
 #[derive(Default)]
 struct Proven(Mutex<BTreeSet<Source>>);
 
@@ -82,10 +82,10 @@ impl Proven {
     }
 }
 
-/// A connection that has not proven itself yet.
+/// A connection that has not authenticated yet.
 struct Stranger {
     _place: Place<CancellationToken>,
-    /// Cancelled when its place has gone to another one.
+    /// Cancelled when the connection is evicted for another one.
     put_out: CancellationToken,
     source: Source,
     proven: Arc<Proven>,
@@ -122,7 +122,8 @@ async fn run(connections: &Connections, mut stream: TcpStream, stranger: Strange
     }
 }
 
-/// `None` when the connection did not prove itself; why is counted and logged, and not told to it.
+/// Runs the handshake. On failure returns `None`; the reason is counted and logged, but not sent to the other
+/// end.
 async fn prove(connections: &Connections, stream: &mut TcpStream) -> Option<Opened> {
     let from = stream.peer_addr().ok();
     let own = stream
@@ -135,7 +136,7 @@ async fn prove(connections: &Connections, stream: &mut TcpStream) -> Option<Open
     match result {
         Ok(Ok(opened)) => Some(opened),
         Ok(Err(error)) => {
-            // What an operator can mend is worth a warning, though not one for each attempt.
+            // Errors that an operator can fix get a rate-limited warning.
             let is_mendable = matches!(
                 error,
                 HandshakeError::Cluster | HandshakeError::Proof | HandshakeError::Version { .. }

@@ -1,5 +1,5 @@
-//! The control stream: route changes, pings and pulls from its dialer; acknowledgements, pongs and what was
-//! pulled from the other end.
+//! The control stream. The dialer sends route changes, pings and pulls; the acceptor answers with
+//! acknowledgements, pongs and the pulled routes.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub(super) async fn run_dialed(
     }
 }
 
-/// As long as it lives, sessions can be moved to the peer.
+/// Guard that keeps the session sender open, so sessions can be transferred to the peer.
 struct OpenSessionSender<'a> {
     connections: &'a Connections,
     link: &'a Link,
@@ -73,17 +73,17 @@ impl Drop for OpenSessionSender<'_> {
     }
 }
 
-/// What the other end has.
+/// The route state that the acceptor reports in its greeting.
 struct Greeting {
-    /// The digest of its own routes.
+    /// The digest of the peer's own routes.
     own: Digest,
-    /// What it has of this node's.
+    /// The digest of the peer's replica of this node's routes.
     have: Option<Digest>,
-    /// A part of a snapshot of them, which is to go on.
+    /// The resume point of a partly received snapshot of this node's routes.
     resume: Option<SnapshotResume>,
 }
 
-/// Exchanges what each end has.
+/// Exchanges route digests with the acceptor.
 async fn greet(
     connections: &Connections,
     reader: &mut Reader<impl AsyncRead + Unpin>,
@@ -92,7 +92,7 @@ async fn greet(
     let mut resume = None;
     send(writer, RouteFrame::Hello { own: connections.routing.own_digest() }).await?;
     let on_other = |kind, body: &[u8]| match MemberFrame::decode(kind, body) {
-        // In place of the reply, before it closes: it will not talk to this node any longer.
+        // A peer that has forgotten this node sends this instead of the reply, then closes.
         Ok(MemberFrame::Forgotten(floors)) => {
             connections.membership.on_forgotten(&floors);
             Ok(())
@@ -112,7 +112,7 @@ async fn greet(
     }
 }
 
-/// What the peer answers on a connection that this node dialed.
+/// Reads the peer's answers on a connection that this node dialed.
 async fn read_answers(
     connections: &Connections,
     link: &Link,
@@ -195,15 +195,15 @@ pub(super) async fn send_away(
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) {
     let told = async {
-        // Closing with something unread would take back what was written.
+        // Closing a socket with unread data resets the connection and discards the written frame.
         reader.fill().await?;
         send(writer, MemberFrame::Forgotten(vec![(peer.node, peer.incarnation)])).await
     };
-    // When it fails, gossip still says it.
+    // If this fails, the node still learns it through gossip.
     let _: Result<Result<(), LinkError>, _> = timeout(HANDSHAKE_MAX, told).await;
 }
 
-/// Runs a control connection that the peer dialed in this life, to its end.
+/// Runs a control connection dialed by this incarnation of the peer until it ends.
 pub(super) async fn run_accepted(
     connections: &Connections,
     link: &Arc<Link>,
@@ -248,7 +248,7 @@ async fn greet_back(
     }
 }
 
-/// What the dialer of an accepted connection has to say.
+/// Reads and dispatches the dialer's frames on an accepted connection.
 async fn read_dialer(
     connections: &Connections,
     link: &Link,
@@ -258,7 +258,8 @@ async fn read_dialer(
     wake: &Notify,
     reader: &mut Reader<impl AsyncRead + Unpin>,
 ) -> Result<Infallible, LinkError> {
-    // Only when the dialer speaks has it read the greeting: its answers to what is said again now would be lost before.
+    // Wait for the dialer's next frame, which shows that it has read the greeting. Until then, its answers to
+    // resent session frames would be lost.
     if reader.bytes().is_empty() {
         fill(connections, link, reader).await?;
     }
@@ -284,7 +285,8 @@ async fn read_dialer(
     }
 }
 
-/// Takes a table and tells the dialer meanwhile that this end lives, since its pings are not read.
+/// Applies a snapshot. The dialer's pings are not read meanwhile, so this sends unsolicited pongs to keep the
+/// link alive.
 async fn take(connections: &Connections, snapshot: Snapshot, pong: &Mutex<Option<u64>>, wake: &Notify) {
     let taking = connections.routing.on_snapshot(snapshot);
     tokio::pin!(taking);
@@ -379,7 +381,7 @@ impl Incoming {
     }
 }
 
-/// Reads more. Both ends of a control stream hear of each other at every heartbeat, so silence is a fault.
+/// Reads more bytes. Both ends of a control stream send at every heartbeat, so silence is an error.
 async fn fill(
     connections: &Connections,
     link: &Link,

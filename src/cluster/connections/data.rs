@@ -1,8 +1,8 @@
-//! The data stream: publishes from its dialer, cumulative acknowledgements from the other end.
+//! The data stream: publishes from the dialer, cumulative acknowledgements from the acceptor.
 //!
-//! The dialer's outbox numbers the publishes; the opening of a connection says which number comes first, and
-//! from there both ends count. The other end remembers the last number that it took, skips what it has, and
-//! so nothing is lost or taken twice when a connection breaks and its successor starts a little earlier.
+//! The dialer's outbox numbers the publishes. A connection's opening gives the first number, and both ends
+//! count from there. The acceptor remembers the last number it received and skips duplicates, so nothing is
+//! lost or processed twice when a new connection resends from a slightly earlier point.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,12 +26,12 @@ use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
 
 const OPENING_BYTES: usize = 16;
-/// How often a node with a full disk looks whether the peer can send again what had to wait.
+/// Interval at which a node with a full disk checks whether the peer can resend the refused messages.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
-/// How often a node whose disk is slower than its peers looks whether it may read on.
+/// Interval at which a node whose disk is falling behind checks whether it may resume reading.
 const SLOW_DISK_PAUSE: Duration = Duration::from_millis(5);
 
-/// What a dialed data connection says first: the numbering of the outbox, and the number of the first frame.
+/// Builds the opening of a dialed data connection: the outbox's numbering and the number of the first frame.
 pub(super) fn opening(link: &Link) -> Vec<u8> {
     if seeded_bugs::has(Bug::NoResend) {
         link.outbox.with(|buffer| buffer.clear());
@@ -69,7 +69,7 @@ async fn write_publishes(
         if link.outbox.with(|buffer| buffer.is_cut()) {
             return Err(LinkError::Cut);
         }
-        // After each chunk: there may be no end of publishes.
+        // Run these after each chunk, so a steady stream of publishes cannot starve them.
         let has_answered =
             connections.features.iter().fold(false, |any, feature| feature.write_data(link) | any);
         match (chunk, has_answered) {
@@ -113,7 +113,7 @@ async fn read_acks(
         }
         let (waiting_for, first_bytes) =
             link.outbox.with(|buffer| (buffer.awaits_ack().then(|| buffer.gone()), buffer.first_bytes()));
-        // The connection may be stuck while the control stream is not; what waits is then better off on a new one.
+        // The data connection can stall while the control stream works. Reconnect in that case.
         let patience = connections.forwarding.patience(first_bytes);
         tokio::select! {
             filled = reader.fill() => {
@@ -122,7 +122,7 @@ async fn read_acks(
             }
             () = tokio::time::sleep(patience) => {
                 let still = link.outbox.with(|buffer| buffer.awaits_ack().then(|| buffer.gone()));
-                // Nothing is sent before the peer has said how far it has got.
+                // No spooled message is sent before the peer has reported its watermarks.
                 if !is_greeted || still.is_some() && still == waiting_for {
                     return Err(LinkError::Silent);
                 }
@@ -143,7 +143,7 @@ pub(super) async fn run_accepted(
     let Some((numbering, first)) = parse_opening(opening) else { return LinkError::Misplaced("opening") };
     let Some(inbound) = connections.context.inbound() else { return LinkError::Silent };
     let mut received = link.take_received(numbering).await;
-    // What is before the first was taken, or dropped over there.
+    // Frames before `first` were already received here or dropped by the sender.
     link.set_taken(numbering, received.through.max(first - 1));
     let intake =
         Intake::new(&connections.context, link, inbound.as_ref(), peer, &mut received.through, first);
@@ -160,12 +160,12 @@ fn parse_opening(opening: &[u8]) -> Option<(u64, u64)> {
     (0 < first).then(|| (u64::from_be_bytes(*numbering), first))
 }
 
-/// What a connection has brought.
+/// The receive progress of a connection.
 #[derive(Default)]
 struct Progress {
     /// The number of the last frame that was taken.
     through: AtomicU64,
-    /// A long frame is on its way, and the other end is to hear that this one lives.
+    /// A long frame is still arriving, and the sender needs a sign of life.
     is_arriving: AtomicBool,
 }
 
@@ -243,7 +243,7 @@ async fn write_acks(
             acked = through;
             encode_data_ack(through, &mut out);
         }
-        // First of all, too: the other end begins from there.
+        // Also sent at the start of the connection: the sender resumes its spool from these watermarks.
 
         let (taken, kept) = queue.standing();
         if told != Some(kept) {
@@ -268,7 +268,7 @@ fn complete_frame(reader: &Reader<impl AsyncRead + Unpin>) -> Result<Option<usiz
 }
 
 impl Progress {
-    /// Lets the other end hear that this one lives, though there is nothing to acknowledge.
+    /// Sends a sign of life although there is nothing new to acknowledge.
     fn say_arriving(&self, wake: &Notify) {
         self.is_arriving.store(true, Ordering::Release);
         wake.notify_one();

@@ -1,4 +1,4 @@
-//! Keeps one dialed connection to a peer up: dial, prove, run, and again after a pause.
+//! Maintains one outgoing connection to a peer: dials, authenticates, runs, and retries with backoff.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::net::names;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// A connection that lasted so long was a success. One that the peer closes at once, because it does not want this node,
-/// is none: what follows it is like what follows an attempt that failed.
+/// Minimum duration of a connection that resets the backoff. A connection that the peer closes immediately,
+/// because it refuses this node, counts as a failed attempt.
 const SUCCESS_MIN: Duration = Duration::from_secs(1);
 
 /// Runs until the link stops.
@@ -38,7 +38,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
     loop {
         let is_over = was_wanted && address.borrow_and_update().is_none();
         if kind == StreamKind::Data && is_over {
-            // The peer left, and what it took until its connection ended is all that it will take.
+            // The peer has left and its connection has ended, so it will receive nothing more.
             connections.give_up_outbox(link.peer);
             connections.forwarding.on_life_over(link);
         }
@@ -149,7 +149,7 @@ async fn run_connection(
     report(connections, &error)
 }
 
-/// Counts what was the peer's fault.
+/// Counts the error if it is the peer's fault, and returns its text.
 pub(super) fn report(connections: &Connections, error: &LinkError) -> String {
     if let Some(reason) = error.reason() {
         connections.context.count_rejected(reason);

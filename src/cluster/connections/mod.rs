@@ -57,7 +57,7 @@ impl Connections {
         }
     }
 
-    /// Drops what waits for a peer that is not coming back soon.
+    /// Drops the outbox of a peer that is not expected back soon.
     pub(super) fn give_up_outbox(&self, peer: NodeId) {
         if let Some(link) = self.context.links.get(peer) {
             self.drop_buffered(&link);
@@ -79,13 +79,13 @@ impl Connections {
         }
     }
 
-    /// A node proved itself. False when it is not to be talked to.
+    /// Handles the hello of an authenticated node. Returns false if the node is refused.
     fn on_hello(&self, hello: &Hello) -> bool {
         let is_welcome = self.membership.change_peers(|peers, events| {
             peers.on_hello(now(), hello.node, hello.incarnation, &hello.name, events)
         });
         if is_welcome && !self.context.links.get_or_create(hello.node).note_features(hello.features) {
-            // Its new life is of an older version, which would not take them.
+            // The new incarnation runs an older release that would reject the queued frames.
             self.give_up_outbox(hello.node);
         }
         if is_welcome {
@@ -94,7 +94,7 @@ impl Connections {
         is_welcome
     }
 
-    /// The dialed control stream is up, and the peer says this of its own routes.
+    /// Handles an established outgoing control stream. `claim` is the peer's digest of its own routes.
     fn on_link_up(&self, peer: NodeId, claim: Digest) {
         let ours = self.routing.own_digest().position;
         self.membership.change_peers(|peers, _| peers.on_link_up(peer, ours));
@@ -103,8 +103,8 @@ impl Connections {
         self.routing.on_claim(peer, claim);
     }
 
-    /// The dialed control stream ended, or could not be made; when `is_nobody_there`, because no process listens where
-    /// the peer was.
+    /// Handles an outgoing control stream that ended or failed to connect. `is_nobody_there` means that no
+    /// process listens at the peer's address.
     fn on_link_down(&self, peer: NodeId, error: String, is_nobody_there: bool) {
         self.membership.change_peers(|peers, _| {
             peers.on_link_down(now(), peer, error);

@@ -1,7 +1,8 @@
-//! Whether publishers have to wait for one of the queues to a peer: from the moment it is more than half full until it is less
-//! than a quarter full, so that they neither stop nor go on for every message. Nobody waits for a queue that nothing leaves.
+//! Backpressure for a queue to a peer. Publishers wait from when the queue is more than half full until it
+//! has drained to a quarter; the hysteresis avoids stopping and resuming for every message. Publishers do not
+//! wait for a stalled queue.
 //!
-//! Whoever changes the queue says so with its lock held; everybody else looks without it.
+//! Writers report changes while holding the queue's lock; readers need no lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -9,30 +10,31 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Publishers that go on at a time, while the queue is not empty: they may fill it again before the next ones look at it.
+/// Number of publishers resumed at a time while the queue is not empty. They may refill it before the next
+/// batch resumes.
 const PUBLISHERS_AT_ONCE: usize = 64;
-/// The pause between two log lines about messages that a queue had no room for.
+/// Minimum interval between log lines about messages dropped because a queue was full.
 const TOLD_PAUSE: Duration = Duration::from_secs(60);
 
-/// The level of one queue.
+/// The fill level and backpressure state of one queue.
 #[derive(Debug)]
 pub(in crate::cluster) struct Congestion {
-    /// Above this publishers wait, and below a half of it they go on.
+    /// Publishers wait above this level and resume at half of it.
     bytes_high: usize,
     bytes: AtomicUsize,
     is_on: AtomicBool,
-    /// Nothing leaves the queue any more.
+    /// The queue has stopped draining.
     is_stuck: AtomicBool,
-    /// Publishers may wait that have not been told to go on.
+    /// Some publishers may still be waiting to be resumed.
     is_awaited: AtomicBool,
-    /// For how many calls of [`Congestion::look`] nothing has left.
+    /// Number of calls to [`Congestion::look`] since the queue last made progress.
     idle_looks: AtomicU32,
-    /// How many queues of this node are congested.
+    /// Number of congested queues on this node.
     all: Arc<AtomicUsize>,
     losses: Mutex<Losses>,
 }
 
-/// Messages that found no room.
+/// Messages dropped because the queue was full.
 #[derive(Debug, Default)]
 struct Losses {
     untold: u64,
@@ -40,7 +42,7 @@ struct Losses {
 }
 
 impl Congestion {
-    /// Of an empty queue with room for so many bytes.
+    /// Creates the state for an empty queue with a capacity of `bytes_max`.
     pub(in crate::cluster) fn new(bytes_max: usize, all: Arc<AtomicUsize>) -> Self {
         Self {
             bytes_high: bytes_max / 2,
@@ -54,7 +56,7 @@ impl Congestion {
         }
     }
 
-    /// The queue has so many bytes now.
+    /// Records the queue's current size in bytes.
     pub(in crate::cluster) fn on_level(&self, bytes: usize) {
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
         if bytes < before {
@@ -69,12 +71,13 @@ impl Congestion {
         }
     }
 
-    /// The peer says that something is arriving.
+    /// Resets the stall timer: the peer reports that it is receiving data.
     pub(in crate::cluster) fn on_sign(&self) {
         self.idle_looks.store(0, Ordering::Relaxed);
     }
 
-    /// To be called at even intervals. After so many of them without anything that leaves, nobody waits any longer.
+    /// Checks for a stall; call at regular intervals. Backpressure ends after more than `looks_max` calls
+    /// without progress.
     pub(in crate::cluster) fn look(&self, looks_max: u32) {
         let looks = if self.is_on() { self.idle_looks.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
         if looks_max < looks {
@@ -99,17 +102,17 @@ impl Congestion {
         self.is_on.load(Ordering::SeqCst)
     }
 
-    /// Whether nothing leaves the queue, so that nobody waits for it although it is full.
+    /// Whether the queue is stalled. Publishers do not wait for a stalled queue, even when it is full.
     pub(in crate::cluster) fn is_stuck(&self) -> bool {
         self.is_stuck.load(Ordering::Relaxed)
     }
 
-    /// A message found no room.
+    /// Counts a message dropped because the queue was full.
     pub(in crate::cluster) fn on_dropped(&self) {
         self.losses.lock().untold += 1;
     }
 
-    /// How many messages found no room since that was told last, when it is time to tell it.
+    /// Returns the number of drops since the last report, if a report is due.
     pub(in crate::cluster) fn losses_to_tell(&self, now: Instant) -> Option<u64> {
         let mut losses = self.losses.lock();
         let is_early = losses.told_at.is_some_and(|at| now < at + TOLD_PAUSE);
@@ -120,14 +123,16 @@ impl Congestion {
         Some(std::mem::take(&mut losses.untold))
     }
 
-    /// How many publishers may go on now, when some may wait. To be asked without the queue's lock, after each change.
+    /// Returns how many waiting publishers may resume, if any. Call after each change, without the queue's
+    /// lock.
     pub(in crate::cluster) fn relief(&self) -> Option<usize> {
-        // Taken before anything is looked at, so that whoever comes to wait meanwhile is not forgotten.
+        // Clear the flag before reading the state, so a publisher that starts waiting meanwhile is not
+        // missed.
         if !self.is_awaited.load(Ordering::Relaxed) || !self.is_awaited.swap(false, Ordering::SeqCst) {
             return None;
         }
         let is_on = self.is_on();
-        // All of them when nothing will leave that could let the next ones go on.
+        // Resume all publishers if no further draining would wake the rest.
         let is_last = self.bytes.load(Ordering::Relaxed) == 0 || self.is_stuck();
         if is_on || !is_last {
             self.is_awaited.store(true, Ordering::SeqCst);
@@ -148,7 +153,7 @@ mod tests {
     use crate::net::clock;
 
     #[test]
-    fn publishers_wait_from_a_half_down_to_a_quarter() {
+    fn backpressure_starts_at_half_full_and_ends_at_a_quarter() {
         let all = Arc::default();
         let congestion = Congestion::new(1_000, Arc::clone(&all));
         let check = |is_on: bool, relief: Option<usize>| {
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_queue_that_nothing_leaves() {
+    fn backpressure_ends_when_the_queue_stalls() {
         let congestion = Congestion::new(1_000, Arc::default());
         congestion.on_level(800);
         (0..3).for_each(|_| congestion.look(3));
@@ -192,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_are_told_once_a_minute_and_none_is_left_out() {
+    fn all_drops_are_reported_at_most_once_a_minute() {
         let (congestion, start) = (Congestion::new(1_000, Arc::default()), clock::now());
         let check = |losses: usize, seconds, expected| {
             (0..losses).for_each(|_| congestion.on_dropped());

@@ -1,4 +1,5 @@
-//! Frames of messages that the receiver has to keep for persistent sessions, and of how far it does.
+//! Frames for spooled messages, which the receiver must store for persistent sessions, and for their
+//! watermarks.
 
 use crate::cluster::frame::publish::{
     BodyReader, PUBLISH, Publish, decode_number, decode_publish, encode_number, group_len, push_group,
@@ -22,7 +23,8 @@ const ENTRUST_SHARED: u8 = 0x49;
 pub enum ForwardData<'a> {
     /// One publish, forwarded once and never again.
     Publish(Publish<'a>),
-    /// How many frames of this link's life, acknowledgements not counted, the receiver has taken. Cumulative.
+    /// Cumulative acknowledgement: the number of frames received over the link's lifetime, excluding
+    /// acknowledgements.
     Ack(u64),
     /// A message that the receiver has to keep.
     Entrust(Entrust<'a>),
@@ -49,24 +51,26 @@ impl<'a> ForwardData<'a> {
     }
 }
 
-/// A message that the receiver has to keep. Its node is the link's other end, its incarnation that of the mark.
+/// A spooled message, which the receiver must store. Its message id has the sender's node id and the
+/// incarnation of its log position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entrust<'a> {
-    /// Its place among those that the sender has for the receiver.
+    /// The message's position in the sender's spool for the receiver.
     pub mark: LogPosition,
-    /// The place of the one before it; all zero when the receiver keeps all that were before it. One that has not taken that
-    /// one does not take this one.
+    /// The position of the preceding message; all zero if the receiver has stored all earlier ones. The
+    /// receiver accepts this message only after its predecessor.
     pub before: LogPosition,
-    /// It is for persistent sessions only: it was published while the receiver was away.
+    /// Whether the message is for persistent sessions only, because it was published while the receiver was
+    /// offline.
     pub is_late: bool,
-    /// With which it was retained, if it was: then the receiver retains it as well.
+    /// The timestamp of a retained message. If set, the receiver retains the message too.
     pub stamp: Option<Stamp>,
     /// The message.
     pub publish: Publish<'a>,
 }
 
-/// A message for one member of a shared subscription that the receiver has to keep: it was published while the receiver was
-/// away, and nobody else had members.
+/// A spooled message for one member of a shared subscription, published while the receiver was offline and no
+/// other node had members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntrustShared<'a> {
     /// As in [`Entrust`].
@@ -75,18 +79,18 @@ pub struct EntrustShared<'a> {
     pub before: LogPosition,
     /// The group.
     pub share: ShareName,
-    /// What its members have subscribed to.
+    /// The group's Topic Filter.
     pub filter: TopicFilter,
     /// The message.
     pub publish: Publish<'a>,
 }
 
-/// How far the sender has got with what the receiver has entrusted to it.
+/// The sender's watermarks for the messages that the receiver has spooled for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// It has taken everything up to here.
+    /// Last position that the sender has received.
     pub taken: LogPosition,
-    /// Up to here that outlives it, if anything does.
+    /// Last position that is durable on the sender.
     pub kept: LogPosition,
 }
 
@@ -142,7 +146,7 @@ fn encode_mark(mark: LogPosition) -> [u8; MARK_LEN] {
     ((u128::from(mark.incarnation) << 64) | u128::from(mark.seq)).to_be_bytes()
 }
 
-/// Appends the acknowledgement of the first `count` publish frames of the link's life.
+/// Appends the acknowledgement of the link's first `count` publish frames.
 pub fn encode_data_ack(count: u64, out: &mut Vec<u8>) {
     encode_number(ACK, count, out);
 }

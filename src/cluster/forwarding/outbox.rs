@@ -1,11 +1,11 @@
-//! The publishes on their way to one peer: numbered, kept until acknowledged, bounded in bytes.
+//! The publishes in flight to one peer: numbered, kept until acknowledged, bounded in bytes.
 //!
-//! Frames are appended under a short lock by whoever forwards, and taken in chunks by the link's writer;
-//! while one write is under way the next chunk fills, so batches form by themselves. After a reconnect
-//! the chunks that the peer has not acknowledged are written again.
+//! Forwarding threads append frames under a short lock, and the link's writer takes them in chunks. The next
+//! chunk fills during each write, so batches form naturally. Unacknowledged chunks are resent after a
+//! reconnect.
 //!
-//! Messages of any size pass: what finds the buffer less than half full is taken. Publishers wait while it is fuller, so the
-//! other half is for what was on its way here before they did.
+//! A frame of any size is accepted while the buffer is at most half full. Above that, publishers wait, and
+//! the other half absorbs messages that were already under way.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,26 +20,26 @@ use crate::metrics::{Account, Arrival, Departure};
 
 /// A chunk is closed at this size, so that an acknowledgement frees memory soon.
 const CHUNK_BYTES: usize = 64 * 1_024;
-/// What a chunk costs beside its frames.
+/// Memory overhead of a chunk, in addition to its frames.
 const CHUNK_OVERHEAD_BYTES: usize = 64;
 
-/// How much room there is for a frame.
+/// The buffer capacity that a frame may use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) enum Claim {
-    /// What the buffer has left.
+    /// The remaining free space.
     #[default]
     Rest,
-    /// As much as it takes: its publisher would have had to wait if the buffer had been too full. Only where nothing leaves the
-    /// buffer this is no more than [`Claim::Rest`].
+    /// Unlimited, because the publisher is subject to backpressure. Falls back to [`Claim::Rest`] while the
+    /// buffer is stalled.
     Promised,
-    /// A share that is kept for such frames, however much there is of others.
+    /// A share reserved for this class of frames, independent of other traffic.
     Share(Share),
 }
 
-/// Frames that are sent as there is room for them. They neither fill the buffer nor wait until others leave it.
+/// A class of frames with a reserved share. These frames neither fill the buffer nor wait for it to drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Share {
-    /// Messages that the peer has to keep for persistent sessions.
+    /// Spooled messages for persistent sessions.
     Lasting,
     /// Retained messages that the peer has asked for.
     Answers,
@@ -48,8 +48,8 @@ pub(in crate::cluster) enum Share {
 impl Share {
     const ALL: usize = 2;
 
-    /// Bytes that may wait, but for a single longer frame: others are to find room beside them, and not to wait long behind
-    /// them.
+    /// The size of the share; a single frame may exceed it. Kept small so that other frames find room and are
+    /// not delayed long.
     const fn bytes_max(self) -> usize {
         match self {
             Self::Lasting => 1_024 * 1_024,
@@ -67,7 +67,7 @@ pub(in crate::cluster) struct Full;
 #[error("acknowledged a frame that was never sent")]
 pub(in crate::cluster) struct NeverSent;
 
-/// One peer's outbox: the buffer and the bell of its writer.
+/// One peer's outbox: the buffer and the notification for its writer.
 #[derive(Debug)]
 pub(in crate::cluster) struct Outbox {
     buffer: Mutex<Buffer>,
@@ -91,12 +91,12 @@ impl Outbox {
         self.append(frame, claim, |buffer| buffer.open_messages += 1)
     }
 
-    /// The same for a frame that is no message of its own: nobody misses it when it is dropped.
+    /// Appends a frame that is not counted as a lost message if it is dropped.
     pub(in crate::cluster) fn push_filler(&self, frame: &[u8], claim: Claim) -> Result<(), Full> {
         self.push_numbered(frame, claim).map(|_| ())
     }
 
-    /// The same, and returns the number of the frame.
+    /// Appends a frame that is not counted as a message, and returns its number.
     pub(in crate::cluster) fn push_numbered(&self, frame: &[u8], claim: Claim) -> Result<u64, Full> {
         self.append(frame, claim, |buffer| buffer.last)
     }
@@ -114,7 +114,7 @@ impl Outbox {
         self.wake.notify_one();
     }
 
-    /// What wakes the writer, for whoever outlives the link.
+    /// A handle that wakes the writer and may outlive the link.
     pub(in crate::cluster) fn bell(&self) -> Arc<Notify> {
         Arc::clone(&self.wake)
     }
@@ -142,25 +142,25 @@ pub(in crate::cluster) struct Buffer {
     /// Bytes of `closed` and `open`, with the overhead of each closed chunk.
     bytes: usize,
     closed: VecDeque<Chunk>,
-    /// How many of `closed` the present connection has taken.
+    /// Number of chunks in `closed` that the current connection has taken.
     taken: usize,
     open: Vec<u8>,
-    /// Frames in `open` that are messages. They come to the account with their chunk.
+    /// Number of message frames in `open`. They enter the account when the chunk is closed.
     open_messages: usize,
-    /// The same in `closed`.
+    /// Number of message frames in `closed`.
     messages: usize,
     /// Bytes of `open` for each [`Share`].
     open_shares: [usize; Share::ALL],
-    /// The same of both.
+    /// Bytes per share in `open` and `closed` together.
     shares: [usize; Share::ALL],
     account: Account,
     /// The number of the last frame that was pushed; the first one is 1.
     last: u64,
-    /// Every frame up to this number has left.
+    /// Every frame up to this number was acknowledged or dropped.
     gone: u64,
     /// The highest number that any connection has taken.
     sent: u64,
-    /// Frames were dropped, so the present connection no longer counts as this buffer does.
+    /// Frames were dropped, so the current connection's frame count no longer matches the buffer's.
     is_cut: bool,
 }
 
@@ -277,7 +277,8 @@ impl Buffer {
         self.gone + 1
     }
 
-    /// Drops everything and says how many messages that were. The present connection is of no use after that.
+    /// Drops all frames and returns the number of messages among them. The current connection is unusable
+    /// afterwards.
     pub(in crate::cluster) fn clear(&mut self) -> u64 {
         if !self.open.is_empty() {
             self.close_chunk();
@@ -290,14 +291,15 @@ impl Buffer {
         std::mem::take(&mut self.messages) as u64
     }
 
-    /// The same for a peer that is not coming back soon. The caller counts the messages with the reason.
+    /// Drops all frames for a peer that is not expected back soon, and updates the account. The caller counts
+    /// the drops under their reason.
     pub(in crate::cluster) fn give_up(&mut self) -> u64 {
         let dropped = self.clear();
         self.account.remove(Departure::Dropped, dropped as usize);
         dropped
     }
 
-    /// Takes nothing more: the link is gone, and who still has it is told that there is no room.
+    /// Closes the buffer because the link is gone. Later pushes fail as if it were full.
     pub(in crate::cluster) fn close(&mut self) {
         self.bytes_max = 0;
     }
@@ -320,7 +322,7 @@ impl Buffer {
         }
     }
 
-    /// Bytes of what the peer has to acknowledge next.
+    /// Size of the oldest unacknowledged chunk.
     pub(in crate::cluster) fn first_bytes(&self) -> usize {
         self.closed.front().map_or(0, |chunk| chunk.bytes.len())
     }
@@ -340,7 +342,7 @@ impl Buffer {
         self.last
     }
 
-    /// Frames up to this number may have reached the peer, those behind it have not.
+    /// Frames up to this number may have reached the peer; later ones have not.
     pub(in crate::cluster) fn sent(&self) -> u64 {
         self.sent
     }
@@ -376,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_acknowledged_is_given_again() {
+    fn unacknowledged_frames_are_resent_after_reconnect() {
         let mut buffer = filled(3);
         assert_eq!(buffer.take().unwrap().len(), 30);
         buffer.append(&FRAME, Claim::Rest).unwrap();
@@ -384,7 +386,7 @@ mod tests {
         assert_eq!(buffer.take(), None);
         assert_eq!(buffer.unacked(), 4);
 
-        // The peer got into the middle of the first chunk: the whole chunk comes again.
+        // The acknowledgement covers only part of the first chunk, so the whole chunk is resent.
         buffer.on_ack(2).unwrap();
         assert_eq!(buffer.rewind(), 1);
         assert_eq!(buffer.take().unwrap().len(), 30);
@@ -410,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_counts_everything_that_is_kept() {
+    fn outbox_limit_includes_chunk_overhead() {
         let mut buffer = Buffer::new(10_000, account());
         let mut kept = 0u64;
         while buffer.append(&FRAME, Claim::Rest).is_ok() {
@@ -433,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn only_messages_are_missed_when_everything_is_dropped() {
+    fn clearing_the_outbox_counts_only_messages_as_dropped() {
         let outbox = Outbox::new(10_000, account(), &Arc::default());
         for _ in 0..3 {
             outbox.push(&FRAME, Claim::Rest).unwrap();
@@ -462,7 +464,7 @@ mod tests {
         assert!(sizes.iter().all(|size| *size <= CHUNK_BYTES), "{sizes:?}");
     }
 
-    /// No limit of the buffer decides how large a message may be.
+    /// The buffer's size does not limit the size of a message.
     #[test]
     fn a_frame_of_any_size_is_taken_when_the_buffer_is_less_than_half_full() {
         let long = vec![0; 50_000];
@@ -479,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_counts_as_long_as_the_peer_takes_anything() {
+    fn promised_room_is_granted_unless_the_outbox_is_stalled() {
         let outbox = Outbox::new(10_000, account(), &Arc::default());
         while outbox.push(&FRAME, Claim::Rest).is_ok() {}
         outbox.push(&FRAME, Claim::Promised).unwrap();
@@ -495,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_its_own_share_neither_fills_the_buffer_nor_waits_for_others() {
+    fn reserved_share_is_bounded_and_independent_of_other_frames() {
         let (lasting, answers) = (Claim::Share(Share::Lasting), Claim::Share(Share::Answers));
         let mut buffer = Buffer::new(10_000, account());
         while buffer.append(&FRAME, Claim::Rest).is_ok() {}

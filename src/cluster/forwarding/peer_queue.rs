@@ -1,4 +1,5 @@
-//! What two nodes have entrusted to each other for persistent sessions. It outlives their links.
+//! The peer queue: state of the spooled messages exchanged with one peer for persistent sessions. Outlives
+//! the links to that peer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,66 +20,70 @@ use crate::topic::SubscriptionFilter;
 
 type Call = Box<dyn FnOnce() + Send>;
 
-/// The disk of this node, as far as it keeps messages for others. The broker has it. Tickets name what is written together;
-/// 0 is the one that nobody has to wait for. Calls never wait for the disk.
+/// The spool store: persists messages for other nodes. Implemented by the broker. A ticket identifies a
+/// commit; ticket 0 needs no waiting. Calls never block on the disk.
 pub trait SpoolStore: Send + Sync {
-    /// Writes a message down for this peer. Returns its ticket.
+    /// Persists a message for this peer and returns its ticket.
     fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64;
 
-    /// The messages at these places are not needed any more.
+    /// Deletes the messages at these positions.
     fn let_go(&self, peer: NodeId, marks: &[LogPosition]);
 
-    /// What the persistent sessions of a peer want: each filter, and whether they do, in the order of the changes. `at` is how far
-    /// that brings its routes.
+    /// Persists changes to the subscriptions of a peer's persistent sessions, in order: each filter, and
+    /// whether it is subscribed. `at` is the position in the peer's route log after the changes.
     fn note_wanted(&self, peer: NodeId, at: LogPosition, changes: Vec<(SubscriptionFilter, bool)>);
 
-    /// What they wanted before the peer's routes got so far is over, unless it was noted again since.
+    /// Deletes the peer's subscriptions that were last recorded before this position of its route log.
     fn forget_wanted(&self, peer: NodeId, before: LogPosition);
 
-    /// The Will of a client of another node, whose session there had this epoch, needs no publication any more.
+    /// Records that the Will of another node's client, for the session with this epoch, no longer needs to be
+    /// published.
     fn note_spent_will(&self, owner: NodeId, client: &ClientId, epoch: Stamp);
 
-    /// That node knows it.
+    /// Deletes the record of a spent Will once its owner has learned of it.
     fn forget_spent_will(&self, owner: NodeId, client: &ClientId);
 
     /// Whether acknowledgements wait for the disk.
     fn is_waited_for(&self) -> bool;
 
-    /// Whether it refuses everything at present.
+    /// Whether the store is currently refusing all writes.
     fn is_failing(&self) -> bool;
 
-    /// Whether it is so full that messages which are to be kept here have to wait where they are.
+    /// Whether the store is so full that incoming spooled messages must wait at their senders.
     fn is_full(&self) -> bool;
 }
 
-/// This node's side of what is between it and one peer.
+/// This node's state for spooled messages to and from one peer.
 pub(in crate::cluster) struct PeerQueue {
     pub(in crate::cluster) peer: NodeId,
     spool: Mutex<Spool>,
-    /// Of what is in the spool. Locked only with that.
+    /// Accounts for the messages in the spool. Locked only while holding the spool's lock.
     account: Mutex<Account>,
     /// Whether publishers wait for room in the spool.
     pub(in crate::cluster) congestion: Congestion,
-    /// Whether the spool has something that was not sent, for those who look without the lock. Written with it.
+    /// Whether the spool has unsent messages. Written under the spool's lock, read without it.
     is_behind: AtomicBool,
-    /// Whether it has messages for shared subscriptions, in the same way.
+    /// Whether the spool has messages for shared subscriptions. Written under the spool's lock, read without
+    /// it.
     waits_for_groups: AtomicBool,
-    /// Up to this number the peer keeps the messages of this life, or this node's disk does, or nobody needs them.
+    /// Watermark for this incarnation: messages up to it are stored by the peer, on this node's disk, or no
+    /// longer needed.
     pub(in crate::cluster) durable: Arc<Watermark>,
     intake: Mutex<Intake>,
-    /// Rung when the peer can be told that more is kept here.
+    /// Notified when more of the peer's messages are durable here and can be acknowledged.
     pub(in crate::cluster) bell: Notify,
-    /// Fences of the peer, each with the newest message that there was for it then: they are answered when that was sent.
+    /// The peer's flush markers, each with the newest spooled position when it arrived. A marker is answered
+    /// once that position has been sent.
     flush_markers: Mutex<BTreeMap<u64, LogPosition>>,
 }
 
-/// How far this node has got with what the peer has entrusted to it.
+/// This node's progress in receiving the peer's spooled messages.
 #[derive(Clone, Copy, Debug, Default)]
 struct Intake {
     progress: Progress,
-    /// Up to here it outlives this node, if anything does.
+    /// Last position that is durable on this node.
     kept: LogPosition,
-    /// What is waited for next, if something is waited for already.
+    /// The ticket and position to wait for after the current wait ends.
     next: Option<(u64, LogPosition)>,
     is_waiting: bool,
 }
@@ -108,17 +113,17 @@ impl PeerQueue {
         self.spool.lock()
     }
 
-    /// So many messages came into the spool.
+    /// Counts messages added to the spool.
     pub(in crate::cluster) fn on_added(&self, _: &Spool, way: Arrival, messages: usize) {
         self.account.lock().add(way, messages);
     }
 
-    /// So many messages left the spool.
+    /// Counts messages removed from the spool.
     pub(in crate::cluster) fn on_removed(&self, _: &Spool, way: Departure, messages: usize) {
         self.account.lock().remove(way, messages);
     }
 
-    /// To be called before the lock of the spool is let go.
+    /// Updates the account, the congestion state and the flags. Call before releasing the spool's lock.
     pub(in crate::cluster) fn note_standing(&self, spool: &Spool) {
         let (messages, bytes) = spool.size();
         self.account.lock().settle(messages);
@@ -127,35 +132,35 @@ impl PeerQueue {
         self.waits_for_groups.store(spool.has_shared(), Ordering::Release);
     }
 
-    /// Whether it has messages for shared subscriptions.
+    /// Whether the spool has messages for shared subscriptions.
     pub(in crate::cluster) fn waits_for_groups(&self) -> bool {
         self.waits_for_groups.load(Ordering::Acquire)
     }
 
-    /// Whether messages wait that were not sent yet: what follows them has to stay behind them.
+    /// Whether the spool has unsent messages. Later messages must not overtake them.
     pub(in crate::cluster) fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Acquire)
     }
 
-    /// How far this node had got in its life before.
+    /// Restores the position that the previous incarnation had received.
     pub(in crate::cluster) fn recover(&self, taken: LogPosition) {
         *self.intake.lock() =
             Intake { progress: Progress::recovered(taken), kept: taken, ..Intake::default() };
     }
 
-    /// Whether a message of the peer is to be taken.
+    /// Whether to accept a spooled message from the peer. If so, advances the received position.
     pub(in crate::cluster) fn takes(&self, mark: LogPosition, before: LogPosition) -> bool {
         self.intake.lock().progress.take(mark, before)
     }
 
-    /// How far this node has got, and up to where it keeps what it has taken.
+    /// Returns the received and the durable position.
     pub(in crate::cluster) fn standing(&self) -> (LogPosition, LogPosition) {
         let intake = self.intake.lock();
         (intake.progress.taken(), intake.kept)
     }
 
-    /// Everything that was taken so far is written with this ticket. `when_written` calls when that is so. One ticket at a
-    /// time is waited for, so the peer hears of many messages at once.
+    /// Records that this ticket's commit covers everything received so far. `when_written` calls back once
+    /// the commit is on disk. Only one ticket is awaited at a time, which batches the acknowledgements.
     pub(in crate::cluster) fn on_taken(
         self: &Arc<Self>,
         ticket: u64,
@@ -196,13 +201,14 @@ impl PeerQueue {
         when_written(ticket, Box::new(written));
     }
 
-    /// The peer wants to know when it has been sent everything that there is for it now.
+    /// Registers a flush marker: the peer wants an answer once everything now spooled for it has been sent.
     pub(in crate::cluster) fn add_flush_marker(&self, number: u64) {
         let newest = self.spool().newest();
         self.flush_markers.lock().insert(number, newest);
     }
 
-    /// Those that can be answered. What has come since may still wait: there may always be something.
+    /// Takes the flush markers that can be answered. Messages spooled after a marker do not delay it, since
+    /// the spool may never be empty.
     pub(in crate::cluster) fn take_flush_markers(&self) -> Vec<u64> {
         if self.flush_markers.lock().is_empty() {
             return Vec::new();

@@ -15,9 +15,9 @@ use crate::metrics::{Account, Metrics, Place};
 
 /// The queue of each peer, with or without a link to it.
 pub(in crate::cluster) struct PeerQueues {
-    /// What peers have to keep, and what this node has to keep for them. It outlives links.
+    /// The peer queues for spooled messages. They outlive the links.
     queues: Mutex<BTreeMap<NodeId, Arc<PeerQueue>>>,
-    /// Queues to peers that publishers wait for.
+    /// Number of congested queues to peers.
     congested: Arc<AtomicUsize>,
     incarnation: u64,
     spool_bytes_max: usize,
@@ -29,7 +29,7 @@ impl PeerQueues {
         Self { queues: Mutex::default(), congested: Arc::default(), incarnation, spool_bytes_max, metrics }
     }
 
-    /// What is between this node and a peer, whether there is a link or not.
+    /// Returns the peer queue, creating it if needed. Independent of the link.
     pub(in crate::cluster) fn get_or_create(&self, peer: NodeId) -> Arc<PeerQueue> {
         let mut queues = self.queues.lock();
         let queue = queues.entry(peer).or_insert_with(|| {
@@ -51,7 +51,7 @@ impl PeerQueues {
     /// Takes a peer's queue out of the table, unless it records messages that were received from the peer. Returns it in both cases.
     pub(in crate::cluster) fn retire(&self, peer: NodeId) -> Option<Arc<PeerQueue>> {
         let mut queues = self.queues.lock();
-        // Should it return, what it has entrusted to this node is known for longer.
+        // Keep the receive position, to deduplicate the peer's spooled messages if it returns.
         match queues.get(&peer).is_some_and(|queue| queue.standing().0 == LogPosition::default()) {
             true => queues.remove(&peer),
             false => queues.get(&peer).map(Arc::clone),

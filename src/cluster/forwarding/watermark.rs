@@ -1,4 +1,4 @@
-//! Copies that are numbered in their order: up to which number they are safe, and who waits for more.
+//! A watermark over numbered message copies, with callbacks that wait for it to advance.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use crate::message::Keep;
 
 type Call = Box<dyn FnOnce() + Send>;
 
-/// Counts up only.
+/// A watermark that only increases.
 #[derive(Default)]
 pub(in crate::cluster) struct Watermark {
     through: AtomicU64,
@@ -17,7 +17,7 @@ pub(in crate::cluster) struct Watermark {
 }
 
 impl Watermark {
-    /// Everything up to this number is safe, or nobody needs it.
+    /// Advances the watermark: all copies up to this number are safe or no longer needed.
     pub(in crate::cluster) fn reach(&self, number: u64) {
         if number <= self.through.fetch_max(number, Ordering::AcqRel) {
             return;
@@ -38,7 +38,7 @@ impl Keep for Watermark {
 
     fn on_kept(&self, number: u64, call: Call) {
         let mut waiting = self.waiting.lock();
-        // With the lock held, so that the word is not missed.
+        // Check under the lock, so a concurrent advance is not missed.
         if self.has_kept(number) {
             drop(waiting);
             call();
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_is_called_once_when_the_number_is_reached() {
+    fn watermark_calls_each_waiter_once_when_reached() {
         let (safe, called) = (Watermark::default(), Arc::new(AtomicU64::new(0)));
         let wait = |number| {
             let called = Arc::clone(&called);

@@ -4,65 +4,64 @@
 //! bits 0 to 14, and looks for them in the hellos of its peers: so they are announced even where nothing here reads them. Frames of
 //! later bits go only to peers that have the bit. A new frame gets a new bit.
 
-/// The feature bit of whoever understands the control frame `Forgotten`.
+/// Feature bit: the node understands the control frame `Forgotten`.
 pub(in crate::cluster) const FEATURE_FORGOTTEN: u64 = 1;
 
-/// The feature bit of whoever moves sessions: the frames of kind 0x10 to 0x1b.
+/// Feature bit: session takeover (frame kinds 0x10 to 0x1b).
 pub(in crate::cluster) const FEATURE_SESSIONS: u64 = 1 << 1;
 
-/// The feature bit of whoever takes part in the flock's retained messages: the frames of kind 0x20, 0x21, 0x43 and 0x44.
+/// Feature bit: replication of retained messages (frame kinds 0x20, 0x21, 0x43 and 0x44).
 pub(in crate::cluster) const FEATURE_RETAINED: u64 = 1 << 2;
 
-/// The feature bit of whoever reads in a session which messages its client has acknowledged, and which retained ones it has
-/// not got yet.
+/// Feature bit: the node understands the session records for acknowledged messages and for retained messages
+/// not yet delivered.
 pub(in crate::cluster) const FEATURE_RECORDS: u64 = 1 << 3;
 
-/// The feature bit of whoever takes part in the directory of sessions: the frames of kind 0x30 to 0x35.
+/// Feature bit: the session registry (frame kinds 0x30 to 0x35).
 pub(in crate::cluster) const FEATURE_DIRECTORY: u64 = 1 << 4;
 
-/// The feature bit of whoever holds Wills of other nodes' clients: the frames of kind 0x38 to 0x3b.
+/// Feature bit: Will replication (frame kinds 0x38 to 0x3b).
 pub(in crate::cluster) const FEATURE_WILLS: u64 = 1 << 5;
 
-/// The feature bit of whoever gives messages of shared subscriptions to members at other nodes: the frames of kind 0x22,
-/// 0x45 and 0x46.
+/// Feature bit: shared subscriptions across nodes (frame kinds 0x22, 0x45 and 0x46).
 pub(in crate::cluster) const FEATURE_GROUPS: u64 = 1 << 6;
 
-/// The feature bit of whoever takes over the sessions of a node that is drained: the frames of kind 0x28 and 0x29, and
-/// delayed messages as publishes to their `$delayed/` topics.
+/// Feature bit: the node takes over sessions from a draining node (frame kinds 0x28 and 0x29), and delayed
+/// messages as publishes to their `$delayed/` topics.
 pub(in crate::cluster) const FEATURE_DRAIN: u64 = 1 << 7;
 
-/// The feature bit of whoever keeps only the retained messages that were published there, and asks the others for theirs:
-/// the frames of kind 0x2c and 0x4c.
+/// Feature bit: retained fetch mode, in which the node stores only locally published retained messages and
+/// fetches the rest (frame kinds 0x2c and 0x4c).
 pub(in crate::cluster) const FEATURE_FETCH: u64 = 1 << 8;
 
-/// The feature bit of whoever answers questions that people ask another node: the frames of kind 0x3c and 0x3d.
+/// Feature bit: remote queries (frame kinds 0x3c and 0x3d).
 pub(in crate::cluster) const FEATURE_QUESTIONS: u64 = 1 << 9;
 
-/// The feature bit of whoever says what it keeps for persistent sessions: the frames of kind 0x47 and 0x48.
+/// Feature bit: spooled messages and their watermarks (frame kinds 0x47 and 0x48).
 pub(in crate::cluster) const FEATURE_ENTRUST: u64 = 1 << 10;
 
-/// The feature bit of whoever has its persistent sessions on a disk, so that they return with it.
+/// Feature bit: the node stores persistent sessions on disk, so they survive a restart.
 pub(in crate::cluster) const FEATURE_DISK: u64 = 1 << 11;
 
-/// The feature bit of whoever takes part in the flock's bans: the frame of kind 0x3e.
+/// Feature bit: replication of bans (frame kind 0x3e).
 pub(in crate::cluster) const FEATURE_BANS: u64 = 1 << 12;
 
-/// The feature bit of whoever takes what waited for its members of shared subscriptions: the frame of kind 0x49.
+/// Feature bit: spooled messages for shared subscriptions (frame kind 0x49).
 pub(in crate::cluster) const FEATURE_GROUPS_KEPT: u64 = 1 << 13;
 
-/// The feature bit of whoever goes on with a snapshot that was cut off: the frame of kind 0x0e.
+/// Feature bit: resumption of an interrupted snapshot (frame kind 0x0e).
 pub(in crate::cluster) const FEATURE_RESUME: u64 = 1 << 14;
 
-/// The feature bit of whoever says what it remembers of a peer's earlier lives: the frame of kind 0x0f.
+/// Feature bit: the node reports its record of a peer's earlier incarnations (frame kind 0x0f).
 pub(in crate::cluster) const FEATURE_PAST: u64 = 1 << 15;
 
-/// The feature bit of whoever seals records with AES-256-GCM, which takes a processor with instructions for it.
+/// Feature bit: AES-256-GCM records. Requires processor support.
 pub(in crate::cluster) const FEATURE_AES: u64 = 1 << 16;
 
-/// Hears who wants a session, and keeps those that belong to somebody else.
+/// Feature bit: session requests state the user, and the node refuses to hand over another user's session.
 pub(in crate::cluster) const FEATURE_OWNERS: u64 = 1 << 17;
 
-/// What this node is able to do beyond the first release of the protocol.
+/// All features that this release supports.
 pub(in crate::cluster) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
     | FEATURE_RETAINED

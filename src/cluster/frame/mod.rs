@@ -26,10 +26,10 @@ pub const DATA_FRAME_LEN_MAX: usize = 268_435_455 + 128 * 1_024;
 pub(super) const LENGTH_LEN: usize = 4;
 const _: () = assert!(CONTROL_FRAME_LEN_MAX <= DATA_FRAME_LEN_MAX);
 
-/// Bytes of a session in one frame. Heartbeats and routes go between two of them.
+/// Maximum session bytes per frame. Heartbeats and route changes can be sent between chunks.
 pub const PIECE_BYTES_MAX: usize = 64 * 1_024;
 
-/// A Client Identifier is a string of the protocol.
+/// A Client Identifier is limited by the length of an MQTT string.
 pub(super) const CLIENT_ID_BYTES_MAX: usize = 65_535;
 
 /// The frames that one feature sends on the control stream.
@@ -51,7 +51,7 @@ pub trait ControlFrame: Send + 'static {
     /// Reads exactly one frame of the control stream.
     ///
     /// # Errors
-    /// The peer's fault, whatever it is: the link is to be closed.
+    /// Any error is a protocol violation by the peer; the caller must close the link.
     fn from_bytes(frame: &[u8]) -> Result<Self, FrameError>
     where
         Self: Sized,
@@ -86,7 +86,7 @@ impl Kinds {
     }
 }
 
-/// Why bytes are not a frame, or a value does not make one.
+/// An error in encoding or decoding a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// The length field is above the limit or too small for a header.
@@ -106,11 +106,12 @@ pub enum FrameError {
     Body(&'static str),
 }
 
-/// The length of the frame that `bytes` starts with, header included; `None` when not even that is there.
+/// Returns the length of the frame at the start of `bytes`, header included, or `None` if the length field is
+/// incomplete.
 ///
 /// # Errors
-/// When the length field is not one that a frame of at most `frame_len_max` bytes has, so that nothing is allocated for
-/// it. The connection cannot be used any longer.
+/// The length is too small for a header or exceeds `frame_len_max`. The check precedes any allocation. The
+/// connection is unusable afterwards.
 pub fn peek(bytes: &[u8], frame_len_max: usize) -> Result<Option<usize>, FrameError> {
     let Some((length, _)) = bytes.split_first_chunk::<LENGTH_LEN>() else { return Ok(None) };
     let len = (u32::from_be_bytes(*length) as usize).saturating_add(LENGTH_LEN);

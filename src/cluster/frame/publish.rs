@@ -29,7 +29,7 @@ pub struct Publish<'a> {
     pub expiry: Option<u32>,
     /// The publisher's Client Identifier, for No Local.
     pub publisher: Option<&'a str>,
-    /// Where it goes.
+    /// The Topic Name.
     pub topic: TopicRef<'a>,
     /// The forwarded properties in MQTT 5 encoding, without their length. Opaque here: the sender's codec checked them.
     pub properties: &'a [u8],
@@ -38,10 +38,11 @@ pub struct Publish<'a> {
 }
 
 impl<'a> Publish<'a> {
-    /// A publication that leaves `now` with this number. Only one that can expire takes a look at the clock.
+    /// Builds the frame for a publication with this sequence number. Calls `now` only if the message can
+    /// expire.
     ///
     /// # Errors
-    /// When it has expired, so that it is not to be sent [MQTT5-3.3.2-5].
+    /// The message has expired and must not be sent [MQTT5-3.3.2-5].
     pub fn new(
         seq: u64,
         publication: &Publication<'a>,
@@ -57,7 +58,7 @@ impl<'a> Publish<'a> {
     #[must_use]
     pub fn publication(&self, now: Instant) -> Publication<'a> {
         let &Self { qos, retain, publisher, topic, properties, payload, .. } = self;
-        // An instant beyond what the clock can say never comes.
+        // An expiry time that overflows the clock means no expiry.
         let expires_at = self.expiry.and_then(|left| now.checked_add(Duration::from_secs(left.into())));
         Publication { topic, payload, qos, retain, properties, expires_at, publisher }
     }
@@ -83,7 +84,7 @@ impl<'a> Publish<'a> {
         self.encode_as(PUBLISH, &[], out)
     }
 
-    /// Appends the frame with something between its header and its body.
+    /// Appends the frame with `head` between its header and its body.
     pub(in crate::cluster) fn encode_as(
         &self,
         kind: u8,
@@ -177,7 +178,7 @@ pub(in crate::cluster) fn decode_publish(mut reader: BodyReader<'_>) -> Result<P
     Ok(Publish { seq, qos, retain, expiry, publisher, topic, properties, payload: reader.0 })
 }
 
-/// What is left of a body.
+/// The unread part of a frame body.
 pub(in crate::cluster) struct BodyReader<'a>(&'a [u8]);
 
 impl<'a> BodyReader<'a> {
@@ -213,7 +214,7 @@ impl<'a> BodyReader<'a> {
         Ok(LogPosition { incarnation: self.u64()?, seq: self.u64()? })
     }
 
-    /// The place of a message, and that of the one before it.
+    /// Reads the log positions of a message and its predecessor.
     pub(in crate::cluster) fn marks(&mut self) -> Result<(LogPosition, LogPosition), FrameError> {
         let (mark, before) = (self.mark()?, self.mark()?);
         if mark <= before {
@@ -222,7 +223,7 @@ impl<'a> BodyReader<'a> {
         Ok((mark, before))
     }
 
-    /// A share group, and what its members have subscribed to.
+    /// Reads a Share Name and a Topic Filter.
     pub(in crate::cluster) fn group(&mut self) -> Result<(ShareName, TopicFilter), FrameError> {
         let share = ShareName::parse(self.text()?).map_err(|_| FrameError::Body("share group"))?;
         let filter = TopicFilter::parse(self.text()?).map_err(|_| FrameError::Body("topic filter"))?;

@@ -1,7 +1,8 @@
-//! The sealed byte stream of a mesh link: records of a length and a ciphertext. Sans-io.
+//! The encrypted record layer of a mesh link. Sans-io.
 //!
-//! A record is a big-endian u16 length and that many bytes of ciphertext, the tag at their end. Frames are cut out of the
-//! opened bytes by others; a frame may span records. A connection that does not leave the machine may do without records.
+//! A record is a big-endian u16 length followed by that many bytes of ciphertext, ending in the
+//! authentication tag. Callers split the plaintext into frames; a frame may span records. A loopback
+//! connection may skip the record layer.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use hkdf::Hkdf;
@@ -10,7 +11,7 @@ use snow::HandshakeState;
 
 /// The bytes of a record's length field.
 const LENGTH_BYTES: usize = 2;
-/// What sealing adds to the plaintext of one record.
+/// Size of a record's authentication tag.
 const TAG_BYTES: usize = 16;
 /// The longest ciphertext of one record.
 const SEALED_BYTES_MAX: usize = 65_535;
@@ -20,10 +21,10 @@ pub(super) const PLAIN_BYTES_MAX: usize = SEALED_BYTES_MAX - TAG_BYTES;
 pub(super) const RECORD_BYTES_MAX: usize = LENGTH_BYTES + SEALED_BYTES_MAX;
 /// The bytes of a key, whatever the cipher.
 const KEY_BYTES: usize = 32;
-/// Keeps the keys of AES apart from those that the handshake gives to ChaCha20.
+/// HKDF label that separates the AES keys from the handshake's ChaCha20 keys.
 const AES_INFO: &[u8] = b"flockmq link AES-256-GCM";
 
-/// A record that no holder of the session keys can have written in this place.
+/// A record failed authentication at this position in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a record does not open: it was damaged, replayed or forged")]
 pub(in crate::cluster) struct RecordError;
@@ -51,11 +52,11 @@ impl Cipher {
     }
 }
 
-/// What both ends of a connection know after its Noise handshake, and nobody else.
+/// The secrets that both ends share after the Noise handshake.
 pub(super) struct Secrets {
-    /// The handshake's key for what the dialer sends, and the one for what the acceptor sends.
+    /// The dialer's and the acceptor's sending key.
     pub(super) keys: [[u8; KEY_BYTES]; 2],
-    /// The hash of all that was said in the handshake.
+    /// The hash of the handshake transcript.
     pub(super) transcript: Vec<u8>,
 }
 
@@ -86,7 +87,8 @@ impl Secrets {
     }
 }
 
-/// One direction of one connection. Each record has the next number, so that none is ever sealed with the nonce of another.
+/// The cipher state of one direction of a connection. Records are numbered consecutively, so no nonce is
+/// reused.
 struct Direction {
     key: LessSafeKey,
     number: u64,
@@ -97,7 +99,7 @@ impl Direction {
         Self { key, number: 0 }
     }
 
-    /// Four zero bytes, then the record's number, low end first.
+    /// Four zero bytes, then the record's number, little-endian.
     fn next_nonce(&mut self) -> Nonce {
         let mut nonce = [0; NONCE_LEN];
         nonce[NONCE_LEN - 8..].copy_from_slice(&self.number.to_le_bytes());
@@ -108,30 +110,30 @@ impl Direction {
 
 /// Turns plaintext into records, in one direction of one connection.
 pub(in crate::cluster) struct Sealer {
-    /// `None` when the connection does without records.
+    /// `None` on an unencrypted connection.
     direction: Option<Direction>,
 }
 
 /// Turns records back into plaintext, in one direction of one connection.
 pub(in crate::cluster) struct Opener {
-    /// `None` when the connection does without records.
+    /// `None` on an unencrypted connection.
     direction: Option<Direction>,
 }
 
-/// What the dialer of a connection sends and opens with.
+/// Creates the dialer's sealer and opener.
 pub(super) fn dialer_channel(secrets: &Secrets, cipher: Cipher) -> (Sealer, Opener) {
     let [dialer, acceptor] = secrets.keys(cipher).map(|key| Some(Direction::new(key)));
     (Sealer { direction: dialer }, Opener { direction: acceptor })
 }
 
-/// What the other end does.
+/// Creates the acceptor's sealer and opener.
 pub(super) fn acceptor_channel(secrets: &Secrets, cipher: Cipher) -> (Sealer, Opener) {
     let [dialer, acceptor] = secrets.keys(cipher).map(|key| Some(Direction::new(key)));
     (Sealer { direction: acceptor }, Opener { direction: dialer })
 }
 
 impl Sealer {
-    /// Sends everything as it is from now on.
+    /// Switches to sending plaintext.
     pub(super) fn go_plain(&mut self) {
         self.direction = None;
     }
@@ -152,16 +154,16 @@ impl Sealer {
 }
 
 impl Opener {
-    /// Takes everything as it comes from now on.
+    /// Switches to receiving plaintext.
     pub(super) fn go_plain(&mut self) {
         self.direction = None;
     }
 
-    /// Opens every complete record at the start of `sealed`, appends the plaintext to `plain` and says how
-    /// many bytes of `sealed` it took.
+    /// Decrypts every complete record at the start of `sealed` and appends the plaintext to `plain`. Returns
+    /// the number of bytes consumed from `sealed`.
     ///
     /// # Errors
-    /// The first record that does not open. The connection is of no use after that.
+    /// A record fails authentication. The connection is unusable afterwards.
     pub(super) fn open(&mut self, sealed: &[u8], plain: &mut Vec<u8>) -> Result<usize, RecordError> {
         let Some(direction) = &mut self.direction else {
             plain.extend_from_slice(sealed);
@@ -224,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn any_length_survives_any_cut() {
+    fn records_of_any_length_round_trip_across_split_reads() {
         for (cipher, len) in CIPHERS.into_iter().flat_map(|cipher| {
             [0, 1, 100, PLAIN_BYTES_MAX, PLAIN_BYTES_MAX + 1, 3 * PLAIN_BYTES_MAX + 5]
                 .map(|len| (cipher, len))

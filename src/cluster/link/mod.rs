@@ -1,6 +1,6 @@
-//! The links to one peer. Each node dials every other one, twice: a control stream and a data stream. What a
-//! node has to say travels on the connections that it dialed; the answers come back on the same ones. So the
-//! two directions between two nodes are independent, and nothing has to decide which connection wins.
+//! The link to one peer. Each node dials every other node twice, for a control stream and a data stream. A
+//! node sends on the connections that it dialed and receives the answers on the same ones. The two directions
+//! are therefore independent, and simultaneous dials need no tie-break.
 
 mod channel;
 pub(super) mod handshake;
@@ -38,7 +38,7 @@ use super::node_id::NodeId;
 use super::routing::snapshot::AssemblyError;
 use super::takeover::frame::{Applicant, SessionFrame};
 
-/// The longest that a connection may take to prove itself.
+/// Timeout for the handshake.
 pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 
 /// The bits of the features whose frames may wait in an outbox.
@@ -66,7 +66,7 @@ pub(super) enum LinkError {
 }
 
 impl LinkError {
-    /// The word under which the peer's fault is counted; `None` when the network is to blame.
+    /// The metric label of a protocol violation by the peer; `None` for other failures.
     pub(super) fn reason(&self) -> Option<&'static str> {
         match self {
             Self::Stream(StreamError::Record(RecordError)) => Some("mesh_record"),
@@ -78,7 +78,7 @@ impl LinkError {
     }
 }
 
-/// How far a peer's publishes were taken, by the numbering of its outbox. It outlives connections.
+/// The receive position in the numbering of the peer's outbox. Kept across connections.
 #[derive(Debug, Default)]
 pub(super) struct Received {
     numbering: u64,
@@ -88,33 +88,34 @@ pub(super) struct Received {
 /// Everything between this node and one peer.
 pub(super) struct Link {
     pub(super) peer: NodeId,
-    /// What the two nodes have to keep for each other.
+    /// The peer queue: spooled messages in both directions.
     pub(super) queue: Arc<PeerQueue>,
     pub(super) outbox: Outbox,
-    /// Which frames of the outbox the peer has taken, or nobody waits for.
+    /// Watermark of the outbox frames that the peer has received or that are no longer awaited.
     pub(super) arrived: Arc<Watermark>,
-    /// Up to which frame the peer had taken them, and the last one, at each of the latest calls of [`Link::end_waits`].
+    /// The last acknowledged and the last queued frame number, sampled at recent calls of
+    /// [`Link::end_waits`].
     looks: Mutex<VecDeque<(u64, u64)>>,
-    /// Names the numbering of the outbox, so that a peer never takes one that starts over for the old one.
+    /// Identifies the outbox's frame numbering, so the peer can tell when it starts over.
     numbering: u64,
-    /// Where to dial the peer; `None` while it is not to be dialed.
+    /// The address to dial; `None` while the peer must not be dialed.
     address: watch::Sender<Option<String>>,
-    /// A client waits for what the peer has to say.
+    /// Cuts the dial backoff short because a client is waiting for the peer's answer.
     hurried: Notify,
-    /// Something for the control stream: routes changed, or pulls wait.
+    /// Wakes the control stream's writer when routes change or pulls are queued.
     control_wake: Notify,
-    /// Whether the peer has sent times that are not kept.
+    /// Whether the peer has sent timestamps that were rejected as too far ahead.
     is_ahead: AtomicBool,
-    /// What the peer's present life is able to do, as it said last.
+    /// The feature bits from the peer's latest hello.
     features: AtomicU64,
-    /// Ends every connection to the peer's present life.
+    /// Cancels every connection to the peer's current incarnation.
     life: Mutex<CancellationToken>,
     /// The connections that the peer dialed: a newer one ends the one before.
     accepted: Mutex<[Option<CancellationToken>; 2]>,
     received: Arc<tokio::sync::Mutex<Received>>,
-    /// The same as it was after the last publishes, for those who do not have the connection.
+    /// A copy of `received` as of the last burst, readable without the connection's lock.
     taken: Mutex<Option<(u64, u64)>>,
-    /// What the control stream that this node dials has to say about sessions.
+    /// The session sender for the control stream that this node dials.
     pub(super) session_sender: SessionSender,
     said_bye: AtomicBool,
     /// The protocol version of the newest connection; 0 before the first.
@@ -185,7 +186,7 @@ impl Link {
         self.stop.cancelled().await;
     }
 
-    /// Dials the peer there from now on.
+    /// Sets the address at which to dial the peer.
     pub(super) fn dial(&self, address: String) {
         self.address.send_if_modified(|known| {
             let is_new = known.as_ref() != Some(&address);
@@ -194,7 +195,7 @@ impl Link {
         });
     }
 
-    /// Dials the peer again soon, however often that was in vain.
+    /// Redials the peer soon, regardless of the backoff.
     pub(super) fn hurry(&self) {
         self.hurried.notify_one();
     }
@@ -225,29 +226,30 @@ impl Link {
         self.outbox.congestion.is_on() || self.queue.congestion.is_on()
     }
 
-    /// What the peer is able to do. False when it no longer takes frames that the outbox may hold.
+    /// Records the peer's features. Returns false if the peer no longer supports frames that the outbox may
+    /// hold.
     pub(super) fn note_features(&self, features: u64) -> bool {
         let before = self.features.swap(features, Ordering::AcqRel);
         (before & !features) & BUFFERED_FEATURES == 0
     }
 
-    /// Whether sessions can move between the peer and this node, as far as it has said what it is able to do.
+    /// Whether the peer supports session takeover. Assumed true before the first handshake.
     pub(super) fn may_move_sessions(&self) -> bool {
         self.version().is_none() || self.features.load(Ordering::Acquire) & FEATURE_SESSIONS != 0
     }
 
-    /// Whether the persistent sessions of the peer return with it.
+    /// Whether the peer's persistent sessions survive its restart.
     pub(super) fn keeps_sessions(&self) -> bool {
         self.features.load(Ordering::Acquire) & FEATURE_DISK != 0
     }
 
-    /// The same, as far as the peer has said what it is able to do.
+    /// Whether the peer's persistent sessions survive its restart. Assumed true before the first handshake.
     pub(super) fn may_keep_sessions(&self) -> bool {
         self.version().is_none() || self.keeps_sessions()
     }
 
-    /// To be called at even intervals. Nobody waits for longer than so many of them until the peer has taken a frame. When it
-    /// takes none for so long, nobody waits behind the first.
+    /// Times out waits for the peer to receive a frame after `looks_max` calls. If the peer received nothing
+    /// in that time, all waits end at once. Call at regular intervals.
     pub(super) fn end_waits(&self, looks_max: usize) {
         let (gone, last) = self.outbox.with(|buffer| (buffer.gone(), buffer.last()));
         let old = {
@@ -261,17 +263,17 @@ impl Link {
         }
     }
 
-    /// Whether the peer says what it remembers of this node, as far as it has said what it is able to do.
+    /// Whether the peer reports this node's earlier incarnations. Assumed true before the first handshake.
     pub(super) fn may_remember(&self) -> bool {
         self.version().is_none() || self.features.load(Ordering::Acquire) & FEATURE_PAST != 0
     }
 
-    /// Whether the peer keeps sessions for those to whom they belong.
+    /// Whether the peer checks the user before handing over a session.
     fn knows_owners(&self) -> bool {
         self.features.load(Ordering::Acquire) & FEATURE_OWNERS != 0
     }
 
-    /// A frame about sessions as the peer's release understands it.
+    /// Downgrades a session frame to a form that the peer's release understands.
     fn in_its_words(&self, frame: SessionFrame) -> SessionFrame {
         match frame {
             SessionFrame::Req { request, client, clean, joins, epoch, .. } if !self.knows_owners() => {
@@ -297,27 +299,27 @@ impl Link {
         self.is_ahead.store(true, Ordering::Release);
     }
 
-    /// Whether this life of the peer has sent times that are not kept.
+    /// Whether the peer has sent timestamps that were rejected as too far ahead.
     pub(super) fn is_ahead(&self) -> bool {
         self.is_ahead.load(Ordering::Acquire)
     }
 
-    /// The goodbye is on its way.
+    /// Records that the goodbye frame has been sent.
     pub(super) fn said_bye(&self) {
         self.said_bye.store(true, Ordering::Release);
     }
 
-    /// Whether the goodbye is on its way.
+    /// Whether the goodbye frame has been sent.
     pub(super) fn has_said_bye(&self) -> bool {
         self.said_bye.load(Ordering::Acquire)
     }
 
-    /// Names the numbering of the publishes to the peer.
+    /// The id of the frame numbering on the data stream to the peer.
     pub(super) fn numbering(&self) -> u64 {
         self.numbering
     }
 
-    /// How far the peer's publishes were taken: its numbering, and the number of the last one.
+    /// The receive position on the peer's data stream: its numbering, and the number of the last frame.
     pub(super) fn taken(&self) -> Option<(u64, u64)> {
         *self.taken.lock()
     }
@@ -340,7 +342,7 @@ impl Link {
         self.life.lock().child_token()
     }
 
-    /// Takes the place of the connection of this kind that the peer dialed before.
+    /// Registers an accepted connection and cancels the previous one of the same kind.
     pub(super) fn take_place(&self, kind: StreamKind) -> CancellationToken {
         let token = self.life();
         let place = match kind {
@@ -353,7 +355,8 @@ impl Link {
         token
     }
 
-    /// Waits until the data connection before has let go, so that frames are never taken out of order.
+    /// Locks the receive position. Waits for the previous data connection to release it, so frames are never
+    /// processed out of order.
     pub(super) async fn take_received(&self, numbering: u64) -> OwnedMutexGuard<Received> {
         let mut received = Arc::clone(&self.received).lock_owned().await;
         if received.numbering != numbering {

@@ -7,12 +7,12 @@ use super::{HANDSHAKE_MAX, handshake};
 use crate::net::mesh::TcpStream;
 use crate::net::names;
 
-/// Why nobody of the cluster was found at an address. The text says what happened.
+/// The reason why no node of the cluster was found at an address.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct ProbeError(#[from] DialError);
 
-/// Who answers at an address, if it is a node of this cluster. It takes no notice of the question.
+/// Returns the hello of the cluster node at an address. The probe does not affect that node.
 pub(in crate::cluster) async fn probe(own: &Credentials, address: &str) -> Result<Hello, ProbeError> {
     let hello = timeout(HANDSHAKE_MAX, ask(own, address)).await.unwrap_or(Err(DialError::Timeout))?;
     if hello.node == own.hello.node {
@@ -21,8 +21,8 @@ pub(in crate::cluster) async fn probe(own: &Credentials, address: &str) -> Resul
     Ok(hello)
 }
 
-/// The other process with this node's identity that answers at an address, if there is one. How long to wait is the caller's to
-/// bound.
+/// Returns the hello of another process with this node's id, if one answers at the address. The caller must
+/// apply a timeout.
 pub(in crate::cluster) async fn probe_twin(own: &Credentials, address: &str) -> Option<Hello> {
     let hello = ask(own, address).await.ok()?;
     let is_other = hello.node == own.hello.node && hello.incarnation != own.hello.incarnation;

@@ -1,4 +1,4 @@
-//! What a node may be able to do beyond the first release of the protocol: one bit each in its hello. Sans-io.
+//! Optional protocol features, each announced by one bit in a node's hello. Sans-io.
 
 use super::channel::Cipher;
 use super::handshake::Versions;
@@ -8,7 +8,7 @@ use crate::cluster::frame::feature_bits::{
 };
 use crate::cluster::settings::Settings;
 
-/// What a release of the program says of itself when it meets another one.
+/// The protocol versions and features that a release announces in the handshake.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cluster) struct Release {
     pub(in crate::cluster) versions: Versions,
@@ -16,13 +16,13 @@ pub(in crate::cluster) struct Release {
 }
 
 impl Release {
-    /// This one.
+    /// The current release.
     pub(in crate::cluster) const THIS: Self = Self { versions: Versions::OURS, features: FEATURES };
 }
 
-/// What a node does of what its release could do.
+/// The mask of features that this node's settings and processor allow.
 pub(in crate::cluster) fn features_wanted(settings: &Settings) -> u64 {
-    // What goes the way of the frames about sessions needs them.
+    // Features that use the session sender require session support.
     let without_sessions = !(FEATURE_SESSIONS
         | FEATURE_DRAIN
         | FEATURE_DIRECTORY

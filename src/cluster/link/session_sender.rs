@@ -1,5 +1,5 @@
-//! What one control stream has to say about sessions, where they are and their Wills: short frames in their order, lists,
-//! and sessions in pieces, in turns.
+//! The session sender: queues the takeover, registry and Will frames of one control stream. Interleaves short
+//! frames (in order), long lists and session chunks.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -12,15 +12,15 @@ use crate::cluster::stamp::Stamp;
 use crate::cluster::takeover::frame::SessionFrame;
 use crate::session::Snapshot;
 
-/// Short frames that may wait. A peer that lets so many wait is as good as gone.
+/// Maximum number of queued short frames. A peer with such a backlog is effectively down.
 const FRAMES_MAX: usize = 1 << 17;
-/// Short frames that are sent before it is another's turn.
+/// Maximum number of short frames sent before lists and sessions get a turn.
 const FRAMES_PER_TURN_MAX: usize = 256;
 
-/// What is read at once of a session whose queue is on the disk, in bytes.
+/// Bytes of a spilled session queue to read from disk at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// Closed while there is no connection to a peer that understands it; then everything is refused.
+/// The session sender of a link. Refuses everything unless connected to a peer that supports session frames.
 #[derive(Default)]
 pub(in crate::cluster) struct SessionSender(Mutex<SendQueue>);
 
@@ -30,27 +30,27 @@ struct SendQueue {
 
     frames: VecDeque<Box<dyn ControlFrame>>,
     transfers: VecDeque<Transfer>,
-    /// Those whose next messages are being read, each by the number of its reading.
+    /// Transfers waiting for a disk read, each with the number of that read.
     incomplete: Vec<(u64, Transfer)>,
-    /// The number of the last reading; it outlives connections, so that no answer is taken for another one.
+    /// The number of the last disk read. Kept across connections, so a late result cannot match another read.
     last_reading: u64,
-    /// What is to be read for them.
+    /// Disk reads to start for the waiting transfers.
     missing: Vec<Missing>,
     lists: VecDeque<Box<dyn Iterator<Item = Box<dyn ControlFrame>> + Send>>,
 }
 
-/// Messages that a session needs on its way and that are only on the disk.
+/// Spilled messages that a session transfer needs from the disk.
 pub(in crate::cluster) struct Missing {
     /// For [`SessionSender::supply`].
     pub(in crate::cluster) reading: u64,
-    /// The session's number there.
+    /// The session's number in the store.
     pub(in crate::cluster) session: u64,
     pub(in crate::cluster) places: Vec<u64>,
 }
 
 struct Transfer {
     request: u64,
-    /// The session's; `None` for a tail.
+    /// The session's epoch; `None` for a tail.
     epoch: Option<Stamp>,
     has_begun: bool,
     snapshot: Box<Snapshot>,
@@ -63,7 +63,7 @@ impl SessionSender {
         *queue = SendQueue { is_open: true, last_reading: queue.last_reading, ..SendQueue::default() };
     }
 
-    /// It is gone, and what waited with it; it is said again when the next one comes.
+    /// Closes the sender and discards its queue. Callers resend on the next connection.
     pub(in crate::cluster) fn close(&self) {
         let mut queue = self.0.lock();
         *queue = SendQueue { last_reading: queue.last_reading, ..SendQueue::default() };
@@ -73,7 +73,7 @@ impl SessionSender {
         self.0.lock().is_open
     }
 
-    /// False when it cannot be sent.
+    /// Queues a short frame. Returns false if the sender is closed or full.
     pub(in crate::cluster) fn send(&self, frame: impl ControlFrame) -> bool {
         let mut queue = self.0.lock();
         let takes = queue.is_open && queue.frames.len() < FRAMES_MAX;
@@ -83,7 +83,7 @@ impl SessionSender {
         takes
     }
 
-    /// Sends a session, or, without its epoch, the tail of one.
+    /// Queues a session, or a session's tail if `epoch` is `None`.
     pub(in crate::cluster) fn send_session(
         &self,
         request: u64,
@@ -92,7 +92,7 @@ impl SessionSender {
     ) {
         let mut queue = self.0.lock();
 
-        // What is sent again, and the tail, take the place of what is being sent.
+        // A resend or a tail replaces the transfer in progress for the same request.
         queue.transfers.retain(|transfer| transfer.request != request);
         queue.incomplete.retain(|(_, transfer)| transfer.request != request);
         if queue.is_open {
@@ -147,7 +147,7 @@ impl SessionSender {
                 }
                 return Ok(sent);
             }
-            // Encoded without the lock: it takes a while, and others send meanwhile.
+            // Encode without the lock, because it is slow and other threads queue frames meanwhile.
             match transfer.snapshot.give_piece(now, PIECE_BYTES_MAX) {
                 Some(bytes) => {
                     put(&SessionFrame::Piece { request, bytes })?;
@@ -159,12 +159,12 @@ impl SessionSender {
         Ok(sent)
     }
 
-    /// What has to be read before a session can go on.
+    /// Takes the disk reads that transfers are waiting for.
     pub(in crate::cluster) fn take_missing(&self) -> Vec<Missing> {
         std::mem::take(&mut self.0.lock().missing)
     }
 
-    /// It was read.
+    /// Supplies the result of a disk read and resumes its transfer.
     pub(in crate::cluster) fn supply(&self, reading: u64, read: Snapshot) {
         let mut queue = self.0.lock();
         let at = queue.incomplete.iter().position(|(number, _)| *number == reading);

@@ -8,7 +8,7 @@ use super::channel::{Opener, RECORD_BYTES_MAX, RecordError, Sealer};
 
 /// The most that one read takes from the socket: two of the longest records.
 const READ_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
-/// A buffer that grew beyond this for one large frame is given back when it is empty.
+/// A buffer that grew beyond this size for a large frame is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
 
 /// Why a link ended.
@@ -20,7 +20,7 @@ pub(in crate::cluster) enum StreamError {
     /// The peer closed it.
     #[error("the peer closed the connection")]
     Closed,
-    /// Bytes that the peer cannot have sent.
+    /// A record failed authentication.
     #[error(transparent)]
     Record(#[from] RecordError),
 }
@@ -40,9 +40,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Self { io, opener, sealed: vec![0; READ_BYTES_MAX], sealed_len: 0, plain: Vec::new(), consumed: 0 }
     }
 
-    /// Waits for bytes and opens what is complete; afterwards [`Reader::bytes`] may have grown.
+    /// Waits for bytes and decrypts the complete records into [`Reader::bytes`].
     ///
-    /// Cancelling it loses nothing.
+    /// Cancel safe.
     pub(in crate::cluster) async fn fill(&mut self) -> Result<(), StreamError> {
         self.plain.drain(..self.consumed);
         self.consumed = 0;
@@ -60,7 +60,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Ok(())
     }
 
-    /// The opened bytes that were not consumed yet.
+    /// The decrypted bytes that have not been consumed yet.
     pub(in crate::cluster) fn bytes(&self) -> &[u8] {
         &self.plain[self.consumed..]
     }
@@ -86,7 +86,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
     /// Writes all of `plain`. Cancelling it ends the link: half a record may have been written.
     pub(in crate::cluster) async fn send(&mut self, plain: &[u8]) -> Result<(), StreamError> {
-        // One record at a time for what is large, so that the memory for it stays small.
+        // Encrypt one record at a time to keep the buffer small.
         for piece in plain.chunks(super::channel::PLAIN_BYTES_MAX) {
             self.sealed.clear();
             self.sealer.seal(piece, &mut self.sealed);

@@ -22,7 +22,7 @@ pub(in crate::cluster) type Connect = Box<dyn Fn(&Arc<Link>) + Send + Sync>;
 /// The links to all peers.
 pub(in crate::cluster) struct Links {
     links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
-    /// The same links by the route table's index of the node, for the hot path.
+    /// The links by the route table's node index, for the hot path.
     by_index: ArcSwap<Vec<Option<Arc<Link>>>>,
     queues: Arc<PeerQueues>,
     outbox_bytes_max: usize,
@@ -82,7 +82,7 @@ impl Links {
         self.links.lock().contains_key(&peer)
     }
 
-    /// The peers whose links are such.
+    /// The peers whose links satisfy the predicate.
     pub(in crate::cluster) fn peers_where(&self, are: impl Fn(&Link) -> bool) -> Vec<NodeId> {
         self.links.lock().iter().filter(|(_, link)| are(link)).map(|(id, _)| *id).collect()
     }
@@ -121,8 +121,8 @@ impl Links {
         }
     }
 
-    /// Sends what must not be missed as long as the connection lasts: a peer that lets so much wait that there is no
-    /// room for it gets a new one, and is told everything anew.
+    /// Sends a frame that must not be lost while the connection lasts. If the queue is full, restarts the
+    /// connection, which resends all state.
     pub(in crate::cluster) fn send_or_reconnect(&self, to: NodeId, frame: impl ControlFrame) {
         let Some(link) = self.get(to) else { return };
         if link.session_sender.send(frame) {
@@ -132,7 +132,7 @@ impl Links {
         }
     }
 
-    /// Answers the fences of a peer, but for those before which something waits that it was not sent yet.
+    /// Answers a peer's flush markers, except those that are behind unsent spooled messages.
     pub(in crate::cluster) fn answer_flush_markers(&self, link: &Link) {
         for number in link.queue.take_flush_markers() {
             let through = link.outbox.with(|buffer| buffer.last());

@@ -1,28 +1,29 @@
-//! The nodes that an operator had forgotten, each with the last life that may not come back. Sans-io.
+//! The nodes that an operator has told the cluster to forget, each with its *floor*: the last incarnation
+//! that is refused. Sans-io.
 //!
-//! Every node has a copy, and copies only grow together: of two floors for one node the higher one counts. When there
-//! are too many, those that started longest ago go first, so that full copies grow together too.
+//! Every node has a replica. Replicas converge because the higher floor for a node wins. At the size limit
+//! the oldest incarnation is evicted first, so full replicas converge too.
 
 use std::collections::BTreeMap;
 
 use crate::cluster::node_id::NodeId;
 
-/// Nodes that are remembered as forgotten.
+/// Maximum number of entries.
 pub(in crate::cluster) const FORGOTTEN_MAX: usize = 1_024;
 
-/// One entry: a node, and its last life that is refused.
+/// A node and its last refused incarnation.
 pub(in crate::cluster) type Floor = (NodeId, u64);
 
 /// The forgotten nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct Forgotten {
     floors: BTreeMap<NodeId, u64>,
-    /// Grows with every change, so that a link knows whether it has something to tell.
+    /// Incremented on every change, so a link knows when to resend the list.
     version: u64,
 }
 
 impl Forgotten {
-    /// Takes an entry. True when it says something new.
+    /// Merges an entry. Returns true if the list changed.
     pub(in crate::cluster) fn insert(&mut self, (node, floor): Floor) -> bool {
         if floor == 0 || self.refuses(node, floor) {
             return false;
@@ -40,7 +41,7 @@ impl Forgotten {
         true
     }
 
-    /// Whether this life of the node is not to be talked to.
+    /// Whether this incarnation of the node is refused.
     pub(in crate::cluster) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
         self.floors.get(&node).is_some_and(|&floor| incarnation <= floor)
     }
@@ -50,14 +51,15 @@ impl Forgotten {
         self.floors.iter().map(|(id, floor)| (*id, *floor)).collect()
     }
 
-    /// How often it has changed.
+    /// Number of changes so far.
     pub(in crate::cluster) fn version(&self) -> u64 {
         self.version
     }
 }
 
-/// Two parts of a flock that had each other forgotten would never be one again. So of two nodes that did, the one with the
-/// greater id takes it for itself. `own` is this node's life, `floors` is what the other one has forgotten.
+/// Breaks the tie between two nodes that have forgotten each other, whose parts of the cluster could
+/// otherwise never merge: the node with the greater id accepts being forgotten. `own` is this node's id and
+/// incarnation; `floors` is the other node's list.
 pub(in crate::cluster) fn gives_way(own: Floor, other: NodeId, floors: &[Floor]) -> Option<Floor> {
     let (me, incarnation) = own;
     let mut floors = floors.iter().filter(|_| other < me);
@@ -89,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_up_to_the_floor_is_refused_and_a_later_one_is_not() {
+    fn only_incarnations_up_to_the_floor_are_refused() {
         let (node, other) = (NodeId::new(7), NodeId::new(8));
         let mut forgotten = made_of(&[(node, 5)]);
         let refused =
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_when_there_are_too_many() {
+    fn oldest_forgotten_nodes_are_evicted_at_the_limit() {
         let many: Vec<Floor> =
             (0..FORGOTTEN_MAX as u64 + 5).map(|n| (NodeId::new(u128::from(n)), 100 + n)).collect();
         let mut forgotten = made_of(&many);
@@ -118,9 +120,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the order and however often: the same copy.
+        /// Merging is commutative and idempotent.
         #[test]
-        fn copies_grow_together(
+        fn replicas_of_the_forgotten_list_converge(
             floors in vec((0u128..2_000, 1u64..50), 0..3_000),
             seed in any::<u64>(),
         ) {

@@ -23,7 +23,7 @@ const EARLIER_LIFE: u8 = 0x0f;
 /// A frame about the lives of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberFrame {
-    /// What the dialer remembers of the last life of the receiver before the present one. Only for peers with the feature.
+    /// The dialer's record of the receiver's previous incarnation. Only for peers with the feature.
     EarlierLife(Option<EarlierLife>),
     /// The sender leaves the cluster for good or for a restart; its routes may be masked at once.
     Bye,

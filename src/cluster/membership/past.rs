@@ -1,7 +1,8 @@
-//! What peers remember of this node's earlier lives, and whether its data directory is older than those. Sans-io.
+//! Detects an outdated data directory from the peers' records of this node's earlier incarnations. Sans-io.
 //!
-//! A node may get an earlier copy of its directory back, or return after so long, or forgotten, that the others have let go of
-//! deletions that it has not seen. What it has of the flock's is out of date then, and what the others have counts.
+//! A node may be restored from an older copy of its directory. It may also return after a long absence, or
+//! after being forgotten, when its peers have already collected tombstones that it never saw. Its replicated
+//! state is then outdated, and the peers' state takes precedence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,39 +10,40 @@ use std::time::Duration;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::retained::ABSENCE_MAX;
 
-/// The last life of a node before its present one, as a peer remembers it. The two were in step then.
+/// A peer's record of the last earlier incarnation of a node with which it was in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EarlierLife {
-    /// Its incarnation.
+    /// The earlier incarnation.
     pub incarnation: u64,
-    /// How long nothing was heard of the node between the two.
+    /// The silent period between that incarnation and the current one.
     pub absence: Duration,
-    /// The peer has not waited for the node: it was forgotten, cleaned away or replaced.
+    /// The peer stopped waiting for the node: it was forgotten, removed by autoclean or replaced.
     pub is_given_up: bool,
 }
 
-/// The data directory with which this node has begun is out of date.
+/// The finding that this node started from an outdated data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfDate {
-    /// When the flock last had this node before its present life, in milliseconds since 1970.
+    /// The time at which the cluster last saw the previous incarnation, in Unix milliseconds.
     pub until_ms: u64,
-    /// The node has lived on after the directory was in this state: it is an earlier copy.
+    /// The node kept running after the directory was in this state, so the directory is a restored copy.
     pub is_restored: bool,
 }
 
-/// A node notes once a minute that it lives. When the last note is so much older than the node was, the directory is an earlier copy.
+/// A running node persists a liveness timestamp once a minute. If peers saw it alive this much later than the
+/// last one, the directory is a restored copy.
 const NOTE_AGE_MAX_MS: u64 = 5 * 60_000;
 
-/// What is known of this node's earlier lives.
+/// The evidence about this node's earlier incarnations.
 #[derive(Debug)]
 pub(in crate::cluster) struct Past {
-    /// The life that had written the data directory; 0 when there was none.
+    /// The incarnation that last wrote the data directory; 0 if there was none.
     data_of: u64,
-    /// When it last noted there that it lived, in milliseconds since 1970; 0 when that is not known.
+    /// The directory's last liveness timestamp, in Unix milliseconds; 0 if unknown.
     data_until_ms: u64,
-    /// Peers that have said what they remember.
+    /// Peers that have sent their record.
     told: BTreeSet<NodeId>,
-    /// Some peer has known this node as it was, so nobody else's absence makes it out of date.
+    /// A peer has confirmed the directory as current, so a long absence reported by another peer is ignored.
     is_confirmed: bool,
     is_out_of_date: bool,
 }
@@ -51,13 +53,13 @@ impl Past {
         Self { data_of, data_until_ms, told: BTreeSet::new(), is_confirmed: false, is_out_of_date: false }
     }
 
-    /// Whether the peer has said what it remembers, or nothing can be out of date.
+    /// Whether the peer has sent its record, or there is no earlier data to check.
     pub(in crate::cluster) fn has_heard(&self, peer: NodeId) -> bool {
         self.data_of == 0 || self.told.contains(&peer)
     }
 
-    /// A peer says what it remembers. Only its first word counts: later ones are about a link that was broken. The present life began at
-    /// `born_ms`, in milliseconds since 1970.
+    /// Handles a peer's record. Only its first report counts; later ones follow a reconnect. `born_ms` is the
+    /// start of the current incarnation, in Unix milliseconds.
     pub(in crate::cluster) fn on_told(
         &mut self,
         peer: NodeId,
@@ -94,7 +96,8 @@ mod tests {
         Some(EarlierLife { incarnation, absence, is_given_up })
     }
 
-    /// The directory was written by life 5, which noted at this time that it lived. What peers say, one after the other.
+    /// Checks a sequence of peer reports against a directory written by incarnation 5, with liveness
+    /// timestamp `noted_ms`.
     #[track_caller]
     fn check(noted_ms: u64, said: &[Option<EarlierLife>], expected: Option<OutOfDate>) {
         let mut past = Past::new(5, noted_ms);
@@ -104,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_data_directory_is_out_of_date_when_the_node_lived_on_or_nobody_has_waited() {
+    fn data_directory_is_outdated_after_restore_or_long_absence() {
         let out_of_date = |ago_ms, is_restored| Some(OutOfDate { until_ms: BORN_MS - ago_ms, is_restored });
         check(0, &[], None);
         check(0, &[None, life(5, SECOND, false)], None);
@@ -113,14 +116,14 @@ mod tests {
         check(0, &[None, life(5, SECOND, false), life(6, SECOND, false)], out_of_date(1_000, true));
         check(0, &[life(5, SECOND, true)], out_of_date(1_000, false));
         check(0, &[life(5, ABSENCE_MAX, false)], out_of_date(LONG_MS, false));
-        // It was away from one peer only, or is told once more.
+        // A long absence from only one peer is ignored, and the finding is reported only once.
         check(0, &[life(5, SECOND, false), life(5, ABSENCE_MAX, false)], None);
         check(0, &[life(6, SECOND, false), life(7, SECOND, false)], out_of_date(1_000, true));
     }
 
-    /// As of a machine that runs.
+    /// For example, a snapshot of a running machine.
     #[test]
-    fn a_copy_that_was_made_while_the_node_lived_is_known_by_its_note() {
+    fn restored_live_backup_is_detected_by_its_liveness_timestamp() {
         let hour = Duration::from_secs(3_600);
         let went_ms = BORN_MS - 3_600_000;
         check(went_ms - 60_000, &[life(5, hour, false)], None);
@@ -129,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_word_of_a_peer_counts_and_none_without_earlier_data() {
+    fn only_first_incarnation_report_counts_and_none_without_data() {
         let (mut past, peer) = (Past::new(5, 0), NodeId::new(1));
         assert!(!past.has_heard(peer));
         assert_eq!(past.on_told(peer, None, BORN_MS), None);

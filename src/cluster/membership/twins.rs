@@ -1,39 +1,40 @@
-//! Other processes with this node's identity: copies of its data directory, or the original of which this is one. Sans-io.
+//! Detects *twins*: other running processes with this node's id, which result from a copied data directory.
+//! Sans-io.
 //!
-//! Gossip tells of every process that has this node's id. Most are earlier lives, which are over; one that answers lives. Then one
-//! of the two has to become another node, and it is the one that the flock does not take: who was there first stays who it is.
+//! Gossip lists every process with this node's id. Most are ended incarnations; one that answers a probe is a
+//! twin. The process that was there first keeps the id, and the one that the cluster refuses takes a new one.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Processes that are looked at; more have the ids of lives that are long over.
+/// Maximum number of tracked processes. The oldest incarnations are dropped first.
 const TWINS_MAX: usize = 64;
-/// The pause between two questions to one that answers, or might.
+/// Interval between probes of a process that answers or may be running.
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 
-/// How a node has to start anew to be in its flock again.
+/// The kind of restart that a node needs to rejoin its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// As the same node, in a life above this incarnation: the flock takes this life for over.
+    /// Keep the id and use a higher incarnation, because the cluster considers the current one ended.
     LaterLife {
-        /// The highest that the flock knows.
+        /// The highest incarnation that the cluster knows.
         above: u64,
     },
-    /// As another node: a process that lives has this one's identity.
+    /// Take a new id, because another running process has this one.
     OtherNode {
         /// That process has everything that this node's data directory has, and perhaps more.
         is_copy: bool,
     },
 }
 
-/// What the flock thinks of this process.
+/// This process's status in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct Standing {
-    /// It has let clients in.
+    /// The process has started to accept clients.
     pub(in crate::cluster) is_serving: bool,
     /// At least one peer is live.
     pub(in crate::cluster) is_accepted: bool,
-    /// At least one peer lives and has had no link to it for long.
+    /// At least one running peer has had no link to this process for a long time.
     pub(in crate::cluster) is_refused: bool,
 }
 
@@ -43,7 +44,7 @@ pub(in crate::cluster) struct Twin {
     pub(in crate::cluster) incarnation: u64,
     /// `host:port` of its mesh port.
     pub(in crate::cluster) address: String,
-    /// The life that had written the data directory with which it has begun; 0 when that is not known.
+    /// The incarnation that last wrote the data directory from which the twin started; 0 if unknown.
     pub(in crate::cluster) data_of: u64,
 }
 
@@ -52,19 +53,20 @@ pub(in crate::cluster) struct Twin {
 struct Namesake {
     address: String,
     heartbeat: u64,
-    /// When it was asked last, and its heartbeat then.
+    /// The time of the last probe, and the heartbeat at that time.
     asked: Option<(Instant, u64)>,
 }
 
-/// All of them.
+/// All other known processes with this node's id.
 #[derive(Debug)]
 pub(in crate::cluster) struct Twins {
-    /// This process's life.
+    /// This process's incarnation.
     own: u64,
-    /// The life that had written the data directory with which it has begun; 0 when there was none.
+    /// The incarnation that last wrote the data directory from which this process started; 0 if there was
+    /// none.
     data_of: u64,
     namesakes: BTreeMap<u64, Namesake>,
-    /// The last one that has answered.
+    /// The last process that answered a probe.
     twin: Option<Twin>,
 }
 
@@ -87,7 +89,8 @@ impl Twins {
         }
     }
 
-    /// Where to ask now who is there: once for each process, and again as long as it answers or something new is heard of it.
+    /// The addresses to probe now. Each process is probed once, and again while it answers or its heartbeat
+    /// increases.
     pub(in crate::cluster) fn take_addresses(&mut self, now: Instant) -> Vec<String> {
         let answering = self.twin.as_ref().map(|twin| twin.incarnation);
         let mut addresses = Vec::new();
@@ -104,7 +107,7 @@ impl Twins {
         addresses
     }
 
-    /// Another process with this node's id is at the address, or none.
+    /// Records a probe's result: the twin at the address, if any.
     pub(in crate::cluster) fn on_answer(&mut self, address: &str, twin: Option<Twin>) {
         if let Some(twin) = &twin {
             self.on_namesake(twin.incarnation, address, 0);
@@ -136,7 +139,7 @@ impl Twins {
         gives_way.then_some(Renewal::OtherNode { is_copy })
     }
 
-    /// Whether the other process goes on with everything that the data directory had when this one began.
+    /// Whether the twin has all the state that this process's data directory had at startup.
     fn is_copy_of(&self, twin: &Twin) -> bool {
         self.data_of == twin.incarnation || self.data_of <= twin.data_of
     }
@@ -156,7 +159,7 @@ mod tests {
         Twin { incarnation, address: "a:1".to_owned(), data_of }
     }
 
-    /// This process is in life 10 and began with the data of life 5.
+    /// Checks a process in incarnation 10 that started from the data of incarnation 5.
     #[track_caller]
     fn check(other: Option<Twin>, known: &[u64], standing: Standing, expected: Option<Renewal>) {
         let mut twins = Twins::new(10, 5);
@@ -166,15 +169,15 @@ mod tests {
     }
 
     #[test]
-    fn a_process_gives_way_to_the_one_that_the_flock_takes() {
+    fn duplicate_node_id_is_given_up_by_the_refused_process() {
         let other_node = |is_copy| Some(Renewal::OtherNode { is_copy });
-        // A copy starts beside the original, which has gone on from life 5 or is still in it.
+        // A copy starts beside the original, which is still in incarnation 5 or has restarted from its data.
         check(Some(twin(8, 5)), &[5, 8], STARTING, other_node(true));
         check(Some(twin(5, 2)), &[5], STARTING, other_node(true));
         // The original returns while an older copy runs, which does not have everything.
         check(Some(twin(8, 3)), &[], STARTING, other_node(false));
         check(Some(twin(8, 0)), &[], STARTING, other_node(false));
-        // Once clients were here, nobody else has what they have said.
+        // A process that has served clients has state that the twin lacks.
         check(Some(twin(8, 5)), &[], REFUSED, other_node(false));
         check(Some(twin(8, 5)), &[], ALONE, other_node(false));
         check(Some(twin(8, 5)), &[], ACCEPTED, None);
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_outbids_a_later_life_that_is_over_when_the_flock_refuses_it() {
+    fn refused_node_restarts_above_a_later_ended_incarnation() {
         check(None, &[], REFUSED, None);
         check(None, &[5, 8], REFUSED, None);
         check(None, &[5, 12], ACCEPTED, None);
@@ -193,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_silent_is_asked_once_and_who_may_live_again() {
+    fn silent_process_is_probed_once_and_a_running_one_repeatedly() {
         let (mut twins, now) = (Twins::new(10, 5), clock::now());
         twins.on_namesake(10, "own:1", 1);
         twins.on_namesake(5, "a:1", 7);

@@ -1,5 +1,5 @@
-//! The answer to a peer's question, given a piece at a time: the map may change in between, and its lock is held for
-//! short looks only.
+//! Incremental answers to a peer's requests for retained messages. The map is locked only for short scan
+//! steps and may change in between.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use crate::cluster::stamp::Stamp;
 use crate::message::{Body, ReadAhead, Reading, StoredMessage, Wanted, next_wanted};
 use crate::topic::{TopicFilter, TopicName};
 
-/// Entries that are found in one look.
+/// Maximum number of entries found per scan step.
 const FOUND_MAX: usize = 128;
-/// Entries that are looked at in one look.
+/// Maximum number of entries examined per scan step.
 const LOOKS_MAX: usize = 1_024;
 
 /// An entry to send; without a message it is a deletion.
 pub type Found = (Missing, Option<StoredMessage>);
 
-/// What is left of an answer.
+/// The remainder of the answer to a repair request.
 #[derive(Debug)]
 pub struct Answer {
     id: u64,
@@ -27,26 +27,26 @@ pub struct Answer {
     /// The last topic of the first bucket that was looked at.
     after: Option<TopicName>,
     found: VecDeque<Found>,
-    /// Messages are left out.
+    /// Whether to send tombstones only.
     only_deletions: bool,
     ahead: ReadAhead,
 }
 
 impl Answer {
-    /// The answer to the question `id` about these buckets.
+    /// Starts the answer to request `id` for these buckets.
     #[must_use]
     pub fn new(id: u64, buckets: Vec<(u8, Vec<u64>)>) -> Self {
         let (buckets, found, ahead) = (buckets.into(), VecDeque::new(), ReadAhead::default());
         Self { id, buckets, after: None, found, only_deletions: false, ahead }
     }
 
-    /// The same without the messages.
+    /// Starts an answer that contains tombstones only.
     #[must_use]
     pub fn of_deletions(id: u64, buckets: Vec<(u8, Vec<u64>)>) -> Self {
         Self { only_deletions: true, ..Self::new(id, buckets) }
     }
 
-    /// The question.
+    /// The request number.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id
@@ -80,7 +80,7 @@ impl Answer {
         self.found.front()
     }
 
-    /// The message of that entry, as far as it was read. `read` has more read.
+    /// The next entry's message, if it has one. Calls `read` to start a disk read when needed.
     pub fn first_body(&mut self, read: impl FnOnce(Vec<Wanted>) -> Arc<Reading>) -> Option<Body> {
         let (_, message) = self.found.front()?;
         let next =
@@ -93,13 +93,13 @@ impl Answer {
         self.found.pop_front();
     }
 
-    /// Nothing can be sent for a while.
+    /// Frees the read-ahead buffer while nothing can be sent.
     pub fn pause(&mut self) {
         self.ahead.clear();
     }
 }
 
-/// The message itself. If it has to be read, so are the `next` ones.
+/// Returns the message's body. If that needs a disk read, also reads ahead for the `next` messages.
 fn body_of<'a>(
     message: &StoredMessage,
     next: impl Iterator<Item = (&'a TopicName, &'a StoredMessage)>,
@@ -112,7 +112,7 @@ fn body_of<'a>(
     }
 }
 
-/// What is left of the answer to a peer's new subscription: the messages that it matches here.
+/// The remainder of the answer to a fetch: the local retained messages that match a peer's new subscription.
 #[derive(Debug)]
 pub struct FetchAnswer {
     id: u64,
@@ -124,14 +124,14 @@ pub struct FetchAnswer {
 }
 
 impl FetchAnswer {
-    /// The answer to the question `id`.
+    /// Starts the answer to request `id`.
     #[must_use]
     pub fn new(id: u64, filter: TopicFilter) -> Self {
         let (found, ahead) = (VecDeque::new(), ReadAhead::default());
         Self { id, filter, next: None, found, is_over: false, ahead }
     }
 
-    /// The question.
+    /// The request number.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id
@@ -148,7 +148,7 @@ impl FetchAnswer {
         !self.found.is_empty() || !self.is_over
     }
 
-    /// The next message at hand, as far as it was read, and its stamp. `read` has more read.
+    /// The next message and its timestamp. Calls `read` to start a disk read when needed.
     pub fn first(&mut self, read: impl FnOnce(Vec<Wanted>) -> Arc<Reading>) -> Option<(Body, Stamp)> {
         let (_, message, stamp) = self.found.front()?;
         let next = self.found.iter().map(|(topic, message, _)| (topic, message));
@@ -160,7 +160,7 @@ impl FetchAnswer {
         self.found.pop_front();
     }
 
-    /// Nothing can be sent for a while.
+    /// Frees the read-ahead buffer while nothing can be sent.
     pub fn pause(&mut self) {
         self.ahead.clear();
     }

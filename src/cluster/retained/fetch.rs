@@ -1,9 +1,9 @@
-//! What the nodes answer to one new subscription, where each retained message is kept by the node that has it alone.
-//! Sans-io.
+//! Merges the nodes' answers for one new subscription in fetch mode, where each retained message is stored on
+//! one node. Sans-io.
 //!
-//! Of everything that is said of a topic the highest stamp counts, and at one stamp that nothing is to be sent: the topic
-//! was deleted, or the subscription got the message as it was published. So whatever the order in which answers and live
-//! messages come, nothing older follows something newer, nothing deleted comes back, and nothing comes twice.
+//! For each topic the highest timestamp wins. On a tie, suppression wins: the topic was deleted, or the
+//! subscription already got the message live. In any order of answers and live messages, no older message
+//! follows a newer one, no deleted message returns, and none is sent twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,33 +14,33 @@ use crate::cluster::stamp::Stamp;
 use crate::message::Message;
 use crate::topic::TopicName;
 
-/// How much one question may bring.
+/// The limits for the results of one fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// Topics.
+    /// Maximum number of topics.
     pub topics: usize,
-    /// Bytes of memory of their messages.
+    /// Maximum memory for their messages, in bytes.
     pub bytes: usize,
 }
 
-/// What is known of one topic.
+/// The newest known state of one topic.
 #[derive(Clone, Debug)]
 struct Fetched {
     stamp: Stamp,
-    /// `None`: nothing of this stamp, or before it, is to be sent.
+    /// `None` suppresses all messages up to this timestamp.
     message: Option<Arc<Message>>,
 }
 
-/// There is no room for what was found.
+/// A result exceeds the limits of the fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoRoom;
 
-/// One question and its answers.
+/// One fetch and its results.
 #[derive(Debug)]
 pub struct Fetch {
     /// `None` before anybody was asked.
     asked: Option<BTreeSet<NodeId>>,
-    /// Who has answered, or will not.
+    /// The peers that have answered or never will.
     done: BTreeSet<NodeId>,
     is_closed: bool,
     newest: BTreeMap<TopicName, Fetched>,
@@ -49,7 +49,7 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// Nobody has been asked yet. Live messages count from now on.
+    /// Creates a fetch before any peer is asked. Live messages are tracked from now on.
     #[must_use]
     pub fn new(room: Room) -> Self {
         Self { asked: None, done: BTreeSet::new(), is_closed: false, newest: BTreeMap::new(), room, bytes: 0 }
@@ -61,10 +61,10 @@ impl Fetch {
         self.close_if_done()
     }
 
-    /// A node has this.
+    /// Records a message found on a node.
     ///
     /// # Errors
-    /// It may be the newest, and there is no room for it.
+    /// The message is the newest so far but exceeds the limits.
     pub fn on_found(&mut self, topic: &TopicName, stamp: Stamp, message: Arc<Message>) -> Result<(), NoRoom> {
         if self.is_closed || self.covers(topic, stamp) {
             return Ok(());
@@ -80,14 +80,14 @@ impl Fetch {
         Ok(())
     }
 
-    /// The topic was deleted with this stamp, or the subscription got the message of this stamp as it was published.
-    /// This counts also while what was found is being sent.
+    /// Suppresses the topic up to this timestamp, because it was deleted or the subscription got that message
+    /// live. Also applies while the results are being sent.
     pub fn on_superseded(&mut self, topic: &TopicName, stamp: Stamp) {
         let old = self.newest.get(topic);
         if old.is_some_and(|old| stamp < old.stamp) {
             return;
         }
-        // What has no room here is none that an answer finds room for later.
+        // Safe to skip: at the topic limit, a later answer for this topic is refused too.
         if old.is_none() && self.room.topics <= self.newest.len() {
             return;
         }
@@ -96,8 +96,8 @@ impl Fetch {
         self.bytes -= old.map_or(0, |message| message.bytes());
     }
 
-    /// The node has answered, or there is no way to it any longer. True when nothing is waited for any more, which
-    /// is said once.
+    /// Records that the peer has answered or is unreachable. Returns true exactly once, when the fetch
+    /// completes.
     pub fn on_done(&mut self, peer: NodeId) -> bool {
         self.done.insert(peer);
         self.close_if_done()
@@ -110,24 +110,24 @@ impl Fetch {
         was_asked && !self.is_closed && !self.done.contains(&peer)
     }
 
-    /// Nobody is waited for any longer: the time is over.
+    /// Stops waiting after a timeout.
     pub fn close(&mut self) {
         self.is_closed = true;
     }
 
-    /// Whether what was found can be sent. What is found later is no longer taken.
+    /// Whether the results are ready to send. Later results are ignored.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// Whether a message of this stamp is not to be sent because of what is known here.
+    /// Whether a message with this timestamp is a duplicate or superseded.
     #[must_use]
     pub fn covers(&self, topic: &TopicName, stamp: Stamp) -> bool {
         self.newest.get(topic).is_some_and(|known| stamp <= known.stamp)
     }
 
-    /// The first topic behind `after` with a message to send, and the message with its stamp.
+    /// The next topic after `after` with a message to send, and that message with its timestamp.
     #[must_use]
     pub fn next(&self, after: Option<&TopicName>) -> Option<(&TopicName, Stamp, &Arc<Message>)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_when_everybody_who_was_asked_has_answered_or_is_gone() {
+    fn retained_fetch_ends_when_all_peers_have_answered_or_are_gone() {
         let [a, b, c] = [1, 2, 3].map(NodeId::new);
         let check = |asked: &[NodeId], done: &[NodeId], expected: bool| {
             let mut fetch = Fetch::new(ROOM);
@@ -192,7 +192,7 @@ mod tests {
         check(&[], &[], true);
         check(&[a, b], &[a], false);
         check(&[a, b], &[b, c, a], true);
-        // One is faster than the question is written down.
+        // An answer may arrive before the asked peers are recorded.
         let mut fetch = Fetch::new(ROOM);
         assert!(!fetch.on_done(a));
         assert!(fetch.on_asked([a].into()));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_after_the_end_but_that_something_newer_was_sent() {
+    fn closed_retained_fetch_ignores_results_but_honours_suppression() {
         let mut fetch = Fetch::new(ROOM);
         fetch.on_found(&topic("a"), stamp(5), message("a", "five")).unwrap();
         fetch.on_found(&topic("b"), stamp(5), message("b", "five")).unwrap();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_room_is_refused() {
+    fn retained_fetch_refuses_results_over_its_limits() {
         let bytes = message("a", "1").bytes();
         let mut fetch = Fetch::new(Room { topics: 2, bytes: 2 * bytes });
         fetch.on_found(&topic("a"), stamp(1), message("a", "1")).unwrap();
@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(found(&fetch), pairs(&[("a", "12")]));
     }
 
-    /// What may be said of one of three topics.
+    /// An event for one of three topics.
     #[derive(Clone, Copy, Debug)]
     enum Said {
         Found,
@@ -234,10 +234,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the order and however often: of each topic the newest counts, and it is sent when it is a message
-        /// that did not come live.
+        /// In any order and with duplicates, the newest event of each topic wins, and is sent if it is a
+        /// message that did not arrive live.
         #[test]
-        fn the_newest_of_each_topic_counts_in_any_order(
+        fn newest_retained_message_wins_in_any_order(
             history in vec((0_u64..3, 0_u64..6, 0_u8..3), 0..24),
             seed in any::<u64>(),
         ) {

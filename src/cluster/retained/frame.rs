@@ -34,8 +34,8 @@ pub enum RetainedFrame {
     RetainedDigest(RetainedDigest),
     /// Asks for retained messages; the answer comes on the data stream that the receiver dialed.
     PrivateSubscribe(PrivateSubscribe),
-    /// Asks for what a new subscription matches; the answer comes as for [`Self::PrivateSubscribe`]. Only for peers
-    /// with the feature.
+    /// Requests the retained messages that match a new subscription. Answered like
+    /// [`Self::PrivateSubscribe`]. Only for peers with the feature.
     PrivateFetch(PrivateFetch),
 }
 
@@ -67,9 +67,9 @@ const RETAIN_MOVED: u8 = 0x4c;
 pub enum RetainedData<'a> {
     /// A retained message, as it was published or as a part of an answer.
     Retain(Retain<'a>),
-    /// The answer to the question of this number is complete.
+    /// Ends the answer to the request for retained messages with this number.
     RetainDone(u64),
-    /// What the receiver has retained for a topic is out of date. Only for peers with the feature.
+    /// Invalidates the receiver's retained message for a topic. Only for peers with the feature.
     RetainMoved(RetainMoved<'a>),
 }
 
@@ -88,30 +88,30 @@ impl<'a> RetainedData<'a> {
     }
 }
 
-/// Fingerprints in one question at most.
+/// Maximum number of fingerprints in one request.
 pub const FINGERPRINTS_MAX: usize = 65_536;
 
-/// What a stamp and the number of the question take in front of a publish.
+/// Size of the timestamp and request number that precede the publish.
 const RETAIN_HEAD_LEN: usize = 8 + 16 + 8;
 
 /// A retained message, or with an empty payload a deletion, on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retain<'a> {
-    /// When it was written, and by whom.
+    /// The time and node of the write.
     pub stamp: Stamp,
-    /// The question that it is a part of the answer to; `None` when it is sent because it was published.
+    /// The request that this frame answers; `None` for a live publish.
     pub ask: Option<u64>,
     /// The message.
     pub publish: Publish<'a>,
 }
 
-/// A newer message for the topic is kept by the sender: what the receiver keeps of it is out of date. For nodes that have
-/// no subscription for it.
+/// Invalidates the receiver's retained message for a topic, because the sender has a newer one. Sent to nodes
+/// without a matching subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetainMoved<'a> {
-    /// The newer one's.
+    /// The timestamp of the newer message.
     pub stamp: Stamp,
-    /// Whose message is meant.
+    /// The topic of the retained message.
     pub topic: TopicRef<'a>,
 }
 
@@ -124,12 +124,13 @@ pub struct PrivateFetch {
     pub filter: TopicFilter,
 }
 
-/// What a node has, by buckets.
+/// The digest of a node's retained messages, one hash per bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainedDigest {
     /// Whether the sender has caught up with the flock.
     pub is_ready: bool,
-    /// A time of the sender's clock of stamps: what it has written before is in the hashes, what it will write is later.
+    /// A reading of the sender's hybrid logical clock. The hashes cover its earlier writes; its future writes
+    /// get later timestamps.
     pub time: u64,
     /// The sums of the fingerprints.
     pub hashes: Box<Hashes>,
@@ -140,7 +141,8 @@ pub struct RetainedDigest {
 pub struct PrivateSubscribe {
     /// Repeated by the answer; not 0.
     pub id: u64,
-    /// Each bucket with the fingerprints of what the sender has there, in rising order. Without any it gets everything.
+    /// The requested buckets, each with the sender's fingerprints in ascending order. An empty list requests
+    /// the whole bucket.
     pub buckets: Vec<(u8, Vec<u64>)>,
 }
 
@@ -262,7 +264,7 @@ impl RetainMoved<'_> {
     }
 }
 
-/// Appends the end of the answer to a question.
+/// Appends the frame that ends the answer to a request for retained messages.
 pub fn encode_retain_done(ask: u64, out: &mut Vec<u8>) {
     encode_number(RETAIN_DONE, ask, out);
 }

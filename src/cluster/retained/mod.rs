@@ -1,12 +1,14 @@
-//! The flock's retained messages: one map from topics to messages and deletions, kept equal on all nodes. Sans-io.
+//! The cluster's retained messages: a map from topics to messages and tombstones, replicated on all nodes.
+//! Sans-io.
 //!
-//! Every entry has a [`Stamp`], and the higher one wins; at the same stamp a deletion wins, which is how
-//! a node says that something has expired. Merging is therefore commutative, associative and idempotent. A
-//! [`Replica`] has the stamps, the deletions and the digests; the messages are its owner's. [`Repair`] decides whom to
-//! ask for what is missing.
+//! Every entry has a [`Stamp`], and the higher one wins. On a tie the tombstone wins, which is how expiry is
+//! replicated. Merging is therefore commutative, associative and idempotent. A [`Replica`] holds the
+//! timestamps, tombstones and digests; its owner holds the messages. [`Repair`] decides which peer to ask for
+//! missing entries.
 //!
-//! Or (`retained.mode = "fetch"`) each message is kept by the node alone where it was published, a newer one elsewhere makes
-//! it go, deletions are everybody's, and a [`Fetch`] asks all nodes for what a new subscription matches.
+//! With `retained.mode = "fetch"`, each message is instead stored only on the node where it was published,
+//! until a newer one elsewhere invalidates it. Tombstones are still replicated, and a [`Fetch`] asks all
+//! nodes for the messages that match a new subscription.
 
 mod answer;
 mod digest;
@@ -33,13 +35,15 @@ pub use self::replica::{ABSENCE_MAX, Missing, News, Replica};
 /// Finds the message behind an entry that is not a deletion.
 pub type Lookup<'a> = dyn Fn(&TopicName) -> Option<StoredMessage> + 'a;
 
-/// Who keeps the retained messages: the broker. The two are changed together, under a lock that is its own.
+/// The store of retained messages, implemented by the broker. The replica and the messages change together
+/// under the store's lock.
 pub trait RetainedStore: Send + Sync {
-    /// Runs a short look at the replica and the messages that belong to it.
+    /// Runs a short read-only closure on the replica and its messages.
     fn look_at(&self, look: &mut dyn FnMut(&Replica, &Lookup<'_>));
 
-    /// Finds some messages that the filter matches, with their stamps, from a topic on or from the beginning; looks at no
-    /// more than it may at once. Returns where to go on, or `None` at the end. What has no stamp is the node's own.
+    /// Finds a bounded batch of messages that match the filter, with their timestamps, starting at `from` or
+    /// at the beginning. Returns the topic to resume at, or `None` at the end. Messages without a timestamp
+    /// are local to the node.
     fn search(
         &self,
         filter: &TopicFilter,
@@ -47,20 +51,21 @@ pub trait RetainedStore: Send + Sync {
         found: &mut Vec<(TopicName, StoredMessage, Stamp)>,
     ) -> Option<TopicName>;
 
-    /// Reads messages that are on the disk only, and calls `then` when they are there, unless that is so at once.
+    /// Reads messages that are only on disk. Calls `then` on completion, unless they are available
+    /// immediately.
     fn read_messages(&self, wanted: Vec<Wanted>, then: Box<dyn FnOnce() + Send>) -> Arc<Reading>;
 
-    /// Runs a short change of what the replica notes about others. Entries are not changed this way.
+    /// Runs a short update of the replica's bookkeeping about peers. Must not be used to change messages.
     fn note(&self, change: &mut dyn FnMut(&mut Replica));
 }
 
-/// How an entry came from a peer.
+/// The way in which an entry arrived from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// As it was published there: subscribers get it, too.
+    /// A live publish, which is also delivered to subscribers.
     Live,
-    /// As the answer to a question: it is only kept.
+    /// Part of a repair answer; stored but not delivered.
     Repair,
-    /// As a part of the answer to the question that a new subscription has made. Deletions are kept.
+    /// Part of the answer to the fetch with this number. Tombstones are stored.
     Fetched(u64),
 }

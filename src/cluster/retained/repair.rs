@@ -1,6 +1,6 @@
-//! Decides whom to ask for which buckets: those that differ from a peer's, one question at a time, and a question that
-//! brought nothing is repeated later and later. So a node that cannot keep what its peers have does not ask for it
-//! again and again.
+//! Anti-entropy for retained messages: decides which buckets to request from which peer. One request is in
+//! flight at a time. A request that does not resolve the difference is retried with exponential backoff, so a
+//! node that cannot store its peers' messages does not keep requesting them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -8,30 +8,30 @@ use std::time::{Duration, Instant};
 use super::digest::Hashes;
 use crate::cluster::node_id::NodeId;
 
-/// How long a question may go without any part of its answer.
+/// Timeout for a request without progress.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Pause before a bucket is asked for again whose last answer did not make it equal.
+/// Initial backoff for a bucket that still differs after an answer.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// The longest such pause.
+/// Maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// A question to a peer: everything in these buckets that this node lacks.
+/// A repair request: asks a peer for all entries in these buckets that this node lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Names the question; the answer repeats it.
+    /// The request number, repeated in the answer.
     pub id: u64,
-    /// Whom to ask.
+    /// The peer to ask.
     pub peer: NodeId,
     /// In rising order.
     pub buckets: Vec<u8>,
 }
 
-/// What this node knows of its peers' maps.
+/// The repair state: the peers' digests and the request in flight.
 #[derive(Debug)]
 pub struct Repair {
     peers: BTreeMap<NodeId, Peer>,
     asked: Option<(Ask, Instant)>,
-    /// Entries that one question may concern, so that its frame stays short.
+    /// Maximum number of local entries per request, which bounds the frame size.
     entries_max: usize,
     last_id: u64,
 }
@@ -42,14 +42,14 @@ struct Peer {
     hashes: Box<Hashes>,
     /// Whether the maps agreed when the digest came.
     agrees: bool,
-    /// Buckets that differed when the digest came. A difference that the next digest does not show any longer was only
-    /// something on its way, and is not asked for.
+    /// Buckets that differed in the latest digest. A difference that is gone by the next digest was an update
+    /// in flight and needs no request.
     differing: BTreeSet<u8>,
-    /// Those that had differed the time before as well, or that differed the first time.
+    /// Buckets that differed in two consecutive digests, or in the first one.
     confirmed: BTreeSet<u8>,
-    /// Whether they have ever agreed on this link, or every difference was asked for.
+    /// Whether the digests have ever matched on this link, or every difference has been requested.
     is_in_step: bool,
-    /// When it may be asked again, after it did not answer.
+    /// The earliest time to ask this peer again after a timeout.
     not_before: Option<Instant>,
     /// Buckets whose last answer did not help.
     waits: BTreeMap<u8, Wait>,
@@ -62,14 +62,14 @@ struct Wait {
 }
 
 impl Repair {
-    /// Nothing is known yet. The ids of questions count up from `first_id`, so that answers to a life before are not
-    /// taken for answers to this one.
+    /// Creates an empty state. Request numbers count up from `first_id`, so answers to an earlier incarnation
+    /// do not match.
     #[must_use]
     pub fn new(first_id: u64, entries_max: usize) -> Self {
         Self { peers: BTreeMap::new(), asked: None, entries_max, last_id: first_id }
     }
 
-    /// The peer says what it has. `ours` is what this node has now.
+    /// Handles a peer's digest. `ours` is this node's current digest.
     pub fn on_digest(&mut self, peer: NodeId, is_ready: bool, theirs: &Hashes, ours: &Hashes) {
         let agrees = theirs == ours;
         let differing: BTreeSet<u8> =
@@ -118,7 +118,7 @@ impl Repair {
         }
     }
 
-    /// The answer is complete. What still differs is not asked for again at once.
+    /// Handles the end of an answer. Buckets that still differ are backed off.
     pub fn on_done(&mut self, now: Instant, id: u64, ours: &Hashes) {
         let Some((ask, _)) = self.asked.take_if(|(ask, _)| ask.id == id) else { return };
         let Some(peer) = self.peers.get_mut(&ask.peer) else { return };
@@ -136,7 +136,7 @@ impl Repair {
         peer.is_in_step |= peer.confirmed.iter().all(is_asked);
     }
 
-    /// Gives up a question that is not answered; another peer is asked then.
+    /// Times out an unanswered request, so that another peer is asked.
     pub fn on_timeout(&mut self, now: Instant) {
         let is_late = |(_, at): &mut (Ask, Instant)| ANSWER_MAX <= now.saturating_duration_since(*at);
         if let Some((ask, _)) = self.asked.take_if(is_late)
@@ -146,8 +146,8 @@ impl Repair {
         }
     }
 
-    /// The next question, if there is one and none is under way. `ours` is what this node has; `len` says how many
-    /// entries a bucket has here.
+    /// Returns the next request, if one is needed and none is in flight. `ours` is this node's digest; `len`
+    /// gives the number of local entries in a bucket.
     pub fn next(&mut self, now: Instant, ours: &Hashes, len: impl Fn(u8) -> usize) -> Option<Ask> {
         if self.asked.is_some() {
             return None;
@@ -167,13 +167,13 @@ impl Repair {
         Some(ask)
     }
 
-    /// Whether the maps agreed when the peer last said what it has; `None` when it has not.
+    /// Whether the peer's latest digest matched; `None` if it has sent none.
     #[must_use]
     pub fn agrees(&self, peer: NodeId) -> Option<bool> {
         self.peers.get(&peer).map(|peer| peer.agrees)
     }
 
-    /// Whether this node has what the flock has kept: of one peer that is itself ready, if there is one.
+    /// Whether this node has synchronized with a ready peer, or no peer is ready.
     #[must_use]
     pub fn is_in_step(&self) -> bool {
         let mut ready = self.peers.values().filter(|peer| peer.is_ready).peekable();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_asked_for_once_at_a_time() {
+    fn retained_repair_has_one_request_in_flight() {
         let (mut repair, now) = (Repair::new(100, 1_000), clock::now());
         check_ask(&mut repair, now, None);
         repair.on_digest(A, true, &hashes(&[3, 200]), &SAME);
@@ -240,14 +240,14 @@ mod tests {
         assert_eq!(id, 101);
         check_ask(&mut repair, now, None);
         assert!(!repair.is_in_step());
-        // It brought everything: the other one is not asked for the same.
+        // The answer resolved the difference, so the other peer is not asked.
         repair.on_done(now, id, &hashes(&[3, 200]));
         assert!(repair.is_in_step());
         assert!(repair.next(now, &hashes(&[3]), |_| 0).is_none_or(|ask| ask.peer == A));
     }
 
     #[test]
-    fn what_is_only_on_its_way_is_not_asked_for() {
+    fn retained_repair_ignores_transient_differences() {
         let (mut repair, now) = (Repair::new(0, 1_000), clock::now());
         repair.on_digest(A, true, &SAME, &SAME);
         for bucket in 0..100 {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_stays_short() {
+    fn retained_repair_request_is_bounded() {
         let (mut repair, now) = (Repair::new(0, 25), clock::now());
         repair.on_digest(A, true, &hashes(&[1, 2, 3, 4]), &SAME);
         let id = check_ask(&mut repair, now, Some((A, &[1, 2])));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_does_not_help_is_asked_for_later_and_later() {
+    fn ineffective_retained_repair_backs_off_exponentially() {
         let (mut repair, mut now) = (Repair::new(0, 1_000), clock::now());
         let mut pauses = Vec::new();
         repair.on_digest(A, true, &hashes(&[5]), &SAME);
@@ -286,7 +286,7 @@ mod tests {
             now += ANSWER_MAX * 2;
         }
         assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600, 600]);
-        // Whoever agreed in between is asked soon.
+        // A matching digest resets the backoff.
         repair.on_digest(A, true, &SAME, &SAME);
         repair.on_digest(A, true, &hashes(&[5]), &SAME);
         check_ask(&mut repair, now, None);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_is_passed_over_and_who_is_ready_comes_first() {
+    fn retained_repair_prefers_ready_peers_and_skips_silent_ones() {
         let (mut repair, now) = (Repair::new(0, 1_000), clock::now());
         repair.on_digest(A, false, &hashes(&[5]), &SAME);
         repair.on_digest(B, true, &hashes(&[5]), &SAME);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flock_that_starts_waits_for_nobody_and_a_joiner_for_one_that_is_ready() {
+    fn retained_sync_waits_for_one_ready_peer_if_there_is_any() {
         let mut repair = Repair::new(0, 1_000);
         assert!(repair.is_in_step());
         repair.on_digest(A, false, &hashes(&[5]), &SAME);

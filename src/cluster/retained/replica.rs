@@ -1,9 +1,10 @@
-//! One node's copy of the map: stamps and deletions by topic, digests, and what it knows of the other nodes' copies.
+//! One node's replica of the retained map: timestamps and tombstones by topic, digests, and its knowledge of
+//! the other replicas.
 //!
-//! A deletion must outlast every older value that may still arrive. Once this node's bucket agrees with another
-//! node's as of a time of that node's clock, whatever that node wrote there until then and is not here was overwritten
-//! or deleted: a later copy of it is recognised as old without its deletion being kept. So a deletion is collected
-//! when the bucket has agreed with every known node since.
+//! A tombstone must outlast every older value that may still arrive. Once a bucket matches a peer's as of
+//! some time on that peer's clock, any earlier write by that peer that is absent here must have been
+//! overwritten or deleted. A late copy of it is then recognised as stale without a tombstone. So a tombstone
+//! is collected once its bucket has matched that of every known node since the deletion.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,39 +17,40 @@ use crate::cluster::stamp::Stamp;
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::TopicName;
 
-/// Deletions that are kept at most. Beyond it the oldest of the bucket goes, before all nodes have seen it.
+/// Maximum number of tombstones. Beyond it, the bucket's oldest is dropped even if some node has not seen it.
 const DEAD_MAX: usize = 1_000_000;
-/// Nodes whose clocks are remembered at most.
+/// Maximum number of nodes whose clocks are tracked.
 const NODES_MAX: usize = 1_024;
-/// A deletion is kept at least for so long, whoever has seen it: older values may still be on their way.
+/// Minimum lifetime of a tombstone, even if all nodes have seen it, since older values may still be in
+/// flight.
 pub(super) const SETTLE: Duration = Duration::from_secs(30);
-/// A deletion is kept at most for so long, whoever has not seen it.
+/// Maximum lifetime of a tombstone, even if some node has not seen it.
 pub(super) const DEAD_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Deletions of the time for which a node was away are at the others for so long at least.
+/// The longest absence after which peers are sure to still have the tombstones that a node missed.
 pub const ABSENCE_MAX: Duration = Duration::from_secs(23 * 3_600);
 const _: () = assert!(ABSENCE_MAX.as_secs() < DEAD_AGE_MAX.as_secs());
 
-/// What an entry from elsewhere means here.
+/// The result of comparing a remote entry with the local one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum News {
-    /// It is newer than what is here, or nothing is: take it.
+    /// The entry is newer, or the topic is unknown: store it.
     Newer,
-    /// It is what is here.
+    /// The entry is already known.
     Known,
-    /// What is here is newer.
+    /// The local entry is newer.
     Older,
-    /// Nothing is here, because it was deleted, and the deletion is forgotten: note it again, so that whoever still
-    /// has the message hears of it.
+    /// The message was deleted and its tombstone collected. Recreate the tombstone, so nodes that still have
+    /// the message learn of the deletion.
     Deleted,
 }
 
 /// An entry that another node lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missing {
-    /// Where it is kept.
+    /// The entry's topic.
     pub topic: TopicName,
-    /// When it was written, and by whom.
+    /// The time and node of the write.
     pub stamp: Stamp,
     /// Whether it is a deletion.
     pub is_dead: bool,
@@ -59,27 +61,27 @@ pub struct Missing {
 pub struct Replica {
     me: NodeId,
     buckets: Box<[Bucket]>,
-    /// What is known of other nodes' writes.
+    /// For each peer, the time range in which all its writes are known here.
     known: BTreeMap<NodeId, Known>,
     live: usize,
     dead: usize,
     dead_max: usize,
 }
 
-/// The times of one node's clock between which everything that it wrote is known here.
+/// The time range, on one node's clock, in which all its writes are known here.
 #[derive(Debug)]
 struct Known {
-    /// The same for all buckets: when its present life first said what it has. What its lives before wrote it may have
-    /// lost with its memory, while others have it. `None` before that.
+    /// Start of the range for all buckets: the time of the current incarnation's first digest, or `None`
+    /// before that. The node may have lost earlier incarnations' writes that other nodes still have.
     since: Option<u64>,
-    /// By bucket.
+    /// End of the range, per bucket.
     until: Box<Hashes>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     entries: BTreeMap<TopicName, Mark>,
-    /// Of the entries that are no deletions.
+    /// Sum of the fingerprints of the messages, excluding tombstones.
     hash: u64,
     /// Deletions up to this time were collected here.
     collected: u64,
@@ -88,7 +90,7 @@ struct Bucket {
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     stamp: Stamp,
-    /// Since when this node knows that the message was deleted.
+    /// For a tombstone, the time at which this node learned of the deletion.
     dead_since: Option<Instant>,
 }
 
@@ -104,7 +106,7 @@ impl Replica {
         Self { me, buckets, known: BTreeMap::new(), live: 0, dead: 0, dead_max }
     }
 
-    /// Messages.
+    /// Number of messages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.live
@@ -116,20 +118,20 @@ impl Replica {
         self.live == 0
     }
 
-    /// Deletions that are remembered.
+    /// Number of tombstones.
     #[must_use]
     pub fn tombstones(&self) -> usize {
         self.dead
     }
 
-    /// The stamp of what is kept for the topic, and whether that is a deletion.
+    /// The timestamp of the topic's entry, and whether it is a tombstone.
     #[must_use]
     pub fn get(&self, topic: &str) -> Option<(Stamp, bool)> {
         let mark = self.bucket(topic).entries.get(topic)?;
         Some((mark.stamp, mark.dead_since.is_some()))
     }
 
-    /// What an entry from elsewhere means here. Changes nothing.
+    /// Compares a remote entry with the local state, without changing anything.
     #[must_use]
     pub fn judge(&self, topic: &str, stamp: Stamp, is_dead: bool) -> News {
         let bucket = bucket_of(topic);
@@ -162,7 +164,7 @@ impl Replica {
         entries.filter(|(_, mark)| mark.stamp.unix_ms() < unix_ms).map(|(topic, _)| topic.clone()).collect()
     }
 
-    /// A message is kept for the topic from now on. The caller has judged it, or it is this node's own.
+    /// Records a message for the topic. The message must be local or have been judged newer.
     pub fn put(&mut self, topic: &TopicName, stamp: Stamp) {
         self.set(topic, Mark { stamp, dead_since: None });
     }
@@ -223,8 +225,8 @@ impl Replica {
         std::array::from_fn(|at| self.buckets[at].hash)
     }
 
-    /// A peer had these hashes when its clock showed `time`: it has written nothing before that is not in them. Takes
-    /// note of the buckets that agree.
+    /// Compares a peer's digest, which covers all its writes up to `time` on its clock, and records the
+    /// matching buckets.
     pub fn compare(&mut self, peer: NodeId, time: u64, theirs: &Hashes) {
         if !self.known.contains_key(&peer) && NODES_MAX <= self.known.len() {
             return;
@@ -239,7 +241,7 @@ impl Replica {
         }
     }
 
-    /// The peer runs in a new life: its clock and its map began anew.
+    /// Resets the known range of a restarted peer, whose clock and map start over.
     pub fn on_restarted(&mut self, peer: NodeId) {
         if self.known.contains_key(&peer) || self.known.len() < NODES_MAX {
             self.known.insert(peer, Known { since: None, until: Box::new([0; BUCKETS]) });
@@ -275,7 +277,8 @@ impl Replica {
         self.buckets[usize::from(bucket)].entries.len()
     }
 
-    /// The fingerprints of a bucket's entries, deletions included, in their order: what another node need not send.
+    /// The sorted fingerprints of a bucket's entries, including tombstones. A peer need not send these
+    /// entries.
     #[must_use]
     pub fn fingerprints(&self, bucket: u8) -> Vec<u64> {
         let entries = &self.buckets[usize::from(bucket)].entries;
@@ -287,8 +290,9 @@ impl Replica {
         all
     }
 
-    /// At most `max` entries of a bucket behind the topic `after` whose fingerprints are not among `have`, which is
-    /// sorted; looks at `looks_max` entries. Returns where to go on, or `None` at the bucket's end.
+    /// Finds up to `max` entries of a bucket, after topic `after`, whose fingerprints are not in the sorted
+    /// list `have`. Examines at most `looks_max` entries. Returns the topic to resume after, or `None` at the
+    /// end of the bucket.
     pub fn missing(
         &self,
         bucket: u8,

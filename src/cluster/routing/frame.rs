@@ -1,4 +1,4 @@
-//! Routes, changes and digests as they stand in frames.
+//! The wire form of routes, changes and digests.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub(in crate::cluster) const KINDS: &[Kinds] = &[
     Kinds::control(SNAPSHOT_RESUME..=SNAPSHOT_RESUME, "snapshot"),
 ];
 
-/// A filter, a share group, and what surrounds them in a frame.
+/// Maximum encoded length of a route: filter, Share Name and overhead.
 pub(super) const ROUTE_LEN_MAX: usize = 2 * TOPIC_BYTES_MAX + 8;
 
 /// Owner, position, counts and flags beside the routes.
@@ -41,7 +41,7 @@ const SNAPSHOT_RESUME: u8 = 0x0e;
 /// A frame by which route tables are replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteFrame {
-    /// First frame of whoever dialed.
+    /// The dialer's first frame.
     Hello {
         /// The dialer's own routes.
         own: Digest,
@@ -50,7 +50,8 @@ pub enum RouteFrame {
     HelloReply {
         /// The answering node's own routes.
         own: Digest,
-        /// What the answering node has of the dialer's routes: the dialer's log goes on from here.
+        /// The answering node's replica of the dialer's routes. The dialer resumes sending its log from this
+        /// position.
         have: Option<Digest>,
     },
     /// A piece of a log: pushed by its owner, or the answer to a pull.
@@ -59,11 +60,11 @@ pub enum RouteFrame {
     Ack(LogPosition),
     /// A snapshot starts.
     SnapshotBegin(SnapshotBegin),
-    /// Some of its routes.
+    /// A chunk of the snapshot's routes.
     SnapshotChunk(SnapshotChunk),
-    /// It is complete.
+    /// The snapshot is complete.
     SnapshotEnd {
-        /// Whose routes.
+        /// The owner of the routes.
         owner: NodeId,
     },
     /// Said before [`Self::HelloReply`] by whoever had a part of the dialer's snapshot.
@@ -71,14 +72,14 @@ pub enum RouteFrame {
     /// Asks for an owner's log after a position. The answer is one [`Self::Delta`], a snapshot, or
     /// [`Self::PullRefused`].
     Pull {
-        /// Whose log.
+        /// The owner of the log.
         owner: NodeId,
-        /// What the asking node has; `None` asks for a snapshot in any case.
+        /// The requester's position; `None` forces a snapshot.
         since: Option<LogPosition>,
     },
     /// The asked node has nothing newer, or cannot answer now.
     PullRefused {
-        /// Whose log.
+        /// The owner of the log.
         owner: NodeId,
     },
 }

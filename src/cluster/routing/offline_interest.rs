@@ -1,5 +1,6 @@
-//! Peers that have left with persistent sessions on their disks, and what these are to get once the peers are back. Their
-//! routes have left the table, as those of everybody who says goodbye.
+//! Offline interest: the subscriptions of persistent sessions stored on peers that have left. A peer's routes
+//! are removed from the route table when it says goodbye, so this index decides which messages to spool until
+//! the peer returns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,29 +10,29 @@ use smallvec::SmallVec;
 use crate::cluster::node_id::NodeId;
 use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind, TopicFilter, TopicRef};
 
-/// By peer. Cheap to clone, so that it can be replaced while others look at it.
+/// Offline interest by peer. Cheap to clone, so it can be replaced while readers use it.
 #[derive(Clone, Default)]
 pub(in crate::cluster) struct OfflineInterest(BTreeMap<NodeId, Arc<Peer>>);
 
-/// What the persistent sessions of one peer want.
+/// The subscriptions of one peer's persistent sessions.
 #[derive(Default)]
 struct Peer {
     index: FilterIndex<Wanted>,
-    /// Whether any of them is a member of a group.
+    /// Whether any of the subscriptions is shared.
     has_groups: bool,
 }
 
-/// Who wants what matches a Topic Filter.
+/// The kinds of subscription to one Topic Filter.
 #[derive(Default)]
 struct Wanted {
-    /// Sessions on their own.
+    /// Whether there is a non-shared subscription.
     is_plain: bool,
-    /// Members of these groups.
+    /// The Share Names of the shared subscriptions.
     shares: Vec<ShareName>,
 }
 
 impl OfflineInterest {
-    /// The peer has left, and its persistent sessions want these.
+    /// Records the subscriptions of the persistent sessions of a peer that has left.
     pub(in crate::cluster) fn insert(
         &mut self,
         peer: NodeId,
@@ -53,7 +54,7 @@ impl OfflineInterest {
         }
     }
 
-    /// The peer is back, or is not expected any more.
+    /// Removes a peer that has returned or is no longer expected.
     pub(in crate::cluster) fn remove(&mut self, peer: NodeId) {
         self.0.remove(&peer);
     }
@@ -70,12 +71,12 @@ impl OfflineInterest {
         self.0.is_empty()
     }
 
-    /// Whether any of them has members of groups.
+    /// Whether any offline peer has shared subscriptions.
     pub(in crate::cluster) fn has_groups(&self) -> bool {
         self.0.values().any(|wants| wants.has_groups)
     }
 
-    /// Those where sessions want messages of this topic, other than as members of groups.
+    /// The offline peers with a non-shared subscription that matches this topic.
     pub(in crate::cluster) fn peers(&self, topic: TopicRef<'_>) -> SmallVec<[NodeId; 2]> {
         let wants_it = |wants: &Peer| {
             let mut is_plain = false;
@@ -85,7 +86,7 @@ impl OfflineInterest {
         self.0.iter().filter(|(_, wants)| wants_it(wants)).map(|(peer, _)| *peer).collect()
     }
 
-    /// The groups that have members at these peers and get messages of this topic, each with the first of the peers.
+    /// The shared subscriptions that match this topic, each with the first offline peer that has a member.
     pub(in crate::cluster) fn groups(&self, topic: TopicRef<'_>) -> BTreeMap<SubscriptionFilter, NodeId> {
         let mut groups = BTreeMap::new();
         for (peer, _) in self.0.iter().filter(|(_, wants)| wants.has_groups) {
@@ -103,7 +104,7 @@ impl OfflineInterest {
         self.0.iter().find(|(_, wants)| has(wants)).map(|(peer, _)| *peer)
     }
 
-    /// What a peer has subscribed to that matches.
+    /// The peer's subscriptions that match this topic.
     pub(in crate::cluster) fn filters(&self, peer: NodeId, topic: TopicRef<'_>) -> Vec<SubscriptionFilter> {
         let mut filters = Vec::new();
         let mut add = |filter: &TopicFilter, wanted: &Wanted| {
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_left_wants_what_its_sessions_want_until_it_is_back() {
+    fn offline_interest_of_a_peer_matches_until_it_returns() {
         let filter = |text| SubscriptionFilter::parse(text).unwrap();
         let peers = |offline: &OfflineInterest, topic| {
             offline.peers(TopicRef::parse(topic).unwrap()).iter().map(|id| id.as_u128()).collect::<Vec<_>>()

@@ -1,4 +1,5 @@
-//! A snapshot as a row of frames, and back. A chunk is small enough not to hold up the stream for long.
+//! Splits a route snapshot into frames and reassembles it. Chunks are small, so they do not block the stream
+//! for long.
 
 use lz4_flex::block;
 use serde::{Deserialize, Serialize};
@@ -10,40 +11,41 @@ use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, FrameError, get, write};
 use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
-/// Routes of one owner that a snapshot may have.
+/// Maximum number of routes in a snapshot.
 pub const SNAPSHOT_KEYS_MAX: u64 = 16 * 1_024 * 1_024;
 
-/// A chunk's routes before compression.
+/// Maximum size of a chunk's routes before compression.
 const CHUNK_RAW_LEN_MAX: usize = 512 * 1_024;
 /// Below this, compression saves nothing worth its time.
 const COMPRESS_LEN_MIN: usize = 1_024;
 const _: () = assert!(DELTA_BYTES_MAX + ROUTE_LEN_MAX < CHUNK_RAW_LEN_MAX);
 const _: () = assert!(CHUNK_RAW_LEN_MAX < CONTROL_FRAME_LEN_MAX);
 
-/// What comes before the chunks.
+/// The header that precedes a snapshot's chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotBegin {
-    /// Whose routes.
+    /// The owner of the routes.
     pub owner: NodeId,
-    /// What the table has when all chunks are applied; the proof that none is missing.
+    /// The digest of the complete table, used to verify that no chunk is missing.
     pub digest: Digest,
 }
 
-/// How much of the receiver's own table the sender had got when the connection broke.
+/// The sender's progress through the receiver's snapshot when the connection broke.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotResume {
-    /// As the snapshot began.
+    /// The digest from the snapshot's header.
     pub digest: Digest,
     /// The chunk that comes next.
     pub next: u32,
-    /// Of the routes in those before it: another snapshot of the same table may have them in another order.
+    /// The hash of the routes received so far. Needed because another snapshot of the same table may order
+    /// them differently.
     pub hash: u64,
 }
 
 /// Some of a snapshot's routes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotChunk {
-    /// Whose routes.
+    /// The owner of the routes.
     pub owner: NodeId,
     /// Counts the chunks from 0.
     pub index: u32,
@@ -102,19 +104,20 @@ impl WireChunk<'_> {
     }
 }
 
-/// The frames of a snapshot, made one by one, so that other frames can go between them, and again from any chunk on.
+/// Produces a snapshot's frames one at a time, so other frames can be interleaved. Can resume at any chunk.
 #[derive(Debug)]
 pub struct SnapshotFrames {
     snapshot: Snapshot,
     digest: Digest,
-    /// Where each chunk begins among the routes, with the hash of those before it; and the end of the last one.
+    /// The start offset of each chunk with the hash of the preceding routes, followed by the end of the last
+    /// chunk.
     starts: Vec<(usize, u64)>,
-    /// The frame that comes next. The first one is the beginning.
+    /// Index of the next frame; 0 is the header.
     next: usize,
 }
 
 impl SnapshotFrames {
-    /// All of them are still to come.
+    /// Starts at the first frame.
     #[must_use]
     pub fn new(snapshot: Snapshot) -> Self {
         let (mut starts, mut start, mut hash) = (vec![(0, 0)], 0, 0);
@@ -126,13 +129,13 @@ impl SnapshotFrames {
         Self { snapshot, digest, starts, next: 0 }
     }
 
-    /// Where they lead to.
+    /// The snapshot's position in the route log.
     #[must_use]
     pub fn leads_to(&self) -> LogPosition {
         self.digest.position
     }
 
-    /// Goes on from where a receiver was that has lost the connection. False when that had another snapshot.
+    /// Resumes where a reconnected receiver left off. Returns false if it was receiving a different snapshot.
     pub fn resume(&mut self, at: SnapshotResume) -> bool {
         let chunk = at.next as usize;
         let known = self.starts.get(chunk);
@@ -163,7 +166,7 @@ impl Iterator for SnapshotFrames {
     }
 }
 
-/// As many as one frame takes.
+/// The leading routes that fit into one frame.
 fn first_chunk(keys: &[RouteKey]) -> &[RouteKey] {
     let mut bytes = 0;
     let fits = |key: &&RouteKey| {
@@ -174,17 +177,17 @@ fn first_chunk(keys: &[RouteKey]) -> &[RouteKey] {
     &keys[..keys.iter().take_while(fits).count()]
 }
 
-/// A snapshot on its way in.
+/// A snapshot being received.
 #[derive(Debug)]
 pub struct Assembly {
     begin: SnapshotBegin,
     next: u32,
     keys: Vec<RouteKey>,
-    /// Theirs.
+    /// The set hash of `keys`.
     hash: u64,
 }
 
-/// Why frames do not make a snapshot. The pull may be tried again, elsewhere first.
+/// An error in reassembling a snapshot. The pull may be retried, preferably from another peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum AssemblyError {
     /// More routes than [`SNAPSHOT_KEYS_MAX`], or than announced.
@@ -193,16 +196,16 @@ pub enum AssemblyError {
     /// A chunk of another snapshot, not the next one, or an empty one.
     #[error("a chunk that does not follow the one before")]
     OutOfOrder,
-    /// The routes are not those that the beginning promised.
+    /// The routes do not match the digest in the header.
     #[error("the snapshot's digest is not the announced one")]
     Digest,
 }
 
 impl Assembly {
-    /// Starts with nothing but the promise; memory follows what really arrives.
+    /// Starts from the header. Memory is allocated only as chunks arrive.
     ///
     /// # Errors
-    /// When it announces too many routes.
+    /// The header announces too many routes.
     pub fn new(begin: SnapshotBegin) -> Result<Self, AssemblyError> {
         if SNAPSHOT_KEYS_MAX < begin.digest.count {
             return Err(AssemblyError::TooMany);
@@ -210,24 +213,24 @@ impl Assembly {
         Ok(Self { begin, next: 0, keys: Vec::new(), hash: 0 })
     }
 
-    /// Whose snapshot it is.
+    /// The owner of the routes.
     #[must_use]
     pub fn owner(&self) -> NodeId {
         self.begin.owner
     }
 
-    /// What is to be told to go on with it on another connection.
+    /// The progress to report in order to resume on another connection.
     #[must_use]
     pub fn standing(&self) -> SnapshotResume {
         SnapshotResume { digest: self.begin.digest, next: self.next, hash: self.hash }
     }
 
-    /// Takes the next chunk.
+    /// Adds the next chunk.
     ///
     /// # Errors
-    /// Then the assembly is of no more use.
+    /// The chunk is out of order or exceeds the announced count. The assembly must then be discarded.
     pub fn on_chunk(&mut self, chunk: SnapshotChunk) -> Result<(), AssemblyError> {
-        // An empty chunk would never bring the end nearer.
+        // Refuse empty chunks, which make no progress.
         if chunk.owner != self.begin.owner || chunk.index != self.next || chunk.keys.is_empty() {
             return Err(AssemblyError::OutOfOrder);
         }

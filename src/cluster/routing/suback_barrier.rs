@@ -1,4 +1,4 @@
-//! What a SUBACK waits for: until every peer that counts has acknowledged a position of the own log.
+//! The SUBACK barrier: waits until every counted peer has acknowledged a position of this node's route log.
 //! Sans-io.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -10,12 +10,12 @@ use tracing::error;
 use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
-/// How far a route got by the time its barrier ended.
+/// The acknowledgements that a route had when its barrier ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reach {
-    /// Peers that were to acknowledge it.
+    /// Number of peers expected to acknowledge the route.
     pub peers: usize,
-    /// Peers that did.
+    /// Number of peers that acknowledged it.
     pub acknowledged: usize,
 }
 
@@ -27,7 +27,7 @@ impl Reach {
     }
 }
 
-/// What runs at the end of a barrier.
+/// Callback for the end of a barrier.
 pub(in crate::cluster) type Done = Box<dyn FnOnce(Reach) + Send>;
 
 /// Barriers that ended, to be run by the caller when it holds no lock.
@@ -36,7 +36,7 @@ pub(in crate::cluster) type Done = Box<dyn FnOnce(Reach) + Send>;
 pub(in crate::cluster) struct Ended(Vec<(Done, Reach)>);
 
 impl Ended {
-    /// Tells everyone who waited. A panic of one is not the link's that happens to bring the news.
+    /// Runs the callbacks. Panics are caught, so they cannot end the link that delivered the acknowledgement.
     pub(in crate::cluster) fn run(self) {
         for (done, reach) in self.0 {
             if catch_unwind(AssertUnwindSafe(|| done(reach))).is_err() {
@@ -49,7 +49,7 @@ impl Ended {
         self.0.append(&mut other.0);
     }
 
-    /// How many ended before everybody had acknowledged.
+    /// Number of barriers that ended without all acknowledgements.
     pub(in crate::cluster) fn incomplete(&self) -> usize {
         self.0.iter().filter(|(_, reach)| !reach.is_everybody()).count()
     }
@@ -60,7 +60,7 @@ impl Ended {
 pub(in crate::cluster) struct SubackBarriers {
     acked: BTreeMap<NodeId, LogPosition>,
     waiting: BTreeMap<(LogPosition, u64), Done>,
-    /// In the order of their end, since all wait equally long.
+    /// Ordered by deadline, since all barriers have the same timeout.
     deadlines: VecDeque<(Instant, (LogPosition, u64))>,
     serial: u64,
 }
@@ -90,7 +90,7 @@ impl SubackBarriers {
     /// From now on the barriers wait for this peer too. `acked` is what it acknowledged already.
     pub(in crate::cluster) fn count(&mut self, peer: NodeId, acked: LogPosition) -> Ended {
         self.acked.insert(peer, acked);
-        // It may have counted before, with less.
+        // The peer may already have been counted at a lower position.
         self.finish_reached()
     }
 
@@ -122,14 +122,14 @@ impl SubackBarriers {
         self.deadlines.front().map(|(deadline, _)| *deadline)
     }
 
-    /// Ends everything as it stands, at the stop of the node.
+    /// Ends all barriers at shutdown.
     pub(in crate::cluster) fn finish_all(&mut self) -> Ended {
         self.deadlines.clear();
         let waiting = std::mem::take(&mut self.waiting);
         Ended(waiting.into_iter().map(|((position, _), done)| (done, self.reach(position))).collect())
     }
 
-    /// Everything that waits.
+    /// Number of pending barriers.
     #[cfg(test)]
     pub(in crate::cluster) fn held(&self) -> usize {
         self.waiting.len().max(self.deadlines.len())
@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn without_peers_nothing_waits() {
+    fn suback_barrier_without_peers_ends_at_once() {
         let mut case = Case::new(&[]);
         case.wait(7);
         case.check(&[(7, 0, 0)]);
     }
 
     #[test]
-    fn a_barrier_ends_with_the_last_acknowledgement_and_not_before() {
+    fn suback_barrier_ends_with_the_last_acknowledgement() {
         let mut case = Case::new(&[1, 2]);
         case.wait(5);
         case.wait(6);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_goes_down_is_not_waited_for() {
+    fn suback_barrier_skips_a_peer_that_goes_down() {
         let mut case = Case::new(&[1, 2]);
         case.wait(5);
         case.barriers.on_ack(node(1), at(5)).run();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn time_ends_a_barrier_and_says_who_is_missing() {
+    fn suback_barrier_timeout_reports_missing_acknowledgements() {
         let mut case = Case::new(&[1, 2]);
         case.wait(5);
         case.barriers.on_ack(node(1), at(5)).run();

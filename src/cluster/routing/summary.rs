@@ -5,7 +5,7 @@ use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
 use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
-/// How far this node is with its own log and with those of its peers.
+/// This node's positions in its own route log and in those of its peers.
 pub(in crate::cluster) fn positions(
     me: NodeId,
     own: LogPosition,
@@ -16,7 +16,7 @@ pub(in crate::cluster) fn positions(
     std::iter::once((me, own)).chain(others).collect()
 }
 
-/// One number for all positions, whatever their order. Part of the protocol.
+/// An order-independent hash of all positions. Part of the protocol.
 pub(in crate::cluster) fn summary(positions: &[(NodeId, LogPosition)]) -> u64 {
     let hashes = positions.iter().map(|(owner, position)| {
         let hash = fnv(FNV_OFFSET, &owner.as_u128().to_be_bytes());
@@ -26,7 +26,7 @@ pub(in crate::cluster) fn summary(positions: &[(NodeId, LogPosition)]) -> u64 {
     hashes.fold(0, u64::wrapping_add)
 }
 
-/// Whether the table has at least what the owner claims, and nothing else at the same position.
+/// Whether the local digest equals the owner's, or is at a later position.
 pub(in crate::cluster) fn agrees(here: Option<Digest>, claim: Digest) -> bool {
     here.is_some_and(|here| here == claim || claim.position < here.position)
 }

@@ -1,5 +1,5 @@
-//! The messages that other nodes were given for their members and have not seen to: kept until they have, so that
-//! somebody else gets them when that node goes.
+//! Shared deliveries outstanding at other nodes. Each is kept until its outcome is reported, so it can be
+//! redispatched if that node fails.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,52 +9,52 @@ use crate::cluster::node_id::NodeId;
 use crate::message::{DeliveryOutcome, Qos, Room};
 use crate::topic::SubscriptionFilter;
 
-/// What an order costs beside its message.
+/// Memory overhead of a delivery, in addition to its message.
 const DELIVERY_BYTES: usize = 256;
 
-/// Orders that other nodes have, and those that somebody else is to get.
+/// The deliveries that are outstanding at other nodes or await redispatch.
 #[derive(Debug)]
 pub struct SharedDeliveries {
-    /// Bytes that one node may have at a time.
+    /// Maximum outstanding bytes per node.
     node_bytes_max: usize,
     next: u64,
     open: BTreeMap<(NodeId, u64), Open>,
     bytes: BTreeMap<NodeId, usize>,
-    /// To be chosen for again.
+    /// Deliveries that await redispatch.
     returned: VecDeque<SharedDelivery>,
 }
 
 #[derive(Debug)]
 struct Open {
     delivery: SharedDelivery,
-    /// The least place that was asked for.
+    /// The minimum member availability that was requested.
     least: Room,
     /// The number of its frame on the link.
     frame: u64,
 }
 
-/// An order that a node has given up, or was given up with the node.
+/// A delivery that is no longer outstanding at a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// Whose it was.
+    /// The shared subscription.
     pub share: Arc<SubscriptionFilter>,
-    /// What became of it.
+    /// The outcome.
     pub settled: DeliveryOutcome,
-    /// Of the message.
+    /// The QoS of the message.
     pub qos: Qos,
 }
 
-/// What became of the orders of a node that is gone.
+/// Counts of the deliveries that were outstanding at a lost node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// Somebody else is to get them.
+    /// Deliveries to redispatch.
     pub returned: usize,
-    /// They may have been sent to a client at QoS 2, and so are for nobody else.
+    /// QoS 2 deliveries that may have reached a client and so must not be redispatched.
     pub given_up: usize,
 }
 
 impl SharedDeliveries {
-    /// None, the first of which gets this number.
+    /// Creates an empty set whose delivery numbers start at `first`.
     #[must_use]
     pub fn new(first: u64, node_bytes_max: usize) -> Self {
         Self {
@@ -66,11 +66,11 @@ impl SharedDeliveries {
         }
     }
 
-    /// Gives an order to a node. `send` puts it on the way under the number that it is given, and returns the number of
-    /// its frame.
+    /// Dispatches a delivery to a node. `send` queues it under the given delivery number and returns the
+    /// number of its frame.
     ///
     /// # Errors
-    /// The order, when the node has as many as it may, or `send` did not work.
+    /// Returns the delivery if the node is at its byte limit or `send` fails.
     pub fn give(
         &mut self,
         node: NodeId,
@@ -79,7 +79,7 @@ impl SharedDeliveries {
         send: impl FnOnce(u64, &SharedDelivery) -> Option<u64>,
     ) -> Result<(), SharedDelivery> {
         let (cost, taken) = (cost(&delivery), self.bytes(node));
-        // One of any size when the node has few.
+        // Admit a delivery of any size while the node is at or below half its limit.
         if self.node_bytes_max / 2 < taken && self.node_bytes_max < taken + cost {
             return Err(delivery);
         }
@@ -90,7 +90,7 @@ impl SharedDeliveries {
         Ok(())
     }
 
-    /// A number for an order that is not kept: what becomes of it nobody asks.
+    /// Allocates a number for a delivery whose outcome is not tracked.
     pub fn skip(&mut self) -> u64 {
         self.next += 1;
         self.next - 1
@@ -111,7 +111,7 @@ impl SharedDeliveries {
         Some(open)
     }
 
-    /// A node says what became of an order. `None` when it does not have that one, or not any longer.
+    /// Handles an outcome reported by a node. Returns `None` if the delivery is not outstanding there.
     pub fn on_settled(&mut self, node: NodeId, number: u64, settled: DeliveryOutcome) -> Option<Ended> {
         let Open { mut delivery, least, .. } = self.remove(node, number)?;
         let ended = Ended { share: Arc::clone(&delivery.share), settled, qos: delivery.message.qos() };
@@ -122,7 +122,8 @@ impl SharedDeliveries {
         Some(ended)
     }
 
-    /// The node is gone, or has lost its orders up to this number. Frames of its link up to `sent` may have reached it.
+    /// Handles a node that is gone or has lost its deliveries up to number `through`. Frames up to `sent` may
+    /// have reached it.
     pub fn on_lost(&mut self, node: NodeId, through: u64, sent: u64) -> Lost {
         let numbers: Vec<u64> =
             self.open.range((node, 0)..=(node, through)).map(|((_, number), _)| *number).collect();
@@ -139,18 +140,18 @@ impl SharedDeliveries {
         lost
     }
 
-    /// Some of the orders that somebody else is to get, oldest first.
+    /// Takes up to `max` deliveries for redispatch, oldest first.
     pub fn take_returned(&mut self, max: usize) -> Vec<SharedDelivery> {
         let count = max.min(self.returned.len());
         self.returned.drain(..count).collect()
     }
 
-    /// The nodes that have any.
+    /// The nodes with outstanding deliveries.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.bytes.keys().copied()
     }
 
-    /// How many there are, those included that are to be chosen for again.
+    /// Number of deliveries, including those that await redispatch.
     #[must_use]
     pub fn len(&self) -> usize {
         self.open.len() + self.returned.len()

@@ -1,5 +1,5 @@
-//! Frames of shared subscriptions: how members stand, on the control stream; orders and what became of them, on the data
-//! stream.
+//! Shared subscription frames: member load on the control stream; shared deliveries and their outcomes on the
+//! data stream.
 
 use serde::{Deserialize, Serialize};
 
@@ -63,20 +63,22 @@ impl<'a> SharedData<'a> {
     }
 }
 
-/// How an order that is done is told; else the room of its refusal.
+/// Outcome byte of a completed shared delivery. Any other value is a refusal and encodes the best available
+/// `Room`.
 const SETTLED_DONE: u8 = 0xff;
 
-/// Orders in one frame that tells what became of them.
+/// Maximum number of delivery outcomes in one frame.
 pub const SETTLED_MAX: usize = 4_096;
-/// Groups in one frame.
+/// Maximum number of groups in one frame.
 pub const STATES_MAX: usize = 4_096;
 
-/// A message for a member of a group that the receiver has.
+/// A shared delivery: a message for one of the receiver's members of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order<'a> {
-    /// Named by the sender; repeated when it is settled.
+    /// Assigned by the sender and repeated in the outcome.
     pub number: u64,
-    /// It is refused when no member has a place as good as this. [`Room::Full`] is refused only without members.
+    /// The minimum availability that a member must have, or the delivery is refused. With [`Room::Full`] it
+    /// is refused only if there are no members.
     pub least: Room,
     /// The share group.
     pub share: ShareName,
@@ -86,21 +88,22 @@ pub struct Order<'a> {
     pub publish: Publish<'a>,
 }
 
-/// What became of the receiver's orders.
+/// The outcomes of shared deliveries that the receiver dispatched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettledOrders {
-    /// Of those up to this number nothing more will be said: they are to be taken for lost with the sender.
+    /// No further outcomes will be reported up to this number. Those deliveries count as lost, as if the
+    /// sender had failed.
     pub lost: u64,
     /// By number; at most [`SETTLED_MAX`].
     pub settled: Vec<(u64, DeliveryOutcome)>,
 }
 
-/// How the sender's members of some groups stand.
+/// The load of the sender's members in some groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStates {
-    /// What was told on an earlier connection is void.
+    /// Whether this is the connection's first report, which voids all earlier ones.
     pub is_first: bool,
-    /// By shared subscription; without members where the sender has none any longer. At most [`STATES_MAX`].
+    /// One state per shared subscription, empty if the sender no longer has members. At most [`STATES_MAX`].
     pub states: Vec<(SubscriptionFilter, GroupState)>,
 }
 
@@ -179,7 +182,7 @@ impl SettledOrders {
     /// Appends the frame.
     ///
     /// # Errors
-    /// It has more than [`SETTLED_MAX`] entries; `out` is then unchanged.
+    /// There are more than [`SETTLED_MAX`] entries; `out` is then unchanged.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         if SETTLED_MAX < self.settled.len() {
             return Err(FrameError::Body("too many orders"));

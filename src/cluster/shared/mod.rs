@@ -1,8 +1,8 @@
-//! Shared subscriptions that have members on several nodes: how the members of each node stand, as far as that is known,
-//! and which messages other nodes have been given for their members. Sans-io.
+//! Shared subscriptions with members on several nodes: the known load of each node's members, and the shared
+//! deliveries outstanding at other nodes. Sans-io.
 //!
-//! Which nodes have members at all is in the route table; what is here is soft state beside it. It may be old, or wrong:
-//! who is given a message that none of its members can take refuses it, and the next one is asked.
+//! The route table says which nodes have members; the load is additional soft state and may be stale. A node
+//! refuses a delivery that none of its members can take, and the next node is tried.
 
 mod deliveries;
 pub mod driver;
@@ -22,25 +22,25 @@ use crate::topic::SubscriptionFilter;
 pub use self::deliveries::{Ended, Lost, SharedDeliveries};
 pub use self::states::{GroupSnapshot, NodeLoad, States};
 
-/// How the members that one node has of a group stand.
+/// The availability and load of one node's members of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
     /// Members that could be sent a message at once.
     pub ready: u32,
-    /// Members that are connected, and for which it would wait behind others.
+    /// Connected members for which a message would be queued.
     pub busy: u32,
-    /// Members that are away, and in whose queue there is room.
+    /// Offline members with room in their queue.
     pub away: u32,
     /// Members for which there is no room at all.
     pub full: u32,
-    /// Messages that all of them have to get through; 0 where that decides nothing.
+    /// Total backlog of the members; 0 if the strategy does not use it.
     pub load: u64,
-    /// Since when any of them is connected, in milliseconds since 1970; 0 when nobody is.
+    /// Start of the period in which a member has been connected, in Unix milliseconds; 0 if none is.
     pub since: u64,
 }
 
 impl GroupState {
-    /// What is assumed of a node that has a route and has not told more: one member that has just come.
+    /// The state assumed for a node that has a route but has not reported yet: one newly connected member.
     pub const UNKNOWN: Self = Self { ready: 1, busy: 0, away: 0, full: 0, load: 0, since: u64::MAX };
 
     /// Counts one more member.
@@ -55,23 +55,23 @@ impl GroupState {
         self.load = self.load.saturating_add(load.into());
     }
 
-    /// All members.
+    /// Number of members.
     #[must_use]
     pub fn members(&self) -> u64 {
         [self.ready, self.busy, self.away, self.full].into_iter().map(u64::from).sum()
     }
 
-    /// Those that are connected.
+    /// Number of connected members.
     #[must_use]
     pub fn connected(&self) -> u64 {
         u64::from(self.ready) + u64::from(self.busy)
     }
 
-    /// The best place that any of them has for a message.
+    /// The best availability among the members for a message with this QoS.
     #[must_use]
     pub fn best(&self, qos: Qos) -> Room {
         match (qos, self.ready, self.busy, self.away) {
-            // No Receive Maximum holds it up, and nobody keeps it.
+            // QoS 0 is neither limited by Receive Maximum nor queued for offline members.
             (Qos::AtMostOnce, 0, 0, _) => Room::Full,
             (Qos::AtMostOnce, ..) => Room::Now,
             (_, 0, 0, 0) => Room::Full,
@@ -81,7 +81,7 @@ impl GroupState {
         }
     }
 
-    /// How many have a place as good as that.
+    /// Number of members with this availability.
     #[must_use]
     pub fn count(&self, room: Room, qos: Qos) -> u64 {
         match room {
@@ -99,18 +99,18 @@ impl GroupState {
 pub struct RemoteGroup {
     /// The shared subscription.
     pub share: Arc<SubscriptionFilter>,
-    /// The other nodes: live, with a route, and able to be given messages for their members.
+    /// The live peers that have a route for the group and support shared deliveries.
     pub nodes: SmallVec<[NodeId; 4]>,
-    /// Where messages wait when nobody else has members: a node that is away, with persistent sessions.
+    /// An offline node with persistent members. Messages are spooled for it when no other node has members.
     pub away: Option<NodeId>,
 }
 
-/// Who was asked to take a message, and had no place as good as that.
+/// The nodes that rejected a message, each with the availability that it could not offer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rejections(SmallVec<[(NodeId, Room); 2]>);
 
 impl Rejections {
-    /// The node has no place as good as `room`.
+    /// Records that the node has no member with availability `room` or better.
     pub fn note(&mut self, node: NodeId, room: Room) {
         match self.0.iter_mut().find(|(known, _)| *known == node) {
             Some((_, lowest)) => *lowest = room.min(*lowest),
@@ -118,28 +118,29 @@ impl Rejections {
         }
     }
 
-    /// The least that the node was asked for in vain.
+    /// The lowest availability that the node has failed to offer.
     #[must_use]
     pub fn of(&self, node: NodeId) -> Option<Room> {
         self.0.iter().find(|(known, _)| *known == node).map(|(_, room)| *room)
     }
 
-    /// Whether nobody was asked.
+    /// Whether no node has rejected the message.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// A message for a member of a group, whoever that will be.
+/// A shared delivery: a message for any one member of a group.
 #[derive(Clone, Debug)]
 pub struct SharedDelivery {
     /// The group.
     pub share: Arc<SubscriptionFilter>,
     /// The message.
     pub message: Arc<Message>,
-    /// Who did not take it.
+    /// The nodes that rejected the message.
     pub tried: Rejections,
-    /// Of the node that had it before: held until somebody else has seen to it.
+    /// The receipt owed to the node that dispatched the message here. Held until the delivery completes
+    /// elsewhere.
     pub receipt: Option<Arc<Receipt>>,
 }

@@ -1,4 +1,4 @@
-//! What is known of the members of each group, node by node.
+//! The known member load of each group, by node.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,13 @@ use crate::cluster::node_id::NodeId;
 use crate::message::{Qos, Room};
 use crate::topic::SubscriptionFilter;
 
-/// Counters of one group, by what its publishers have in common: see [`States::next_snapshot`].
+/// Number of message counters per group. Each publisher maps to one lane: see [`States::next_snapshot`].
 const LANES: usize = 16;
-/// Groups without members that peers are told of; who was not told keeps what it has for as long as the link lives.
+/// Maximum number of tombstones for groups without local members. A peer that misses one keeps its stale
+/// state for the lifetime of the link.
 const GONE_MAX: usize = 16_384;
 
-/// One node that has members of a group, as far as is known.
+/// The known load of one node's members of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLoad {
     /// The node.
@@ -21,12 +22,12 @@ pub struct NodeLoad {
     pub state: GroupState,
 }
 
-/// What a choice of a node is made from.
+/// A snapshot of a group, the input for choosing a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSnapshot {
     /// The nodes, in the order of their ids.
     pub views: Vec<NodeLoad>,
-    /// Counts the messages of the group, those of one lane: each has one more than the last.
+    /// The message's sequence number within its lane of the group.
     pub ticket: u32,
 }
 
@@ -35,9 +36,9 @@ pub struct GroupSnapshot {
 pub struct States {
     me: NodeId,
     groups: BTreeMap<SubscriptionFilter, Group>,
-    /// Grows with each change of an own state.
+    /// Incremented on each change of a local state.
     version: u64,
-    /// The own states in the order of their last changes, those of groups without members too.
+    /// The local groups by the version of their last change, including groups that no longer have members.
     changes: BTreeMap<u64, SubscriptionFilter>,
 }
 
@@ -45,19 +46,19 @@ pub struct States {
 struct Group {
     nodes: BTreeMap<NodeId, GroupState>,
     tickets: [u32; LANES],
-    /// Where the own state is among the changes; 0 when it never was.
+    /// The key of the local state in `changes`; 0 if it has none.
     version: u64,
 }
 
 impl States {
-    /// Nothing is known.
+    /// Creates an empty table.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
         Self { me, groups: BTreeMap::new(), version: 0, changes: BTreeMap::new() }
     }
 
-    /// How the own members stand now, of all groups that have any. Returns a number that has changed when peers are to
-    /// be told something.
+    /// Sets the states of all groups with local members. Returns the version, which changes when peers need
+    /// an update.
     pub fn set_own(&mut self, unix_ms: u64, states: Vec<(SubscriptionFilter, GroupState)>) -> u64 {
         let me = self.me;
         let present: BTreeMap<SubscriptionFilter, GroupState> = states.into_iter().collect();
@@ -101,14 +102,14 @@ impl States {
         self.changes.insert(self.version, share.clone());
     }
 
-    /// Peers are told once more how the own members of a group stand: one of them has another idea of it.
+    /// Resends the local state of a group, because a peer's view of it is stale.
     pub fn retell(&mut self, share: &SubscriptionFilter) {
         if self.groups.get(share).is_some_and(|group| group.nodes.contains_key(&self.me)) {
             self.note_change(share);
         }
     }
 
-    /// Gives up telling of groups that are gone.
+    /// Drops the tombstones of groups without local members.
     fn drop_gone(&mut self) {
         let me = self.me;
         let groups = &mut self.groups;
@@ -121,8 +122,8 @@ impl States {
         });
     }
 
-    /// The own states that have changed after `told`, at most so many and with so many bytes of text but for the last,
-    /// and up to where that is.
+    /// Returns the local states that changed after version `told`, and the version reached. Limited to `max`
+    /// entries and to `bytes_max` bytes of text, not counting the last entry.
     #[must_use]
     pub fn changes_since(
         &self,
@@ -145,7 +146,7 @@ impl States {
         (states, told)
     }
 
-    /// What a peer tells of its members. Returns the groups of which it has somebody ready, and had nobody before.
+    /// Records a peer's report. Returns the groups in which the peer newly has a ready member.
     pub fn on_states(
         &mut self,
         peer: NodeId,
@@ -167,17 +168,17 @@ impl States {
         opened
     }
 
-    /// The peer is gone, or begins to tell everything.
+    /// Forgets a peer's states because it is gone or is starting a full report.
     pub fn on_gone(&mut self, peer: NodeId) {
         self.groups.values_mut().for_each(|group| _ = group.nodes.remove(&peer));
     }
 
-    /// Forgets groups that nobody has said anything of for a while.
+    /// Removes groups that have neither a node state nor a tombstone.
     pub fn sweep(&mut self) {
         self.groups.retain(|_, group| !group.nodes.is_empty() || group.version != 0);
     }
 
-    /// The nodes of a group as they stand, and the number of the message in its lane.
+    /// Returns a snapshot of the group and allocates the next message number in the lane.
     pub fn next_snapshot(&mut self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         let next_snapshot = self.look(group, has_own, lane);
         if let Some(known) = self.groups.get_mut(&*group.share) {
@@ -191,7 +192,7 @@ impl States {
         next_snapshot
     }
 
-    /// The same without taking a number.
+    /// Returns a snapshot of the group without allocating a message number.
     #[must_use]
     pub fn look(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         let known = self.groups.get(&*group.share);
@@ -205,17 +206,18 @@ impl States {
         GroupSnapshot { views, ticket: known.map_or(0, |known| known.tickets[lane % LANES]) }
     }
 
-    /// The node was given a message.
+    /// Adds a dispatched message to the node's load.
     pub fn on_given(&mut self, share: &SubscriptionFilter, node: NodeId) {
         self.change(share, node, |state| state.load = state.load.saturating_add(1));
     }
 
-    /// It has seen to it.
+    /// Subtracts a completed delivery from the node's load.
     pub fn on_done(&mut self, share: &SubscriptionFilter, node: NodeId) {
         self.change(share, node, |state| state.load = state.load.saturating_sub(1));
     }
 
-    /// It has no better place than this for a message of that QoS. It will tell how its members really stand.
+    /// Lowers the node's assumed availability to `best` after a refusal, until the node reports its real
+    /// state.
     pub fn on_refused(&mut self, share: &SubscriptionFilter, node: NodeId, best: Room, qos: Qos) {
         if qos == Qos::AtMostOnce {
             return; // That says little of other messages.
@@ -235,7 +237,7 @@ impl States {
     }
 
     fn change(&mut self, share: &SubscriptionFilter, node: NodeId, change: impl FnOnce(&mut GroupState)) {
-        // The own state is looked at again all the time.
+        // The local state is refreshed continually and needs no estimate.
         if node == self.me {
             return;
         }
@@ -251,7 +253,7 @@ impl States {
         self.groups.is_empty()
     }
 
-    /// Whether the node has said that one of its members has a place as good as that.
+    /// Whether the node has reported a member with at least this availability.
     #[must_use]
     pub fn has_room(&self, share: &SubscriptionFilter, node: NodeId, least: Room) -> bool {
         let state = self.groups.get(share).and_then(|group| group.nodes.get(&node));

@@ -1,4 +1,4 @@
-//! States and orders, and a few nodes that give each other messages while members and nodes come and go.
+//! Tests of member load and shared deliveries, including a simulation with refusals and node failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ fn seen(states: &States, nodes: &[u128]) -> BTreeMap<u128, GroupState> {
 }
 
 #[test]
-fn what_a_node_tells_is_known_until_it_goes() {
+fn member_load_of_a_peer_is_kept_until_it_is_gone() {
     let mut states = States::new(node(1));
     assert_eq!(seen(&states, &[2]), BTreeMap::from([(2, GroupState::UNKNOWN)]));
     let opened = states.on_states(node(2), vec![(share("$share/g/a"), ready(3))]);
@@ -74,7 +74,7 @@ fn what_a_node_tells_is_known_until_it_goes() {
 }
 
 #[test]
-fn peers_are_told_what_has_changed_and_what_is_gone() {
+fn member_load_reports_cover_changed_and_removed_groups() {
     let (a, b) = (share("$share/g/a"), share("$queue/b"));
     let mut states = States::new(node(1));
     let version = states.set_own(100, vec![(a.clone(), ready(1)), (b.clone(), ready(2))]);
@@ -88,7 +88,7 @@ fn peers_are_told_what_has_changed_and_what_is_gone() {
     );
     assert_eq!(states.changes_since(through, 10, 1_000), (vec![], through));
 
-    // One more member does not change since when somebody is connected; nobody, and somebody again, does.
+    // An additional member leaves `since` unchanged; a period without connected members resets it.
     assert_ne!(states.set_own(300, vec![(a.clone(), ready(2))]), version);
     let (told, through) = states.changes_since(through, 10, 1_000);
     let told: BTreeMap<_, _> = told.into_iter().collect();
@@ -97,13 +97,13 @@ fn peers_are_told_what_has_changed_and_what_is_gone() {
     states.set_own(500, vec![(a.clone(), ready(1))]);
     assert_eq!(states.changes_since(through, 10, 1_000).0, [(a.clone(), since(ready(1), 500))]);
 
-    // Whoever has another idea is told again.
+    // The state is resent for a peer with a stale view.
     let (_, through) = states.changes_since(through, 10, 1_000);
     states.retell(&a);
     states.retell(&share("$share/g/unknown"));
     assert_eq!(states.changes_since(through, 10, 1_000).0, [(a, since(ready(1), 500))]);
 
-    // A peer that is new hears everything, in pieces.
+    // A new peer receives all states, in batches.
     let (mut heard, mut told) = (Vec::new(), 0);
     loop {
         let (states, through) = states.changes_since(told, 1, 1_000);
@@ -117,7 +117,7 @@ fn peers_are_told_what_has_changed_and_what_is_gone() {
 }
 
 #[test]
-fn a_refusal_lowers_what_is_believed() {
+fn refused_shared_delivery_lowers_assumed_availability() {
     let mut states = States::new(node(1));
     let a = share("$share/g/a");
     let told = GroupState { ready: 2, busy: 1, away: 1, full: 0, load: 5, since: 9 };
@@ -139,7 +139,7 @@ fn a_refusal_lowers_what_is_believed() {
 }
 
 #[test]
-fn rooms_are_those_of_the_best_members() {
+fn node_availability_is_that_of_its_best_member() {
     let check = |ready, busy, away, full, expected: [Room; 2]| {
         let state = GroupState { ready, busy, away, full, load: 0, since: 0 };
         assert_eq!([Qos::AtMostOnce, Qos::AtLeastOnce].map(|qos| state.best(qos)), expected, "{state:?}");
@@ -151,7 +151,7 @@ fn rooms_are_those_of_the_best_members() {
 }
 
 #[test]
-fn what_was_sent_at_qos_2_to_a_node_that_is_gone_is_for_nobody_else() {
+fn qos_2_shared_delivery_sent_to_a_lost_node_is_not_redispatched() {
     let mut deliveries = SharedDeliveries::new(1, 100_000);
     let mut give =
         |qos, frame| deliveries.give(node(2), Room::Now, order(b"m", qos), |_, _| Some(frame)).unwrap();
@@ -168,7 +168,7 @@ fn what_was_sent_at_qos_2_to_a_node_that_is_gone_is_for_nobody_else() {
 }
 
 #[test]
-fn a_node_has_so_many_orders_and_no_more() {
+fn outstanding_shared_deliveries_are_limited_per_node() {
     let mut deliveries = SharedDeliveries::new(1, 2_000);
     let mut given = 0;
     while deliveries.give(node(2), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok() {
@@ -186,23 +186,23 @@ fn a_node_has_so_many_orders_and_no_more() {
     assert!(deliveries.give(node(2), Room::Now, order(b"m", Qos::AtLeastOnce), |_, _| Some(1)).is_ok());
 }
 
-/// One node of the simulation that gives messages to others: nodes 2, 3 and 4 take or refuse as they like.
+/// A simulation step. One node dispatches messages; nodes 2, 3 and 4 accept or refuse them at random.
 #[derive(Clone, Debug)]
 enum Step {
     Publish {
         qos: u8,
     },
-    /// A node answers its oldest order: it takes it, or has no better place than this.
+    /// A node answers its oldest delivery: accepts it, or refuses it with this best availability.
     Answer {
         node: u128,
         refused: Option<u8>,
     },
-    /// A node dies with what it has taken in, and comes back.
+    /// A node crashes, loses its deliveries and restarts.
     Die {
         node: u128,
         unsent: u64,
     },
-    /// It forgets what it was given, as after giving up the link.
+    /// A node loses track of its deliveries, as after giving up the link.
     Forget {
         node: u128,
     },
@@ -221,10 +221,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 struct Net {
     deliveries: SharedDeliveries,
-    /// What each node was given and has not answered, oldest first.
+    /// Each node's unanswered deliveries, oldest first.
     held: BTreeMap<u128, Vec<(u64, u32)>>,
     frames: BTreeMap<u128, u64>,
-    /// How often each message was done.
+    /// Number of times that each message was delivered.
     done: BTreeMap<u32, usize>,
     /// Messages that were with a node that died or forgot, so that they may be done twice.
     doubtful: BTreeSet<u32>,
@@ -234,7 +234,7 @@ struct Net {
 }
 
 impl Net {
-    /// Asks the nodes in turn, for less each time.
+    /// Tries the nodes in turn, lowering the required availability on each pass.
     fn place(&mut self, mut order: SharedDelivery) {
         let number = u32::from_be_bytes(order.message.payload().try_into().unwrap());
         for least in Room::DOWNWARDS {
@@ -266,10 +266,10 @@ impl Net {
 }
 
 proptest! {
-    /// Each message is done once, unless a node that had it was lost; then at least once at QoS 0 and 1, and at most once
-    /// at QoS 2. Nothing stays behind.
+    /// Each message is delivered once, unless a node that had it was lost; then at least once at QoS 0 and 1,
+    /// and at most once at QoS 2. No delivery stays outstanding.
     #[test]
-    fn each_message_is_done_once_whoever_dies_or_refuses(steps in steps()) {
+    fn shared_subscription_keeps_qos_under_failures_and_refusals(steps in steps()) {
         let mut net = Net {
             deliveries: SharedDeliveries::new(7, 1 << 20),
             held: BTreeMap::new(),
@@ -304,7 +304,7 @@ proptest! {
                     net.given_up += net.deliveries.on_lost(node(at), u64::MAX, sent).given_up;
                 }
                 Step::Forget { node: at } => {
-                    // It goes on with what it has, and cannot tell.
+                    // The node keeps processing its deliveries but cannot report their outcomes.
                     let held = net.held.get(&at).cloned().unwrap_or_default();
                     net.doubtful.extend(held.iter().map(|(_, number)| number));
                     let through = held.iter().map(|(id, _)| *id).max().unwrap_or_default();

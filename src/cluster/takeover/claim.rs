@@ -15,8 +15,8 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::{ClientId, Snapshot};
 
-/// How often a claim goes where it is told that the session went. Nodes that have each sent it to the other, and that a
-/// client has ended elsewhere, would send it to and fro for ever.
+/// Maximum number of redirects that a claim follows. Two nodes that each moved a since-ended session to the
+/// other would otherwise redirect forever.
 const DETOURS_MAX: u8 = 8;
 
 /// A claim of this node.
@@ -25,12 +25,12 @@ pub(super) struct Claim {
     client: ClientId,
     pub(super) epoch: Stamp,
     clean: bool,
-    /// For whom the session is.
+    /// The identity of the claiming client.
     by: Applicant,
-    /// A peer has one that belongs to another user.
+    /// A peer reported that the session belongs to another user.
     is_anothers: bool,
-    /// The session is fetched from this node without a client that waits for it: an older one is to join the one here,
-    /// or the node gives it away.
+    /// The peer from which the session is fetched without a waiting client, either to merge an older session
+    /// or because the peer offered it.
     fetched_from: Option<NodeId>,
     /// Whether only an older session is wanted.
     joins: bool,
@@ -39,35 +39,35 @@ pub(super) struct Claim {
     phase: Phase,
     /// More peers may have to be asked.
     is_locating: bool,
-    /// Peers that were found when nobody waited any more: they are asked should somebody wait again.
+    /// Peers located while no client was waiting. They are asked if a client waits again.
     unasked: Vec<NodeId>,
     /// The client was connected.
     is_attached: bool,
-    /// Who was asked.
+    /// The peers that were asked.
     asked: BTreeSet<NodeId>,
-    /// Who has yet to answer, or to finish its answer.
+    /// The peers whose answer is missing or incomplete.
     waiting: BTreeSet<NodeId>,
-    /// Those of them that were given the session since they were asked: when they say that they do not have it, they are
-    /// asked again.
+    /// Awaited peers that a redirect has named since they were asked. They are asked again if they report no
+    /// session.
     named: BTreeSet<NodeId>,
-    /// How often it was told where the session went.
+    /// Number of redirects followed.
     detours: u8,
     arrivals: BTreeMap<NodeId, Arrival>,
     pub(super) deadline: Instant,
-    /// Who waits to be told, and calls [`Takeover::finish`] then.
+    /// The current waiter, which is told the outcome and then calls [`Takeover::finish`].
     attendant: Option<u64>,
     attendants: u64,
-    /// The client that waits has said more than its CONNECT. Later claims wait until that is handled.
+    /// The waiting client has sent packets after its CONNECT. Later claims wait until they are handled.
     has_said_more: bool,
-    /// It has closed its side, and was here until then at least.
+    /// Set if the client has closed its connection, to the last time it was certainly present.
     left: Option<Instant>,
-    /// Who made that claim, when it has not asked this node since.
+    /// The peer that answered with a higher epoch and so won the session.
     winner: Option<NodeId>,
-    /// Wishes for the session under a higher epoch; they are dealt with when the session has come to rest here.
+    /// Takeover requests with a higher epoch, deferred until the session has settled here.
     pub(super) blocked: Vec<TakeoverRequest>,
-    /// Who else has a session of the client, as was learnt too late to ask within this claim.
+    /// Other nodes that may have a session of the client, discovered too late for this claim.
     held: Vec<(NodeId, Stamp)>,
-    /// Another user's node was told that nothing is here for it, and nobody has looked whose the session is.
+    /// A request for another user was turned away without checking who owns the session.
     has_sent_away: bool,
 }
 
@@ -75,9 +75,9 @@ pub(super) struct Claim {
 enum Phase {
     /// Peers are asked.
     Asking,
-    /// The broker makes the session, and peers get its routes.
+    /// The broker installs the session, and its routes spread to the peers.
     Installing,
-    /// What the old owners collected meanwhile is awaited.
+    /// Waiting for the tails that the old owners have collected.
     AwaitingTail,
     /// The client may be connected.
     Settled,
@@ -96,11 +96,11 @@ struct Arrival {
 enum Stage {
     Arriving,
     Whole,
-    /// The tail is awaited. The session itself may be sent again; it is not taken again.
+    /// Waiting for the tail. A resent session is ignored.
     AwaitingTail,
     /// The tail arrives.
     Tail,
-    /// It is here, and what peers have sent this node directly is awaited.
+    /// The tail has arrived; waiting for in-flight messages that peers sent directly to this node.
     Hearing,
     Closed,
 }
@@ -153,10 +153,11 @@ impl Claim {
         out.push(Action::Send { to: peer, frame });
     }
 
-    /// There is a new link to a peer: says again what it may not have heard.
+    /// Handles a new link to a peer by resending frames that may have been lost.
     pub(super) fn on_link(&mut self, request: u64, peer: NodeId, out: &mut Vec<Action>) {
         if !self.asked.contains(&peer) && self.attendant.is_some() {
-            // It could not be asked before, and the two ends have compared their sessions without the one that begins here.
+            // The peer was unreachable so far, and the session comparison on the new link does not include
+            // this pending session.
             match self.phase {
                 Phase::Asking => self.ask(request, peer, out),
                 _ => self.held.push((peer, Stamp { time: 0, node: peer })),
@@ -164,7 +165,8 @@ impl Claim {
             return;
         }
         if self.phase == Phase::Asking && self.waiting.contains(&peer) {
-            // For nobody it takes no session from where its client is by now. Who has given it already says so again.
+            // Without a waiter, do not take the session from the node where its client now is. A peer that
+            // has already yielded it resends it anyway.
             if self.attendant.is_some() || self.fetched_from.is_some() {
                 self.ask(request, peer, out);
             } else if !self.unasked.contains(&peer) {
@@ -183,12 +185,12 @@ impl Claim {
         }
     }
 
-    /// Whether it still waits for the first word of a peer.
+    /// Whether the claim still waits for this peer's first answer.
     pub(super) fn has_heard_nothing_of(&self, peer: NodeId) -> bool {
         self.phase == Phase::Asking && self.waiting.contains(&peer) && !self.arrivals.contains_key(&peer)
     }
 
-    /// Whether its client has left long enough ago to be connected elsewhere by now.
+    /// Whether the client disconnected long enough ago to be connected elsewhere by now.
     fn may_be_elsewhere(&self, now: Instant) -> bool {
         self.left.is_some_and(|left| left + OLD_MIN <= now)
     }
@@ -199,7 +201,8 @@ impl Claim {
 
     /// A claim under a higher epoch is known: the client is elsewhere.
     fn lose(&mut self, request: u64, out: &mut Vec<Action>) {
-        // Once it is settled the client is being connected, and what follows disconnects it. So it is with one that is to be heard.
+        // A settled client is already being connected and will be disconnected by the takeover that follows.
+        // So will a client whose pending packets must be handled.
         if self.phase != Phase::Settled && !self.has_said_more {
             self.turn_away(request, out);
         }
@@ -214,7 +217,8 @@ impl Claim {
         }
     }
 
-    /// A client has come for a session that was only offered: whoever may have it is asked.
+    /// Turns the fetch of an offered session into a full claim because its client has connected, and asks all
+    /// possible owners.
     fn search_too(&mut self, request: u64, search: impl FnOnce(u64) -> Search, out: &mut Vec<Action>) {
         if !std::mem::take(&mut self.is_offered) {
             return;
@@ -238,7 +242,8 @@ impl Claim {
         }
     }
 
-    /// Another client of the same name waits for it from now on. Wishes that were above it may be below it now.
+    /// Makes a new connection with the same Client Identifier the waiter. The epoch rises, so deferred
+    /// requests may now lose.
     fn attend(&mut self, request: u64, demand: Demand, epoch: Stamp, out: &mut Vec<Action>) -> Ticket {
         self.turn_away(request, out);
         let Demand { clean, by } = demand;
@@ -248,7 +253,7 @@ impl Claim {
         self.attendants += 1;
         let ticket = Ticket { request, attendant: self.attendants };
         self.attendant = Some(ticket.attendant);
-        // Another user's wish to begin anew is not this one's.
+        // Do not inherit another user's Clean Start.
         self.clean = clean || self.clean && !is_another;
         self.epoch = self.epoch.max(epoch);
         let highest = self.epoch;
@@ -257,7 +262,7 @@ impl Claim {
             out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: highest } });
         }
         if let Some(winner) = self.winner.take() {
-            // The epoch is above that of the winner now, so it gives what it gets.
+            // The epoch now exceeds the winner's, so the winner must hand the session over.
             match self.phase {
                 Phase::Asking => self.ask(request, winner, out),
                 _ => self.held.push((winner, Stamp { time: 0, node: winner })),
@@ -269,7 +274,7 @@ impl Claim {
         if self.phase == Phase::Asking && self.attendant.is_some() {
             let mut unasked: BTreeSet<NodeId> = std::mem::take(&mut self.unasked).into_iter().collect();
             if is_another {
-                // Whoever has it decides anew whose it is.
+                // Ask again, so the owner checks the new user.
                 unasked.extend(&self.asked);
             }
             unasked.into_iter().for_each(|peer| self.ask(request, peer, out));
@@ -279,9 +284,9 @@ impl Claim {
 }
 
 impl Takeover {
-    /// A client connects here, and its session is not here: asks for it whom `search` names for this request.
-    /// [`Action::Tell`] with this ticket ends it, then [`Takeover::finish`] has to be called. A second client of the same
-    /// name takes the place of the first.
+    /// Claims the session of a connecting client from the peers that `search` returns for the request. The
+    /// claim ends with an [`Action::Tell`] for the ticket, after which [`Takeover::finish`] must be called. A
+    /// second connection with the same Client Identifier replaces the first.
     pub fn claim(
         &mut self,
         now: Instant,
@@ -315,8 +320,8 @@ impl Takeover {
         ticket
     }
 
-    /// The session of a claim may be at these peers; `is_done` when that is all that there is to find. Those that have
-    /// yet to answer are not asked twice.
+    /// Handles a lookup result: the session may be on these peers. `is_done` marks the last result. Peers
+    /// with a pending request are not asked twice.
     pub fn on_located(
         &mut self,
         now: Instant,
@@ -332,7 +337,7 @@ impl Takeover {
         if claim.attendant.is_some() {
             claim.ask_also(request, peers, out);
         } else {
-            // The client is elsewhere, or has gone. Whoever has its session is not to give it to nobody.
+            // The client has gone or is elsewhere, so do not make the owner yield the session.
             let Claim { waiting, arrivals, unasked, .. } = claim;
             unasked.extend(
                 peers.into_iter().filter(|peer| !waiting.contains(peer) && !arrivals.contains_key(peer)),
@@ -343,8 +348,8 @@ impl Takeover {
         self.settle_if_answered(now, request, out);
     }
 
-    /// What is known of the client that waits: whether it has said more than its CONNECT, and when it was last here for certain if it
-    /// has closed its side.
+    /// Records the waiting client's state: whether it has sent packets after its CONNECT and, if it has
+    /// closed its connection, when it was last certainly present.
     pub fn note_claimant(
         &mut self,
         now: Instant,
@@ -401,7 +406,7 @@ impl Takeover {
         self.settle_if_closed(now, request, out);
     }
 
-    /// The broker has these under an epoch above that of `at`: what `at` has is to join them.
+    /// Fetches and merges the sessions of `at` for which the broker has a higher epoch.
     pub fn on_held_here(
         &mut self,
         now: Instant,
@@ -413,7 +418,7 @@ impl Takeover {
         self.start_fetches(now, out);
     }
 
-    /// A peer that is drained has these sessions to give away; here they get `epoch`, which is above theirs.
+    /// Fetches sessions that a draining peer offers. They get `epoch`, which exceeds their current ones.
     pub fn on_offered(
         &mut self,
         now: Instant,
@@ -423,7 +428,7 @@ impl Takeover {
         out: &mut Vec<Action>,
     ) {
         for client in clients {
-            // It offers again what nobody has fetched.
+            // The peer repeats offers that have not been fetched.
             let is_known =
                 self.fetches_waiting.iter().any(|known| known.at == at && known.older.client == client);
             if !is_known && self.fetches_waiting.len() < OFFERS_MAX {
@@ -440,11 +445,12 @@ impl Takeover {
                 break;
             }
             let Some(fetch) = self.fetches_waiting.pop_front() else { break };
-            // A client has come for it: its claim asks for the session.
+            // The client is connecting, and its claim already requests the session.
             if fetch.is_offered && self.connecting.contains_key(&fetch.older.client) {
                 continue;
             }
-            // Two ends that meet tell each other twice, and to ask twice at once would bring everything twice.
+            // Both ends of a new link report their sessions, and two concurrent fetches would duplicate the
+            // messages.
             if !self.fetching.insert((fetch.older.client.clone(), fetch.at)) {
                 self.fetches_waiting.push_back(fetch);
                 continue;
@@ -460,7 +466,7 @@ impl Takeover {
             claim.is_offered = is_offered;
             claim.ask(request, at, out);
             if is_offered {
-                // From here on the session is this node's: clients and other nodes that want it wait for it.
+                // Treat the session as claimed here, so clients and other nodes wait for it.
                 self.connecting.insert(claim.client.clone(), request);
             }
             self.claims.insert(request, claim);
@@ -483,7 +489,7 @@ impl Takeover {
         self.on_answered(now, from, request, out);
     }
 
-    /// The session at a peer belongs to somebody else.
+    /// Handles the answer that the session belongs to another user.
     pub(super) fn on_not_theirs(&mut self, now: Instant, from: NodeId, request: u64, out: &mut Vec<Action>) {
         if let Some(claim) = self.claims.get_mut(&request) {
             claim.is_anothers |= claim.waiting.contains(&from);
@@ -515,11 +521,12 @@ impl Takeover {
             claim.winner = Some(from);
             claim.lose(request, out);
             if claim.has_said_more {
-                // Both get a session, and the older one is to join the newer one.
+                // Both nodes end up with a session, and the older must be merged into the newer.
                 claim.held.push((from, Stamp { time: 0, node: from }));
             }
         }
-        // Its client has connected there since. Then it is that node which fetches, as soon as it knows of the one here.
+        // The client has since connected to that peer, so the peer must fetch this node's session once it
+        // learns of it.
         let meets = self.claims.get(&request).filter(|claim| claim.joins && claim.waiting.contains(&from));
         let meets =
             meets.map(|claim| Action::Compare { at: from, sessions: vec![(claim.client.clone(), epoch)] });
@@ -527,7 +534,7 @@ impl Takeover {
         out.extend(meets);
     }
 
-    /// When everybody has answered: installs what has arrived.
+    /// Installs the arrived sessions once all peers have answered.
     fn settle_if_answered(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get_mut(&request) else { return };
         if claim.phase != Phase::Asking || claim.is_locating || !claim.waiting.is_empty() {
@@ -548,7 +555,7 @@ impl Takeover {
         }
         arrived.sort_by_key(|(epoch, _)| std::cmp::Reverse(*epoch));
         let highest = arrived.first().map_or(claim.epoch, |(epoch, _)| *epoch);
-        // A node whose clock is behind has just seen the session's epoch; its own is above it from now on.
+        // Never lower the session's epoch, even if this node's clock was behind.
         claim.epoch = claim.epoch.max(highest);
         let (client, epoch) = (claim.client.clone(), claim.epoch);
         out.push(Action::Install { request, client, epoch, arrived });
@@ -586,13 +593,13 @@ impl Takeover {
         }
     }
 
-    /// The session has come to rest: others may have it now.
+    /// Releases a settled claim, so other nodes may take the session.
     fn release(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get_mut(&request) else { return };
         let client = claim.client.clone();
         let is_late_messages = !claim.is_attached && !claim.is_offered && !claim.arrivals.is_empty();
         let is_to_be_told = is_late_messages || claim.has_sent_away;
-        // It may be released again, when the last of what it brought has come.
+        // The claim may be released a second time, when its last tail arrives.
         let was_replaced = 0 < std::mem::take(&mut claim.attendants);
         let held = std::mem::take(&mut claim.held);
         let wishes = std::mem::take(&mut claim.blocked);
@@ -606,7 +613,7 @@ impl Takeover {
         if is_current || was_replaced {
             out.push(Action::Released { request, client: client.clone() });
         }
-        // Its client is elsewhere by now, and who has it nobody knows for sure: all are told where the session is.
+        // The client may be on an unknown node by now, so announce the session to all peers.
         if (is_to_be_told || !held.is_empty()) && wishes.is_empty() {
             out.push(Action::Announce { client: client.clone() });
         }
@@ -633,17 +640,17 @@ impl Takeover {
                 out.push(Action::Failed(Failure::PeerDown));
                 claim.arrivals.remove(&peer);
             }
-            // It had no tail yet that anybody could have waited for.
+            // No tail was awaited from the peer yet.
             Some(arrival) if is_over && arrival.stage == Stage::Whole && claim.phase != Phase::Asking => {
                 arrival.stage = Stage::Closed;
             }
-            // What it collected is lost with it.
+            // The tail is lost with the peer.
             Some(arrival) if is_over && matches!(arrival.stage, Stage::AwaitingTail | Stage::Tail) => {
                 out.push(Action::Failed(Failure::PeerDown));
                 arrival.stage = Stage::Closed;
                 self.settle_if_closed(now, request, out);
             }
-            // The client is not kept waiting for that, as after the timeout.
+            // Admit the client without the tail, as after a timeout.
             Some(arrival) if matches!(arrival.stage, Stage::AwaitingTail | Stage::Tail) => {
                 arrival.stage = Stage::AwaitingTail;
                 arrival.snapshot = Snapshot::default();
@@ -662,14 +669,14 @@ impl Takeover {
 
     pub(super) fn on_claim_timeout(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
         self.hear_no_more(now, request, out);
-        // It may be settled by that.
+        // The call above may have settled the claim and moved its deadline.
         let claim = self.claims.get_mut(&request).filter(|claim| claim.deadline <= now);
         let Some(claim) = claim else { return };
         match claim.phase {
             Phase::Asking => {
                 for peer in std::mem::take(&mut claim.waiting) {
                     out.push(Action::Failed(Failure::Timeout));
-                    // What it has, if it has something, is to join the session later.
+                    // Any session on this peer is merged later.
                     claim.held.push((peer, Stamp { time: 0, node: peer }));
                     if claim.arrivals.remove(&peer).is_some() {
                         out.push(Action::Send { to: peer, frame: SessionFrame::Refuse { request } });
@@ -678,8 +685,8 @@ impl Takeover {
                 claim.deadline = now + self.timeout;
                 self.settle_if_answered(now, request, out);
             }
-            // The client is not kept waiting for a peer that does not take the routes, nor for the rest of the session;
-            // what comes after all is taken after all.
+            // Do not keep the client waiting for route acknowledgements or for the tail. A late tail is still
+            // accepted.
             Phase::Installing | Phase::AwaitingTail => {
                 out.push(Action::Failed(Failure::Timeout));
                 out.push(Action::EndArrival { client: claim.client.clone(), is_whole: false });
@@ -692,7 +699,7 @@ impl Takeover {
         }
     }
 
-    /// A peer had the session and has given it to another node: that one is asked, again if need be.
+    /// Follows a redirect to the node that was given the session, asking it again if necessary.
     pub(super) fn on_moved(
         &mut self,
         now: Instant,
@@ -710,7 +717,7 @@ impl Takeover {
             && claim.detours < DETOURS_MAX
         {
             claim.detours += 1;
-            // A second question would make it begin anew with an answer that is under way.
+            // A second request would restart an answer that is already in flight.
             if claim.waiting.contains(&to) {
                 claim.named.insert(to);
             } else {
@@ -720,7 +727,7 @@ impl Takeover {
         self.on_answered(now, from, request, out);
     }
 
-    /// Peers have these sessions.
+    /// Handles a peer's list of the sessions that it has.
     pub(super) fn on_held(
         &mut self,
         now: Instant,

@@ -1,4 +1,5 @@
-//! The old owner's side: a session is sent away, collects its tail, and ends here when it has arrived there.
+//! The old owner's side of a takeover: sends the session, collects its tail, and drops it once the new owner
+//! has it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -9,20 +10,20 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::{ClientId, Snapshot};
 
-/// How long a request for a session may be under way that has left meanwhile.
+/// Time for which requests are redirected after a session has moved, to cover requests in flight.
 const MOVED_MAX: Duration = Duration::from_secs(10);
 
-/// Where sessions went that were here.
+/// The new owners of sessions that have moved away.
 #[derive(Debug, Default)]
 pub(super) struct Moved {
     owners: BTreeMap<ClientId, (NodeId, Instant)>,
-    /// In the order in which they left, to be forgotten.
+    /// The entries in order of departure, for expiry.
     order: VecDeque<(Instant, ClientId)>,
     keeps_all: bool,
 }
 
 impl Moved {
-    /// From now on none is forgotten.
+    /// Disables the expiry of entries.
     pub(super) fn keep_all(&mut self) {
         self.keeps_all = true;
     }
@@ -40,12 +41,12 @@ impl Moved {
         }
     }
 
-    /// The client's session is wanted here, so what is known of it is over.
+    /// Removes the redirect for a session that this node is claiming.
     pub(super) fn forget(&mut self, client: &ClientId) {
         self.owners.remove(client);
     }
 
-    /// What that node had is lost, or out of reach.
+    /// Removes the redirects to a node that is gone or unreachable.
     pub(super) fn forget_owner(&mut self, node: NodeId) {
         self.owners.retain(|_, (owner, _)| *owner != node);
     }
@@ -61,22 +62,22 @@ impl Moved {
 pub(super) struct Departure {
     takeover_request: TakeoverRequest,
     state: State,
-    /// What is sent in place of a session: messages that one has left behind, and its epoch.
+    /// Late messages sent in place of a session, with their session's epoch.
     late_messages: Option<(Stamp, Box<Snapshot>)>,
-    /// The broker gave the session out for an earlier question under this number, which nobody waits for any more.
+    /// The broker has yielded the session for a superseded request with the same number.
     has_set_out: bool,
-    /// The life of the new owner is over.
+    /// The new owner's incarnation has ended.
     pub(super) is_orphaned: bool,
     pub(super) deadline: Instant,
-    /// Who else wants the session, after this.
+    /// Other requests for the session, deferred until this departure ends.
     pub(super) blocked: Vec<TakeoverRequest>,
 }
 
 #[derive(Debug)]
 enum State {
-    /// The broker is asked for it.
+    /// Waiting for the broker to yield the session.
     Asked,
-    /// It was sent; the new owner has not said that it has it.
+    /// The session was sent and is not confirmed yet.
     Sent,
     /// The new owner has it; the routes of the session of this epoch are being withdrawn here.
     Withdrawing(Stamp),
@@ -108,7 +109,7 @@ impl Departure {
         matches!(self.state, State::Tail(..))
     }
 
-    /// Says again what the new owner may not have heard.
+    /// Resends frames that the new owner may have missed.
     pub(super) fn repeat(&mut self, id: MoveId, out: &mut Vec<Action>) {
         match &self.state {
             State::Sent => out.push(Action::Yield(self.takeover_request.clone())),
@@ -143,7 +144,8 @@ impl Takeover {
             if id.to != takeover_request.id.to || is_anothers {
                 let has_left = matches!(departure.state, State::Sent);
                 if has_left && is_anothers {
-                    // It goes to its user. Were somebody else to wait for that, the user might be waiting for them in turn.
+                    // The session is moving to its own user. Deferring another user's request could deadlock
+                    // the two claims.
                     let MoveId { to, request } = takeover_request.id;
                     out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } });
                     return;
@@ -152,7 +154,7 @@ impl Takeover {
                 departure.blocked.push(takeover_request);
                 return;
             }
-            // The same node asks again for the same user: what it asked before is void.
+            // A new request from the same node for the same user supersedes the earlier one.
             let blocked = std::mem::take(&mut departure.blocked);
             self.end_departure(now, id, out);
             self.depart(now, takeover_request, blocked, out);
@@ -175,8 +177,8 @@ impl Takeover {
         self.departures.insert(id, departure);
     }
 
-    /// Whether the broker is still to be asked for the session by [`Action::Yield`]. A peer that asks again under the same number has
-    /// another epoch by then, and only its last question is answered.
+    /// Whether this [`Action::Yield`] is still current. A peer that repeats a request number uses a new
+    /// epoch, and only its latest request is answered.
     #[must_use]
     pub fn is_wanted(&self, takeover_request: &TakeoverRequest) -> bool {
         let departure =
@@ -201,7 +203,7 @@ impl Takeover {
             return;
         }
         let Some(departure) = self.departures.get_mut(&id) else {
-            // Given up meanwhile.
+            // The departure was abandoned meanwhile.
             if matches!(reply, TakeoverReply::Session(..)) {
                 out.push(Action::Keep { client: takeover_request.client, id });
             }
@@ -248,8 +250,8 @@ impl Takeover {
             TakeoverReply::Newer(epoch) if takeover_request.joins => {
                 out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch } });
             }
-            // The wish was under way for long and its client has come here since; or the clock there is behind, and its
-            // client is still waiting. That node knows.
+            // Either the request was delayed and the client has since connected here, or the peer's clock is
+            // behind and its client is still waiting. Only the peer can tell.
             TakeoverReply::Newer(epoch) => {
                 out.push(Action::Send {
                     to,
@@ -258,7 +260,8 @@ impl Takeover {
             }
         }
         if let Some(departure) = self.departures.get_mut(&id) {
-            // Who asks now does not get what has set out for the one before.
+            // If the session was yielded for the superseded request, mark it as sent so that the broker is
+            // told to keep it.
             departure.state = if departure.has_set_out { State::Sent } else { State::Asked };
         }
         self.end_departure(now, id, out);
@@ -289,8 +292,8 @@ impl Takeover {
         out: &mut Vec<Action>,
     ) {
         let departure = self.departures.entry(id).or_insert_with(|| {
-            // The departure was given up here, but not there. Whether the session is still what was sent then, the
-            // broker knows by the epoch.
+            // This node abandoned the departure, but the new owner did not. The broker checks by the epoch
+            // whether the session is unchanged.
             let by = Applicant::Unsaid;
             let takeover_request =
                 TakeoverRequest { id, client: client.clone(), clean: false, joins: false, epoch, by };
@@ -306,7 +309,7 @@ impl Takeover {
                 }
                 self.moved.note(now, client.clone(), id.to);
                 out.push(Action::Withdraw { client, id, epoch });
-                // Whoever else wants it is told where it is.
+                // The deferred requests are now redirected.
                 self.unblock(now, blocked, out);
             }
             State::Withdrawing(_) => {}
@@ -316,7 +319,8 @@ impl Takeover {
         }
     }
 
-    /// Nothing comes for the session any more, or not soon; this was added to it since it was sent.
+    /// Sends the tail, the messages collected since the snapshot, once in-flight messages have arrived or
+    /// timed out.
     pub fn on_withdrawn(&mut self, now: Instant, id: MoveId, tail: Snapshot, out: &mut Vec<Action>) {
         let Some(departure) = self.departures.get_mut(&id) else { return };
         let State::Withdrawing(epoch) = departure.state else { return };
@@ -330,8 +334,7 @@ impl Takeover {
         }
     }
 
-    /// The client has connected here under this epoch, with its session: that does not go any more where it had set out
-    /// for before.
+    /// Cancels an older departure because the client has resumed its session here with this epoch.
     pub fn on_connected(&mut self, now: Instant, client: &ClientId, epoch: Stamp, out: &mut Vec<Action>) {
         if let Some(id) = self.leaving.get(client).copied()
             && let Some(departure) = self.departures.get(&id)
@@ -342,7 +345,7 @@ impl Takeover {
         }
     }
 
-    /// Deals with wishes that had to wait.
+    /// Processes deferred takeover requests.
     pub(super) fn unblock(&mut self, now: Instant, wishes: Vec<TakeoverRequest>, out: &mut Vec<Action>) {
         for takeover_request in wishes {
             self.on_takeover_request(now, takeover_request, out);
@@ -361,20 +364,22 @@ impl Takeover {
         }
     }
 
-    /// The new owner is gone or silent. It had said that it owns the session, or it has not; then the session stays.
+    /// Ends a departure whose new owner is gone or silent. The session stays here unless the new owner had
+    /// confirmed it.
     pub(super) fn end_departure(&mut self, now: Instant, id: MoveId, out: &mut Vec<Action>) {
         let Some(departure) = self.departures.get_mut(&id) else { return };
         let client = departure.takeover_request.client.clone();
         let late_messages = departure.late_messages.take();
         match &departure.state {
             State::Sent if late_messages.is_none() => out.push(Action::Keep { client: client.clone(), id }),
-            // The broker is at it and reports; nobody is told then.
+            // The withdrawal is still running; wait for its report.
             State::Withdrawing(_) => {
                 departure.deadline += DEPARTURE_MAX;
                 return;
             }
             State::Asked | State::Sent => {}
-            // The new owner lives, perhaps: the session may be there, or further on.
+            // The session may still exist on the new owner or another node, so treat the tail as late
+            // messages.
             State::Tail(epoch, tail) => {
                 let (epoch, tail, of) =
                     (*epoch, Snapshot::clone(tail), departure.takeover_request.by.clone());

@@ -1,4 +1,4 @@
-//! Frames by which sessions move: questions for a session, the session in pieces, and who owns it now.
+//! Session takeover frames: requests, the session in chunks, and the transfer of ownership.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(REQ_BY..=NOT_THEIRS, "session").needing(FEATURE_OWNERS),
 ];
 
-/// Encoded bytes of one list of sessions, but for the last entry.
+/// Maximum encoded size of one session list, excluding its last entry.
 const LIST_BYTES_MAX: usize = 64 * 1_024;
 const _: () = assert!(LIST_BYTES_MAX + 2 * CLIENT_ID_BYTES_MAX < CONTROL_FRAME_LEN_MAX);
 
@@ -41,26 +41,26 @@ const MOVED: u8 = 0x29;
 const REQ_BY: u8 = 0x2a;
 const NOT_THEIRS: u8 = 0x2b;
 
-/// Who wants to have a session.
+/// The identity of the client that requests a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Applicant {
-    /// Nobody has said it: a node of an earlier release, or one that takes a session over without a client.
+    /// Not stated: the node runs an earlier release, or takes over a session without a client.
     #[default]
     Unsaid,
-    /// A client that has not proven who it is.
+    /// An unauthenticated client.
     Anonymous,
-    /// A client that has proven to be this user.
+    /// A client authenticated as this user.
     User(Arc<str>),
 }
 
 impl Applicant {
-    /// Whether these are certainly not the same.
+    /// Whether both identities are stated and differ.
     #[must_use]
     pub fn is_another_than(&self, other: &Self) -> bool {
         *self != Self::Unsaid && *other != Self::Unsaid && self != other
     }
 
-    /// The user that a client has proven to be.
+    /// The authenticated user, if any.
     #[must_use]
     pub fn user(&self) -> Option<&Arc<str>> {
         match self {
@@ -70,86 +70,87 @@ impl Applicant {
     }
 }
 
-/// What nodes say to each other about sessions. A request is named by the node that asks; the answers repeat it.
+/// A session takeover frame. The requesting node assigns the request number, and the answers repeat it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionFrame {
     /// SESSION REQ: the sender wants to have the session of this client.
     Req {
-        /// Names the request among all of the sender's present life.
+        /// The request number, unique within the sender's incarnation.
         request: u64,
-        /// Whose session.
+        /// The session's client.
         client: ClientId,
-        /// Its client asked for a new session: end the old one.
+        /// Clean Start: discard the existing session.
         clean: bool,
-        /// The sender has a session of the client already, of this epoch: an older one is to join it.
+        /// The sender already has a session for the client, with this epoch. An older session is to be merged
+        /// into it.
         joins: bool,
-        /// The epoch that the session gets there.
+        /// The epoch that the session gets on the sender.
         epoch: Stamp,
-        /// For whom. Only peers whose hello has the feature bit are told.
+        /// The client's identity. Sent only to peers whose hello has the feature bit.
         by: Applicant,
     },
-    /// There is no such session here, or no more.
+    /// The sender does not have the session.
     Unknown {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
     },
-    /// The session is, or is about to be, here, under a higher epoch.
+    /// The sender has or claims the session with a higher epoch.
     Newer {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
-        /// That epoch.
+        /// The higher epoch.
         epoch: Stamp,
     },
-    /// SESSION RESP begins, or the tail of a session does.
+    /// Starts a SESSION RESP or a session's tail.
     Begin {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
         /// The epoch of the session that is sent; `None` for a tail.
         epoch: Option<Stamp>,
     },
-    /// A piece of the session, or of what was added to it since.
+    /// A chunk of the session or of its tail, the messages collected since the snapshot.
     Piece {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
         /// See `session::Snapshot`.
         bytes: Vec<u8>,
     },
-    /// The session is complete; or, after `Done`, what was added to it since.
+    /// Ends the session snapshot or, after `Done`, the tail.
     End {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
         /// Nothing more follows.
         is_last: bool,
     },
     /// The sender owns the session now, and every peer knows its routes.
     Done {
-        /// Of the sender.
+        /// The sender's request number.
         request: u64,
-        /// Whose session.
+        /// The session's client.
         client: ClientId,
         /// The epoch under which the receiver had it.
         epoch: Stamp,
     },
     /// The sender has everything: the receiver may forget the request.
     Closed {
-        /// Of the sender.
+        /// The sender's request number.
         request: u64,
     },
     /// The sender does not want the session any more: the receiver keeps it.
     Refuse {
-        /// Of the sender.
+        /// The sender's request number.
         request: u64,
     },
     /// Sessions that the sender has, and their epochs.
     Held(Vec<(ClientId, Stamp)>),
-    /// How many publishes has the receiver for the sender?
+    /// Flush marker: asks how many publishes the receiver has queued for the sender so far.
     Fence {
-        /// Named by the sender.
+        /// The sender's marker number.
         number: u64,
     },
-    /// So many, up to now.
+    /// The answer to a flush marker.
     Fenced {
-        /// Of the receiver.
+        /// The receiver's marker number.
         number: u64,
         /// The numbering of the sender's data stream to the receiver.
         numbering: u64,
@@ -158,16 +159,16 @@ pub enum SessionFrame {
     },
     /// Sessions that the sender has and wants to give away, since it is drained, and their epochs.
     Offer(Vec<(ClientId, Stamp)>),
-    /// The session belongs to another user than the one who wants it. The answer to a request that says who that is.
+    /// The session belongs to a different user. Answers only requests that state the client's identity.
     NotTheirs {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
     },
     /// The sender had the session, was drained and has given it to another node: ask there. In place of `Unknown`.
     Moved {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
-        /// Who has the session.
+        /// The node that has the session.
         to: NodeId,
     },
 }
@@ -285,7 +286,7 @@ impl SessionFrame {
         in_chunks(sessions).map(Self::Held)
     }
 
-    /// The same as offers.
+    /// Splits a list of sessions into offer frames of bounded length.
     pub fn offers(sessions: impl IntoIterator<Item = (ClientId, Stamp)>) -> impl Iterator<Item = Self> {
         in_chunks(sessions).map(Self::Offer)
     }
@@ -309,7 +310,7 @@ pub(super) fn in_chunks(
         let (mut chunk, mut bytes) = (Vec::new(), 0);
         while bytes < LIST_BYTES_MAX {
             let Some((client, epoch)) = sessions.next() else { break };
-            // What a stamp and a length take at most.
+            // 32 bytes cover the epoch and the length prefix.
             bytes += client.as_str().len() + 32;
             chunk.push((client, epoch));
         }

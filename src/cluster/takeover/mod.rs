@@ -1,11 +1,12 @@
-//! How a session moves to the node where its client connects. Sans-io: frames, answers of the broker and time in,
-//! frames and orders to the broker out.
+//! Session takeover: moves a session to the node where its client connects. Sans-io: frames, broker replies
+//! and time in; frames and broker commands out.
 //!
-//! A node at which a client connects *claims* its session: it asks every peer, under an epoch above all that it knows.
-//! Who has the session closes its client's connection and sends what it is; a *departure*. Nothing is deleted before
-//! the new node has the session, every peer has its routes, and it has said so: until then the old node goes on
-//! collecting the session's messages, and it keeps them should the new node die. What it has collected follows as the
-//! tail. Of two claims at the same time the higher epoch wins, and the lower one's node hands over what it got.
+//! The node where a client connects *claims* its session: it asks its peers, with an epoch above any it has
+//! seen. The owner closes the client's old connection and sends a snapshot, which starts a *departure*.
+//! Nothing is deleted until the new node confirms that it has the session and every peer has its routes.
+//! Until then the old node keeps collecting the session's messages, and keeps them if the new node dies. The
+//! collected messages follow as the *tail*. Between concurrent claims the higher epoch wins, and the loser
+//! hands over what it has received.
 
 mod claim;
 mod departure;
@@ -31,60 +32,60 @@ use super::node_id::{NodeId, first_number};
 use super::stamp::Stamp;
 use crate::session::{ClientId, Snapshot};
 
-/// Sessions without a waiting client that are fetched at the same time.
+/// Maximum number of concurrent session fetches without a waiting client.
 const FETCHES_MAX: usize = 64;
-/// Sessions that peers may have offered and that are not fetched yet; more are offered again.
+/// Maximum number of offered sessions waiting to be fetched. Peers repeat any offers beyond it.
 const OFFERS_MAX: usize = 4_096;
-/// The longest session that is taken, in encoded bytes.
+/// Maximum encoded size of an accepted session.
 const SESSION_BYTES_MAX: usize = 1 << 30;
-/// A client that left so long ago may be connected elsewhere by now.
+/// Time after which a disconnected client may be connected elsewhere.
 pub const OLD_MIN: Duration = Duration::from_millis(300);
-/// How long the old node keeps a session for a new one that lives and says nothing.
+/// Time that the old node waits for a new owner that is alive but silent.
 const DEPARTURE_MAX: Duration = Duration::from_secs(60);
 
-/// Names the move of a session away from this node: who asked for it, and under which number.
+/// Identifies a session's move away from this node by the requesting node and its request number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MoveId {
     /// The node that asked.
     pub to: NodeId,
-    /// Its name for the request.
+    /// That node's request number.
     pub request: u64,
 }
 
-/// A peer's wish to have a session.
+/// A peer's takeover request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeoverRequest {
-    /// Who wants it.
+    /// The requesting node and its request number.
     pub id: MoveId,
-    /// Whose session.
+    /// The session's client.
     pub client: ClientId,
-    /// The client wants a new session: this one ends.
+    /// Clean Start: discard the existing session.
     pub clean: bool,
     /// The peer has a session of the client already.
     pub joins: bool,
     /// The epoch of the session there, or of the claim; the session here yields only if its own is lower.
     pub epoch: Stamp,
-    /// For whom.
+    /// The identity of the client.
     pub by: Applicant,
 }
 
 impl TakeoverRequest {
-    /// Whether the same node wants the session for the same client again, and waits for the answer to that only.
+    /// Whether `later` supersedes this request: it comes from the same node and not for a different user.
     fn is_replaced_by(&self, later: &Self) -> bool {
         self.id.to == later.id.to && !self.by.is_another_than(&later.by)
     }
 }
 
-/// What a client wants that connects.
+/// The takeover parameters of a connecting client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
-    /// A new session: the old one ends.
+    /// Clean Start: discard the existing session.
     pub clean: bool,
-    /// Who it is.
+    /// The identity of the client.
     pub by: Applicant,
 }
 
-/// What the broker does about a [`TakeoverRequest`].
+/// The broker's reply to a [`TakeoverRequest`].
 #[derive(Debug)]
 pub enum TakeoverReply {
     /// There is no such session, or no more.
@@ -97,30 +98,31 @@ pub enum TakeoverReply {
     Session(Box<Snapshot>, Stamp),
 }
 
-/// Sessions that arrived for one client: the one with the highest epoch first. The others' messages join it.
+/// The sessions that arrived for one client, highest epoch first. The others' messages are merged into the
+/// first.
 pub type Arrived = Vec<(Stamp, Snapshot)>;
 
 /// A peer has an older session of a client whose session is here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Older {
-    /// Whose.
+    /// The session's client.
     pub client: ClientId,
     /// The epoch of the session here.
     pub epoch: Stamp,
-    /// The session here was begun by a Clean Start after the other one: that has ended and does not join.
+    /// The local session began with a later Clean Start, so the older one has ended and is not merged.
     pub is_over: bool,
-    /// To whom the session here belongs.
+    /// The user that owns the local session.
     pub by: Applicant,
 }
 
-/// Names one who waits for a claim.
+/// Identifies a waiter of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket {
     request: u64,
     attendant: u64,
 }
 
-/// How a claim ends for the client that waits for it.
+/// The outcome of a claim for the waiting client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claimed {
     /// The session is here if there was one: connect the client.
@@ -131,7 +133,7 @@ pub enum Claimed {
     NotTheirs,
 }
 
-/// What is to be done, in this order.
+/// An action for the driver. Actions must be executed in order.
 #[derive(Debug)]
 pub enum Action {
     /// Send a frame.
@@ -152,107 +154,110 @@ pub enum Action {
     },
     /// Ask the broker for the session and report with [`Takeover::on_takeover_reply`].
     Yield(TakeoverRequest),
-    /// The move is off: the session stays here.
+    /// Cancel the move and keep the session here.
     Keep {
-        /// Whose.
+        /// The session's client.
         client: ClientId,
         /// The move.
         id: MoveId,
     },
-    /// Withdraw the session's routes, wait until nothing comes any more, or not soon, then call
-    /// [`Takeover::on_withdrawn`] with what was added to it. What comes later is for [`Takeover::on_late_messages`].
+    /// Withdraw the session's routes, wait until in-flight messages arrive or time out, then call
+    /// [`Takeover::on_withdrawn`] with the collected messages. Pass later ones to
+    /// [`Takeover::on_late_messages`].
     Withdraw {
-        /// Whose.
+        /// The session's client.
         client: ClientId,
         /// The move.
         id: MoveId,
         /// The epoch that the session must have.
         epoch: Stamp,
     },
-    /// Make this the client's session, or let its messages join the one that is there; then call
-    /// [`Takeover::on_installed`] when every peer has its routes.
+    /// Install the session, or merge its messages into the local one. Call [`Takeover::on_installed`] once
+    /// every peer has its routes.
     Install {
         /// This node's claim.
         request: u64,
-        /// Whose.
+        /// The session's client.
         client: ClientId,
-        /// The epoch that it gets.
+        /// The session's new epoch.
         epoch: Stamp,
         /// Not empty.
         arrived: Arrived,
     },
-    /// Call [`Takeover::on_heard`] when all that peers had sent this node by now has come, or soon: what they sent it alone may
-    /// be older than a part of the tail that is here.
+    /// Call [`Takeover::on_heard`] once the messages that peers have sent so far arrive or time out. A
+    /// message sent only to this node may be older than part of the tail.
     HearPeers {
-        /// Who has sent the tail.
+        /// The sender of the tail.
         from: NodeId,
         /// This node's claim.
         request: u64,
     },
-    /// Put these messages in front of those that came here directly since the session was installed. When it is not
-    /// here, call [`Takeover::on_tail_unwanted`], or [`Takeover::on_late_messages`] when no giver is named.
+    /// Insert these messages before those received directly since the session was installed. If the session
+    /// is not here, call [`Takeover::on_tail_unwanted`], or [`Takeover::on_late_messages`] if there is no
+    /// sender to keep them.
     AddTail {
-        /// Whose.
+        /// The session's client.
         client: ClientId,
-        /// Of the session that they were put into.
+        /// The epoch of the session in which the messages were queued.
         epoch: Stamp,
-        /// They are its queue.
+        /// A snapshot whose queue holds the messages.
         tail: Box<Snapshot>,
-        /// Who still has them, and the request: call [`Takeover::on_tail_kept`] once they outlive this node.
+        /// The node that still has a copy, and the request number. Call [`Takeover::on_tail_kept`] once the
+        /// messages are durable here.
         giver: Option<(NodeId, u64)>,
     },
-    /// Nothing is behind the present messages any more: they may go to the client.
+    /// Release the queued messages to the client; no earlier ones are awaited.
     EndArrival {
-        /// Whose.
+        /// The session's client.
         client: ClientId,
         /// Nothing is missing.
         is_whole: bool,
     },
-    /// Messages of a session that had this epoch are here, and it is not. Call [`Takeover::on_found`] when this node has
-    /// a newer one, else tell every peer.
+    /// Look for the session of some late messages. Call [`Takeover::on_found`] if this node has a newer
+    /// session; otherwise announce them to every peer.
     Seek {
-        /// Whose.
+        /// The session's client.
         client: ClientId,
-        /// The session's.
+        /// The epoch of the session in which the messages were queued.
         epoch: Stamp,
     },
     /// Count these messages as lost: nobody wants them.
     GiveUp(Box<Snapshot>),
-    /// Tell who waits for the claim.
+    /// Report the claim's outcome to its waiter.
     Tell {
-        /// The one who waits.
+        /// The waiter.
         ticket: Ticket,
-        /// How it ends.
+        /// The outcome.
         claimed: Claimed,
     },
-    /// Tell [`Takeover::on_held_here`] which of these the broker has under a higher epoch, and the peer which under a
-    /// lower one.
+    /// Compare these epochs with the broker's. Pass sessions that are newer here to
+    /// [`Takeover::on_held_here`], and report older ones to the peer.
     Compare {
-        /// Who has them.
+        /// The peer that has the sessions.
         at: NodeId,
-        /// Whose, and under which epoch.
+        /// The client and epoch of each session.
         sessions: Vec<(ClientId, Stamp)>,
     },
     /// Tell every peer that this node has the session, if it has it: another one may have it, too.
     Announce {
-        /// Whose.
+        /// The session's client.
         client: ClientId,
     },
     /// This claim of a client that connected here is over.
     Released {
         /// This node's claim.
         request: u64,
-        /// Whose.
+        /// The session's client.
         client: ClientId,
     },
     /// Count a failure.
     Failed(Failure),
 }
 
-/// Whom a claim asks at once.
+/// The peers that a claim asks immediately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Search {
-    /// These.
+    /// The peers to ask.
     pub peers: Vec<NodeId>,
     /// [`Takeover::on_located`] is going to be called.
     pub is_locating: bool,
@@ -265,12 +270,12 @@ pub enum Failure {
     Timeout,
     /// The old or the new node died in the middle.
     PeerDown,
-    /// What arrived is no session.
+    /// The received data is not a valid session.
     Malformed,
 }
 
 impl Failure {
-    /// The word under which it is counted.
+    /// The metric label.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -292,20 +297,20 @@ pub struct Takeover {
     departures: BTreeMap<MoveId, Departure>,
     /// The departure of each session that is on its way elsewhere.
     leaving: BTreeMap<ClientId, MoveId>,
-    /// What is to be fetched next.
+    /// Session fetches that have not started yet.
     fetches_waiting: VecDeque<Fetch>,
-    /// Of whom sessions are being fetched, and from where.
+    /// The client and source node of each running fetch.
     fetching: BTreeSet<(ClientId, NodeId)>,
-    /// Where sessions went that have left lately.
+    /// The new owners of recently moved sessions.
     moved: Moved,
-    /// Messages that came too late for the sessions that they were for.
+    /// Late messages, which arrived after their session had moved.
     late_messages: BTreeMap<ClientId, LateMessages>,
-    /// What has come behind sessions lately.
+    /// Recently received tails.
     tails: Tails,
 }
 
-/// A session that is to be had from a peer without a client that waits for it: an older one of a client whose session
-/// is here, or one that the peer gives away.
+/// A session to fetch from a peer without a waiting client: an older duplicate of a local session, or one
+/// that the peer offers.
 #[derive(Debug)]
 struct Fetch {
     older: Older,
@@ -314,8 +319,8 @@ struct Fetch {
 }
 
 impl Takeover {
-    /// `timeout` is how long a peer may take for its next word. Peers may still be busy with requests of this node's earlier
-    /// lives, so each `incarnation` has names of its own.
+    /// `timeout` limits the wait for a peer's next frame. Each `incarnation` uses its own request numbers,
+    /// because peers may still be handling requests from earlier ones.
     #[must_use]
     pub fn new(timeout: Duration, incarnation: u64) -> Self {
         Self {
@@ -353,19 +358,18 @@ impl Takeover {
             SessionFrame::Refuse { request } => self.on_refused(now, MoveId { to: from, request }, out),
             SessionFrame::Held(sessions) => self.on_held(now, from, sessions, out),
             SessionFrame::Moved { request, to } => self.on_moved(now, from, request, to, out),
-            // The driver's own.
+            // The driver handles these frames itself.
             SessionFrame::Fence { .. } | SessionFrame::Fenced { .. } | SessionFrame::Offer(_) => {}
         }
     }
 
-    /// This node is drained: whoever asks for a session that has left from now on is told where it went, however long
-    /// ago that was.
+    /// Starts draining: redirects for sessions that move away no longer expire.
     pub fn on_draining(&mut self) {
         self.moved.keep_all();
     }
 
-    /// A peer is gone. `is_over` when its life has ended; else it may only be out of reach, and what it has yet to send
-    /// or to get may be had when it is back.
+    /// Handles a peer that is gone. `is_over` means that its incarnation has ended. Otherwise it may only be
+    /// unreachable, and pending transfers may complete when it returns.
     pub fn on_gone(&mut self, now: Instant, peer: NodeId, is_over: bool, out: &mut Vec<Action>) {
         self.moved.forget_owner(peer);
         self.fetches_waiting.retain(|fetch| fetch.at != peer);
@@ -391,7 +395,7 @@ impl Takeover {
         }
     }
 
-    /// No process runs where a peer was: it has no answer.
+    /// Stops waiting for the answer of a peer at whose address no process is running.
     pub fn on_nobody_there(&mut self, now: Instant, peer: NodeId, out: &mut Vec<Action>) {
         self.moved.forget_owner(peer);
         let asking = self.claims.iter().filter(|(_, claim)| claim.has_heard_nothing_of(peer));
@@ -400,7 +404,7 @@ impl Takeover {
         }
     }
 
-    /// The control stream to a peer, or the one from it, is new: what was under way may be lost, so it is said again.
+    /// Handles a new control stream to or from a peer by resending frames that may have been lost.
     pub fn on_link(&mut self, peer: NodeId, out: &mut Vec<Action>) {
         for (request, claim) in &mut self.claims {
             claim.on_link(*request, peer, out);
@@ -410,7 +414,7 @@ impl Takeover {
         }
     }
 
-    /// Does what is due.
+    /// Times out claims and departures, and announces late messages that are due.
     pub fn on_timeout(&mut self, now: Instant, out: &mut Vec<Action>) {
         let due: Vec<u64> =
             self.claims.iter().filter(|(_, it)| it.deadline <= now).map(|(id, _)| *id).collect();

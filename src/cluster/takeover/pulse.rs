@@ -1,10 +1,10 @@
-//! Whether this process has stood still lately: what it finds then may be old. Sans-io.
+//! Detects recent pauses of this process, after which queued input may be stale. Sans-io.
 
 use std::time::{Duration, Instant};
 
-/// Beats that are so far apart are a pause of the process, and not a busy moment.
+/// Minimum gap between beats that counts as a process pause rather than load.
 const PAUSE_MIN: Duration = Duration::from_millis(300);
-/// How long after a pause this node may still find what came during it.
+/// Time after a pause during which this node may still read input that arrived in the pause.
 const FOUND_MAX: Duration = Duration::from_secs(1);
 
 /// Regular beats, and the last pause between two of them.
@@ -33,7 +33,7 @@ impl Pulse {
         self.last = now;
     }
 
-    /// The earliest moment at which something can have come that this node finds now.
+    /// The earliest possible arrival time of input that is read now.
     pub(in crate::cluster) fn earliest(&self, now: Instant) -> Instant {
         let present = (self.last + PAUSE_MIN <= now).then_some(self.last);
         let past = self.pause.filter(|pause| now < pause.until + FOUND_MAX).map(|pause| pause.since);
@@ -47,13 +47,13 @@ mod tests {
     use crate::net::clock;
 
     #[test]
-    fn what_is_found_after_a_pause_may_have_come_at_its_beginning() {
+    fn input_read_after_a_process_pause_dates_from_its_start() {
         let start = clock::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let mut pulse = Pulse::new(start);
         (1..=10).for_each(|beat| pulse.beat(at(beat * 20)));
         assert_eq!(pulse.earliest(at(450)), at(450), "a busy moment");
-        // Whoever looks first after the pause, and whoever looks after the next beats.
+        // The pause is detected both before and after the next beats.
         assert_eq!(pulse.earliest(at(5_000)), at(200));
         pulse.beat(at(5_000));
         assert_eq!(pulse.earliest(at(5_000)), at(200));

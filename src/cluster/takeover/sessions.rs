@@ -1,4 +1,5 @@
-//! Sessions that move between nodes, as the broker sees it: what it is asked for, and how it claims a session.
+//! The broker's interface to session takeover: the callbacks it implements, and the calls that claim a
+//! session.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -12,28 +13,31 @@ use crate::cluster::wills::WillReplica;
 use crate::log_position::LogPosition;
 use crate::session::{ClientId, Snapshot};
 
-/// Longest time for which a new connection of a client waits until the packets are handled that have arrived on the one
-/// before it, at this node or another one.
+/// Maximum time that a client's new connection waits for the packets already received on its previous
+/// connection, on any node, to be handled.
 pub const LAST_PACKETS_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What has arrived cannot be used: it stays where it was.
+/// The arrived session cannot be installed and stays on its old node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotInstalled;
 
-/// The sessions of this node. The broker has them.
+/// This node's sessions. Implemented by the broker.
 pub trait Sessions: Send + Sync {
     /// Before a peer gets a session: waits until all packets that have arrived on its client's connection are handled. `None` when
     /// there is nothing to wait for.
     fn last_packets(&self, client: &ClientId) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
 
-    /// A peer wants a session. Its connection is closed with 0x8E, unless it is newer than the wish. When it is to go on there, it stays here as well and goes on collecting messages, until the move ends.
+    /// Handles a peer's takeover request. Closes the client's connection with 0x8E unless it is newer than
+    /// the request. If the session continues on the peer, a copy stays here and collects messages until the
+    /// move ends.
     fn yield_session(&self, now: Instant, takeover_request: &TakeoverRequest) -> TakeoverReply;
 
-    /// The move is off: the session stays, as one whose client is away.
+    /// Cancels the move. The session stays here with its client offline.
     fn keep_session(&self, now: Instant, client: &ClientId, id: MoveId);
 
-    /// The session of this epoch is elsewhere now: forgets it, withdraws its routes, and goes on collecting. Returns the
-    /// position at which peers know that; `None` when there is no such session.
+    /// Completes the handover of the session with this epoch: removes it, withdraws its routes and keeps
+    /// collecting messages. Returns the route log position of the withdrawal; `None` if there is no such
+    /// session.
     fn withdraw_session(
         &self,
         now: Instant,
@@ -42,28 +46,29 @@ pub trait Sessions: Send + Sync {
         epoch: Stamp,
     ) -> Option<LogPosition>;
 
-    /// What has been collected since the session was yielded, or since the last call.
+    /// Takes the messages collected since the session was yielded or since the last call.
     fn take_collected(&self, id: MoveId) -> Snapshot;
 
     /// The same for the last time. Nothing comes any more but what these peers may have kept for this node: that is left behind by the
     /// session, which had this epoch, and [follows](super::driver::TakeoverDriver::send_late_messages) it.
     fn end_collecting(&self, id: MoveId, epoch: Stamp, missing: BTreeSet<NodeId>) -> Snapshot;
 
-    /// Peers whose messages are awaited for sessions that are elsewhere.
+    /// The peers whose spooled messages are awaited for moved sessions.
     fn missing(&self) -> Vec<NodeId>;
 
-    /// Such a peer has sent everything that it had for this node, or does not come back.
+    /// Reports that an awaited peer has sent all its spooled messages or will not return.
     fn on_heard_out(&self, peer: NodeId);
 
-    /// Reads messages of a session that is on its way elsewhere and calls with them: what [`Snapshot::take_missing`] asks for.
+    /// Reads the spilled messages that [`Snapshot::take_missing`] requests for an outgoing session, and
+    /// passes them to `then`.
     fn read_waiting(&self, session: u64, places: Vec<u64>, then: Box<dyn FnOnce(Snapshot) + Send>);
 
-    /// A session has arrived. It becomes the client's, or its messages join the session that the client has here.
-    /// What is published from now on waits for [`Sessions::end_arrival`]. Returns the position at which peers know its
-    /// routes; `None` when they know them, or there are none.
+    /// Installs an arrived session, or merges its messages into the client's local session. New publishes are
+    /// held until [`Sessions::end_arrival`]. Returns the route log position of its routes; `None` if peers
+    /// already know them or there are none.
     ///
     /// # Errors
-    /// When it is not wanted any more.
+    /// The session is no longer wanted.
     fn install_session(
         &self,
         now: Instant,
@@ -72,56 +77,57 @@ pub trait Sessions: Send + Sync {
         arrived: Arrived,
     ) -> Result<Option<LogPosition>, NotInstalled>;
 
-    /// Messages that go before those that came since the session was installed, but for those that came both ways.
-    /// Returns them when the session is not here.
+    /// Inserts the tail before the messages received since the session was installed, dropping duplicates.
+    /// Returns the tail if the session is not here.
     fn add_tail(&self, now: Instant, client: &ClientId, tail: Snapshot) -> Option<Snapshot>;
 
-    /// Calls when everything that has arrived for the client outlives this node, as far as anything does: before that the
-    /// other node must not forget it.
+    /// Runs `then` once everything that has arrived for the client is durable on this node. Until then the
+    /// old node must keep its copy.
     fn when_kept(&self, client: &ClientId, then: Box<dyn FnOnce() + Send>);
 
-    /// The session is complete, or, unless it `is_whole`, goes on without what is missing.
+    /// Ends a session's arrival. Unless `is_whole`, the session continues without the missing part.
     fn end_arrival(&self, client: &ClientId, is_whole: bool);
 
-    /// Whether this node has the client's session, be it on its way elsewhere.
+    /// Whether this node has the client's session, even if it is being transferred.
     fn has(&self, client: &ClientId) -> bool;
 
     /// The epoch under which this node has the client's session, if it has it.
     fn epoch_of(&self, client: &ClientId) -> Option<Stamp>;
 
-    /// Another node has, or had, a session of the client under this epoch. What waits here for the case that the client does not
-    /// come back is void.
+    /// Reports that another node has or had a session of the client with this epoch. Cancels anything pending
+    /// here in case the client does not return.
     fn on_seen_elsewhere(&self, now: Instant, client: &ClientId, epoch: Stamp);
 
     /// Whether the client's session here was begun by a Clean Start after this epoch, so that one of that epoch has
     /// ended [MQTT5-3.1.2-4].
     fn has_ended_before(&self, client: &ClientId, epoch: Stamp) -> bool;
 
-    /// What the client leaves behind if this node dies now.
+    /// The Will to publish for the client if this node dies now.
     fn will_replica(&self, now: Instant, client: &ClientId) -> Option<WillReplica>;
 
-    /// Publishes the Will of a client whose node is gone, as [`WillReplica::bytes`] has it.
+    /// Publishes the Will of a client whose node is gone, encoded as in [`WillReplica::bytes`].
     fn publish_held_will(&self, now: Instant, client: &ClientId, bytes: &[u8]);
 
-    /// The client's Will was published elsewhere: it has none any more if its session still has this epoch.
+    /// Removes the client's Will because another node has published it, if the session still has this epoch.
     fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp);
 
-    /// To whom the client's session here belongs.
+    /// The user that owns the client's local session.
     fn owner_of(&self, client: &ClientId) -> Applicant;
 
-    /// All sessions and their epochs, but for those that are on their way elsewhere.
+    /// All sessions and their epochs, except those being transferred away.
     fn held(&self) -> Vec<(ClientId, Stamp)>;
 
-    /// The same with them.
+    /// All sessions and their epochs, including those being transferred away.
     fn all(&self) -> Vec<(ClientId, Stamp)>;
 }
 
-/// How a client waits for its session.
+/// The state of a client that is waiting for its session.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Claimant {
-    /// It has said more than its CONNECT. That is handled before the session goes to a later connection at another node.
+    /// The client has sent packets after its CONNECT. They are handled before the session moves to a later
+    /// connection on another node.
     pub has_said_more: bool,
-    /// It has closed its side of the connection, on which it came at this time. Perhaps it has long been connected elsewhere: then the
-    /// session stays there.
+    /// Set to the connection's accept time if the client has closed its side. The client may have connected
+    /// to another node since, in which case the session stays there.
     pub has_left: Option<Instant>,
 }

@@ -8,7 +8,7 @@ use super::*;
 use crate::net::clock;
 
 #[test]
-fn a_claim_brings_the_session_and_leaves_nothing_behind() {
+fn takeover_moves_the_session_and_leaves_nothing_behind() {
     for nodes in [2, 3, 7] {
         let mut world = World::new(nodes);
         world.hold(2);
@@ -21,7 +21,7 @@ fn a_claim_brings_the_session_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_client_that_nobody_knows_waits_for_no_time() {
+fn claim_without_a_session_settles_without_timeout() {
     let mut world = World::new(3);
     world.connect(1, false);
     world.run();
@@ -41,7 +41,7 @@ fn a_clean_start_ends_the_session_elsewhere() {
 }
 
 #[test]
-fn a_message_that_comes_during_the_move_is_neither_lost_nor_doubled() {
+fn message_during_takeover_is_neither_lost_nor_duplicated() {
     for step in 0..9 {
         let mut world = World::moving(3, 2, step);
         world.publish("three");
@@ -50,9 +50,9 @@ fn a_message_that_comes_during_the_move_is_neither_lost_nor_doubled() {
     }
 }
 
-/// Whichever node dies, and whenever: what is left is one session, with everything that did not die.
+/// If any node dies at any step, at most one session remains, with all state that the surviving nodes had.
 #[test]
-fn a_node_that_dies_at_any_step_costs_no_more_than_its_own_memory() {
+fn node_death_during_takeover_loses_only_that_nodes_state() {
     for step in 0..14 {
         for dead in 1..=3 {
             let mut world = World::moving(3, 2, step);
@@ -62,7 +62,8 @@ fn a_node_that_dies_at_any_step_costs_no_more_than_its_own_memory() {
             let holders = world.holders();
             let what = format!("node {dead} dies after {step} steps: {holders:?}");
             match dead {
-                // The requester: the session stays, or dies with it when it had said that it has it.
+                // The requester dies: the session stays on the old node, or is lost if the requester had
+                // confirmed it.
                 1 => assert!(
                     holders == [(2, vec!["one", "two"])] || (holders.is_empty() && !before.contains(&2)),
                     "{what}"
@@ -86,7 +87,7 @@ fn a_node_that_dies_at_any_step_costs_no_more_than_its_own_memory() {
 
 /// A connection that breaks and returns loses nothing and doubles nothing.
 #[test]
-fn a_link_that_breaks_at_any_step_loses_nothing() {
+fn link_failure_during_takeover_loses_nothing() {
     for step in 0..14 {
         let mut world = World::moving(3, 2, step);
         world.publish("three");
@@ -96,10 +97,9 @@ fn a_link_that_breaks_at_any_step_loses_nothing() {
     }
 }
 
-/// The simulation found this one: the new node did not wait for the rest of a tail of which it had a part, and said later that it had
-/// it all.
+/// The new node must not confirm a tail of which it has received only a part.
 #[test]
-fn a_link_that_breaks_within_a_session_for_long_loses_nothing() {
+fn long_link_failure_within_a_takeover_transfer_loses_nothing() {
     let mut breaks = 0;
     for (step, late) in (0..14).flat_map(|step| (0..3).map(move |late| (step, late))) {
         let mut world = World::moving(3, 2, 4);
@@ -129,10 +129,9 @@ fn request_of(epoch: Stamp) -> SessionFrame {
     SessionFrame::Req { request: 7, client: client(), clean, joins, epoch, by }
 }
 
-/// The simulation found this one: a request came once more, by an older connection, while the old node waited for the rest of the
-/// session.
+/// A duplicate request arrives on an older connection while the old node is collecting the tail.
 #[test]
-fn a_request_that_comes_again_does_not_cost_the_tail() {
+fn duplicate_takeover_request_does_not_lose_the_tail() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let epoch = Stamp { time: 1, node: node(1) };
     takeover.on_frame(now, node(1), request_of(epoch), &mut out);
@@ -157,7 +156,7 @@ fn a_request_that_comes_again_does_not_cost_the_tail() {
 }
 
 #[test]
-fn a_late_answer_to_a_question_does_not_end_the_next_one_of_the_same_number() {
+fn stale_takeover_reply_does_not_end_the_repeated_request() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let mut ask = |takeover: &mut Takeover, time| {
         takeover.on_frame(now, node(1), request_of(Stamp { time, node: node(1) }), &mut out);
@@ -173,12 +172,10 @@ fn a_late_answer_to_a_question_does_not_end_the_next_one_of_the_same_number() {
     assert!(matches!(out[..], [Action::SendSession { begin: Some(_), .. }]), "{out:?}");
 }
 
-/// A soak found this one: the old node had withdrawn the session's routes, and got messages again because of another client. They were
-/// in the tail, and older ones were still on their way to the new node alone: these came behind them.
-/// The simulation found this one: two users of one client identifier came to a node one after the other, and the session stayed
+/// Two users with one Client Identifier connect to a node in succession. The session must not get stuck
 /// between the nodes.
 #[test]
-fn a_session_that_set_out_for_its_user_stays_when_the_next_one_is_another() {
+fn takeover_superseded_by_another_user_keeps_the_session() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let epochs = [1, 2].map(|time| Stamp { time, node: node(1) });
     let wishes = epochs.map(|epoch| {
@@ -196,8 +193,8 @@ fn a_session_that_set_out_for_its_user_stays_when_the_next_one_is_another() {
     assert!(takeover.is_idle());
 }
 
-/// The simulation found this one: the second user's claim was above the first one's connection at a third node, and the session
-/// that came for the first one took its place.
+/// The second user's claim must not raise the first one's epoch, or the arriving session would displace the
+/// first user's later connection on a third node.
 #[test]
 fn claims_of_two_users_at_one_node_do_not_touch_each_other() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
@@ -216,7 +213,7 @@ fn claims_of_two_users_at_one_node_do_not_touch_each_other() {
         "ann waits: {asked:?}"
     );
     assert_eq!([ann, bob].map(|ticket| takeover.epoch_of(ticket).unwrap().time), [1, 2]);
-    // She comes again, as after a broken connection: it is her claim that goes on.
+    // Ann reconnects and joins her own pending claim.
     let (again, _) = claim(&mut takeover, &users[0], 3);
     assert_eq!((again.request, takeover.epoch_of(bob).unwrap().time), (ann.request, 2));
 
@@ -232,9 +229,9 @@ fn claims_of_two_users_at_one_node_do_not_touch_each_other() {
     assert!(out.iter().any(is_told), "{out:?}");
 }
 
-/// The fault harness found this one: a stranger whose claim was the older one came in while the session was on its way.
+/// Another user's older claim must be refused once the session is arriving for its owner.
 #[test]
-fn a_session_that_arrives_for_its_user_is_not_nobodys() {
+fn takeover_by_another_user_is_refused_while_the_session_arrives() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let demand = Demand { clean: false, by: Applicant::User("ann".into()) };
     let search = |_| Search { peers: vec![node(2), node(3)], is_locating: false };
@@ -253,9 +250,9 @@ fn a_session_that_arrives_for_its_user_is_not_nobodys() {
     assert!(answer_to_bob(&mut takeover, 2));
 }
 
-/// A node that gives a session to its user has the next question of the same node, for another user, wait or go.
+/// While a session moves to its user, the same node's request for another user is deferred or refused.
 #[test]
-fn a_session_that_sets_out_for_its_user_is_not_held_up_by_another_at_the_same_node() {
+fn takeover_is_not_blocked_by_another_user_on_the_same_node() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let takeover_request = |request, user: &str| SessionFrame::Req {
         request,
@@ -281,7 +278,7 @@ fn a_session_that_sets_out_for_its_user_is_not_held_up_by_another_at_the_same_no
 }
 
 #[test]
-fn a_tail_waits_for_what_peers_have_sent_directly() {
+fn takeover_tail_waits_for_direct_messages_in_flight() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let epoch = Stamp { time: 1, node: node(1) };
     let search = |_| Search { peers: vec![node(2)], is_locating: false };
@@ -300,7 +297,7 @@ fn a_tail_waits_for_what_peers_have_sent_directly() {
     let tail = world::snapshot(&["late".to_owned()]);
     let seen = send(&mut takeover, None, &tail);
     assert!(matches!(seen[..], [Action::HearPeers { .. }]), "{seen:?}");
-    // It is offered again meanwhile.
+    // The tail is resent meanwhile.
     assert!(send(&mut takeover, None, &tail).is_empty());
     let mut out = Vec::new();
     takeover.on_heard(now, node(2), request, &mut out);
@@ -311,9 +308,9 @@ fn a_tail_waits_for_what_peers_have_sent_directly() {
     assert!(out.is_empty(), "{out:?}");
 }
 
-/// A node that has had to wait for longer than the other one knows of its claim keeps what it offers.
+/// A tail that arrives after the new node has dropped the claim is refused, so the old node keeps it.
 #[test]
-fn a_tail_for_which_nobody_waits_stays_where_it_is() {
+fn unexpected_takeover_tail_stays_on_the_old_node() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let mut answer = |takeover: &mut Takeover| {
         let end = SessionFrame::End { request: 7, is_last: true };
@@ -331,9 +328,9 @@ fn a_tail_for_which_nobody_waits_stays_where_it_is() {
     assert!(matches!(closed, Some(Action::Send { frame: SessionFrame::Closed { .. }, .. })), "{closed:?}");
 }
 
-/// A peer may still be busy with what the earlier life has asked.
+/// A peer may still be handling requests of the earlier incarnation.
 #[test]
-fn each_life_of_a_node_names_its_requests_differently() {
+fn each_incarnation_has_its_own_takeover_request_numbers() {
     let request = |incarnation| {
         let (mut takeover, mut out) = (Takeover::new(TIMEOUT, incarnation), Vec::new());
         let search = |_| Search { peers: vec![node(2)], is_locating: false };
@@ -344,10 +341,9 @@ fn each_life_of_a_node_names_its_requests_differently() {
     assert!(1_000_000 < later - earlier, "{earlier} {later}");
 }
 
-/// Two nodes that do not reach each other for longer than each waits for the other lose nothing either. The simulation
-/// found this one: what the session had collected since it was sent was given up at both ends.
+/// A partition that outlasts both nodes' timeouts must not lose the tail.
 #[test]
-fn a_partition_at_any_step_loses_nothing() {
+fn partition_during_takeover_loses_nothing() {
     for step in 0..14 {
         let mut world = World::moving(3, 2, step);
         world.publish("three");
@@ -355,7 +351,7 @@ fn a_partition_at_any_step_loses_nothing() {
             world.links.remove(&(node(one), node(other)));
             world.act(node(one), |takeover, now, out| takeover.on_gone(now, node(other), false, out));
         }
-        // Whoever waits for nobody else goes on; nothing gets through between the two.
+        // The other links keep working; nothing passes between these two nodes.
         for _ in 0..100 {
             for (one, other) in [(1, 2), (2, 1)] {
                 world.links.remove(&(node(one), node(other)));
@@ -376,9 +372,9 @@ fn a_partition_at_any_step_loses_nothing() {
     }
 }
 
-/// The simulation found this one: the client goes on, or back, while a part of its session is still awaited.
+/// The client moves on, or back, while part of its session is still awaited.
 #[test]
-fn what_comes_too_late_for_a_session_follows_it() {
+fn late_messages_follow_the_session_after_takeover() {
     for (step, to) in (0..14).flat_map(|step| [2, 3].map(|to| (step, to))) {
         let mut world = World::moving(3, 2, step);
         world.publish("three");
@@ -401,9 +397,9 @@ fn what_comes_too_late_for_a_session_follows_it() {
     }
 }
 
-/// A question that has overtaken the session is asked again where the session went.
+/// A request that overtakes a moving session is redirected to the new owner.
 #[test]
-fn a_claim_is_told_where_the_session_went() {
+fn takeover_request_is_redirected_to_the_new_owner() {
     for step in 0..14 {
         let mut world = World::moving(3, 2, step);
         // Node 1 says before it has the session that it does not; node 2 is asked after it has given it away.
@@ -418,9 +414,9 @@ fn a_claim_is_told_where_the_session_went() {
     }
 }
 
-/// It may have connected elsewhere since.
+/// The client may have connected elsewhere since.
 #[test]
-fn a_session_is_not_asked_for_again_when_its_client_has_gone() {
+fn takeover_request_is_not_repeated_after_the_client_has_gone() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let epoch = Stamp { time: 1, node: node(1) };
     let search = |_| Search { peers: vec![node(2)], is_locating: false };
@@ -432,12 +428,12 @@ fn a_session_is_not_asked_for_again_when_its_client_has_gone() {
     takeover.finish(now, ticket, &mut out);
     takeover.on_link(node(2), &mut out);
     assert_eq!(asked(&mut out), 0);
-    // It comes back before its time is up.
+    // The client reconnects before the claim times out.
     takeover.claim(now, &client(), Demand::default(), epoch, |_| unreachable!(), &mut out);
     assert_eq!(asked(&mut out), 1);
 }
 
-/// Their links come while the client waits, or has just been told that it has no session.
+/// The peer's link comes up while the client is waiting, or just after the claim has found no session.
 #[test]
 fn a_peer_that_is_met_during_a_claim_is_asked_as_well() {
     for is_settled in [false, true] {
@@ -459,7 +455,7 @@ fn a_peer_that_is_met_during_a_claim_is_asked_as_well() {
 
 /// Two nodes have each given the session to the other, and a client has ended it elsewhere since.
 #[test]
-fn a_claim_that_is_sent_to_and_fro_ends() {
+fn takeover_redirect_loop_ends() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let search = |_| Search { peers: vec![node(2), node(3)], is_locating: false };
     takeover.claim(now, &client(), Demand::default(), Stamp { time: 1, node: node(1) }, search, &mut out);
@@ -480,7 +476,7 @@ fn a_claim_that_is_sent_to_and_fro_ends() {
 
 /// Two claims at once: one node has the session in the end, and only one client is connected.
 #[test]
-fn of_two_claims_one_wins_whatever_overtakes_what() {
+fn concurrent_takeovers_have_one_winner() {
     for step in 0..14 {
         let mut world = World::moving(4, 4, step);
         world.connect(2, false);
@@ -491,7 +487,7 @@ fn of_two_claims_one_wins_whatever_overtakes_what() {
 }
 
 #[test]
-fn a_lower_claim_does_not_win_over_a_higher_one() {
+fn takeover_with_the_lower_epoch_loses() {
     let mut world = World::new(3);
     world.hold(3);
     let low = world.stamp(1);
@@ -507,9 +503,9 @@ fn a_lower_claim_does_not_win_over_a_higher_one() {
     assert_eq!(world.site(1).told, [Claimed::Lost]);
 }
 
-/// Its packets are handled before the session goes on to the later connection.
+/// The first client's packets are handled before the session moves to the later connection.
 #[test]
-fn a_client_that_has_said_more_than_its_connect_is_heard_before_a_later_one() {
+fn packets_after_connect_are_handled_before_a_later_takeover() {
     for (has_session, step) in [false, true].into_iter().flat_map(|it| (0..14).map(move |step| (it, step))) {
         let mut world = World::new(3);
         world.site(1).is_hasty = true;
@@ -528,9 +524,9 @@ fn a_client_that_has_said_more_than_its_connect_is_heard_before_a_later_one() {
     }
 }
 
-/// A node that stood still finds its CONNECT; it has long been connected elsewhere.
+/// After a process pause, a node reads a CONNECT from a client that has since connected elsewhere.
 #[test]
-fn a_client_that_has_left_takes_nothing_from_its_later_connection() {
+fn stale_connect_causes_no_takeover_of_a_later_connection() {
     for (ago, expected) in [(OLD_MIN, Claimed::Lost), (Duration::ZERO, Claimed::Settled)] {
         let mut world = World::new(3);
         world.hold(3);
@@ -549,7 +545,7 @@ fn a_client_that_has_left_takes_nothing_from_its_later_connection() {
 
 /// [MQTT5-3.1.4-3] for clients that are still waiting for their session.
 #[test]
-fn a_second_client_of_the_same_name_takes_the_place_of_the_first() {
+fn takeover_replaces_a_waiting_client_with_the_same_identifier() {
     let mut world = World::new(2);
     world.hold(2);
     world.connect(1, false);
@@ -561,7 +557,7 @@ fn a_second_client_of_the_same_name_takes_the_place_of_the_first() {
 
 /// Both sides of a partition had a session of the client: after it the higher epoch has one, with all messages.
 #[test]
-fn a_session_that_two_nodes_have_becomes_one() {
+fn duplicate_sessions_merge_after_a_partition() {
     for (older, newer) in [(1, 2), (2, 1)] {
         let mut world = World::new(2);
         world.hold(older);
@@ -572,10 +568,10 @@ fn a_session_that_two_nodes_have_becomes_one() {
     }
 }
 
-/// The older session is on its way to the newer one, and the client connects where the older one was: neither goes away with the
-/// other.
+/// The client connects to the node of the older session while that session is being merged into the newer
+/// one. One session must survive.
 #[test]
-fn sessions_that_set_out_for_each_other_do_not_both_go() {
+fn takeover_during_a_session_merge_keeps_one_session() {
     for (step, choice) in (0..30).flat_map(|step| (0..4).map(move |choice| (step, choice))) {
         let mut world = World::new(3);
         world.hold(1);
@@ -598,7 +594,7 @@ fn sessions_that_set_out_for_each_other_do_not_both_go() {
 
 /// [MQTT5-3.1.2-4]: what was there before a Clean Start does not come back after a partition.
 #[test]
-fn a_session_that_a_clean_start_has_ended_joins_nothing() {
+fn session_ended_by_clean_start_is_not_merged() {
     for (older, newer) in [(1, 2), (2, 1)] {
         let mut world = World::new(2);
         world.hold(older);
@@ -610,9 +606,9 @@ fn a_session_that_a_clean_start_has_ended_joins_nothing() {
     }
 }
 
-/// A peer that says nothing costs its time and no more; what it has joins the session when it speaks again.
+/// A silent peer delays the claim by at most the timeout. Its session is merged once it responds.
 #[test]
-fn a_silent_peer_is_waited_for_only_so_long() {
+fn takeover_times_out_on_a_silent_peer() {
     let mut world = World::new(3);
     world.hold(3);
     world.connect(1, false);
@@ -629,9 +625,10 @@ fn a_silent_peer_is_waited_for_only_so_long() {
     assert_eq!(world.holders(), [(1, vec!["one", "two"])]);
 }
 
-/// A peer that cannot be asked is asked when its link is back, and not waited for when nobody is there.
+/// An unlinked peer is asked when its link returns, and is not waited for if no process listens at its
+/// address.
 #[test]
-fn a_peer_without_a_link_is_waited_for_unless_nobody_is_there() {
+fn takeover_waits_for_an_unlinked_peer_unless_its_process_is_gone() {
     for is_dead in [false, true] {
         let mut world = World::new(3);
         world.hold(3);
@@ -652,9 +649,9 @@ fn a_peer_without_a_link_is_waited_for_unless_nobody_is_there() {
     }
 }
 
-/// The simulation found this one: a request that had been held up took the connection that the client had made since.
+/// A delayed request must not take over a connection that the client has made since.
 #[test]
-fn a_request_that_comes_late_takes_nothing_from_a_later_connection() {
+fn delayed_takeover_request_spares_a_later_connection() {
     for clean in [false, true] {
         let mut world = World::new(3);
         world.hold(3);
@@ -673,9 +670,9 @@ fn a_request_that_comes_late_takes_nothing_from_a_later_connection() {
     }
 }
 
-/// Whose clock is behind does not keep its clients waiting for others' sessions.
+/// A node whose clock is behind still gets the session without a timeout.
 #[test]
-fn a_claim_of_a_node_whose_clock_is_behind_brings_the_session() {
+fn takeover_succeeds_despite_clock_skew() {
     for clean in [false, true] {
         let mut world = World::new(3);
         world.hold(3);

@@ -1,4 +1,4 @@
-//! What operators do: join, leave, forget; and what a node may change from one life to the next.
+//! Tests of join, leave and forget, and of changes between a node's incarnations.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn is_gone_at(node: &Node, id: crate::cluster::NodeId) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forgotten_node_is_gone_everywhere_and_returns_only_in_a_new_life() {
+async fn forgotten_node_is_gone_everywhere_until_its_next_incarnation() {
     let mut nodes = Node::flock(3, &Setup::default()).await;
     let victim = nodes.remove(1);
     victim.reachable("old/life").await;
@@ -44,14 +44,14 @@ async fn a_forgotten_node_is_gone_everywhere_and_returns_only_in_a_new_life() {
         Err(ForgetError::Unknown("node2".to_owned()))
     );
 
-    // Whoever comes later hears that it is forgotten, not of it.
+    // A node that joins later learns only that the victim is forgotten.
     let newcomer = Setup { seeds: seeds.clone(), ..Setup::default() };
     nodes.push(Node::start(4, &newcomer).await);
     Node::converged(&nodes).await;
     until("the newcomer knows", || nodes[2].cluster.membership.refuses(id, 1)).await;
     assert!(is_gone_at(&nodes[2], id));
 
-    // The same life again, as from a copy of its disk.
+    // Start the forgotten incarnation again, as from a copy of its disk.
     let old = Setup { listen: address.clone(), seeds: seeds.clone(), ..Setup::default() };
     let old = Node::start(2, &old).await;
     old.cluster.routing().advertise(&super::node::route("from/the/dead"));
@@ -104,7 +104,7 @@ async fn a_live_node_is_forgotten_by_force_only_and_then_it_knows() {
     Node::kill_all(nodes);
 }
 
-/// A node that knows that it was forgotten has nobody, promises nothing, and says so.
+/// Checks that a forgotten node has no peers, waits for none, and reports its state.
 async fn check_alone(node: &Node) {
     until("it has parted from all", || node.cluster.admin().status().nodes.len() == 1).await;
     let status = node.cluster.admin().status();
@@ -112,7 +112,7 @@ async fn check_alone(node: &Node) {
     assert_eq!((own.state, own.reason.contains("restart it"), status.converged), ("forgotten", true, false));
     assert!(!status.partition_suspected);
     assert!(node.metrics.encode().unwrap().contains("flockmq_cluster_forgotten 1\n"));
-    // It knows a moment before it has taken the links away.
+    // The state changes slightly before the links are removed.
     until("nothing is sent to anybody", || node.publish("theirs", b"x") == 0).await;
     let topic = crate::topic::TopicRef::parse("theirs").unwrap();
     assert_eq!(node.cluster.admin().explain(topic, Qos::AtLeastOnce).len(), 0);
@@ -123,9 +123,9 @@ async fn check_alone(node: &Node) {
     assert!(others.into_iter().all(|other| !node.cluster.context.links.contains(other)), "it dials nobody");
 }
 
-/// It was cut off, and messages wait for the others in its buffers.
+/// The node is cut off with messages in its outboxes when it is forgotten.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_forgotten_node_had_on_its_way_is_dropped_and_counted() {
+async fn in_flight_messages_of_a_forgotten_node_are_dropped_and_counted() {
     let registry = Registry::default();
     let (setup, cut) = (Setup { registry: Some(registry.clone()), ..Setup::default() }, super::node::id(2));
     let (proxy, listener) = Proxy::unbound().await;
@@ -151,9 +151,9 @@ async fn what_a_forgotten_node_had_on_its_way_is_dropped_and_counted() {
     Node::kill_all(nodes.into());
 }
 
-/// An earlier life, as from a copy of a disk, is closed without a word each time that it has proven itself.
+/// An old incarnation, as from a copied disk, is silently disconnected after each handshake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_turned_away_comes_back_later_and_later() {
+async fn refused_node_redials_with_backoff() {
     let registry = Registry::default();
     let setup = Setup { registry: Some(registry.clone()), ..Setup::default() };
     let nodes =
@@ -165,7 +165,7 @@ async fn who_is_turned_away_comes_back_later_and_later() {
     until("it is turned away", || 0 < first.rejected("mesh_stale")).await;
     let before = first.rejected("mesh_stale");
     tokio::time::sleep(Duration::from_secs(3)).await;
-    // Each of its two streams would come 40 times without growing pauses.
+    // Without backoff, each of its two streams would reconnect 40 times.
     let knocks = first.rejected("mesh_stale") - before;
     assert!(knocks < 30, "{knocks}");
     Node::kill_all(vec![first, old]);
@@ -198,7 +198,7 @@ async fn a_node_that_has_no_link_learns_by_gossip_who_is_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_gone_for_long_is_cleaned_away_and_let_in_again() {
+async fn autoclean_removes_a_gone_node_and_lets_it_rejoin() {
     let setup = Setup { autoclean: Some(Duration::from_millis(1_000)), ..Setup::default() };
     let mut nodes = Node::flock(3, &setup).await;
     let (left, killed) = (nodes.pop().unwrap(), nodes.pop().unwrap());
@@ -227,7 +227,7 @@ async fn the_routes_of_a_node_that_leaves_are_dropped_at_once() {
     leaver.cluster.takeover.start_leaving(true);
     until("it has left", || nodes[0].state_of(id) == Some(PeerState::Left)).await;
     assert!(nodes[0].cluster.route_inspector().routes().is_empty());
-    // It owes nothing, whatever it still said of its routes.
+    // A node that has left shows no lag, regardless of its last digest.
     let lag = format!("flockmq_cluster_route_lag{{peer=\"{}\"}} 0\n", id.short());
     until("no lag is shown", || nodes[0].metrics.encode().unwrap().contains(&lag)).await;
     let agrees = format!("flockmq_cluster_route_digest_agrees{{peer=\"{}\"}} 1\n", id.short());
@@ -246,7 +246,7 @@ async fn the_routes_of_a_node_that_leaves_are_dropped_at_once() {
 
 /// Gossip forgets the dead after minutes, and nodes remember each other for a day.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_starts_long_after_another_died_keeps_what_that_ones_sessions_want() {
+async fn new_node_spools_for_persistent_sessions_of_a_long_dead_peer() {
     let registry = Registry::default();
     let setup = Setup { registry: Some(registry.clone()), ..Setup::default() };
     let mut nodes = Node::flock(2, &setup).await;

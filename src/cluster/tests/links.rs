@@ -1,4 +1,4 @@
-//! What links promise when the network does not: nothing lost, nothing twice, order kept, bounds held.
+//! Link guarantees on a faulty network: no loss, no duplicates, order preserved, bounded buffers.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use crate::session::ClientId;
 struct Pair {
     sender: Node,
     receiver: Node,
-    /// What the sender dials.
+    /// The proxy that the sender dials.
     proxy: Proxy,
-    /// What the receiver dials.
+    /// The proxy that the receiver dials.
     back: Proxy,
     registry: Registry,
 }
@@ -99,7 +99,7 @@ async fn damaged_bytes_end_the_connection_and_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_fit_into_the_buffer_is_dropped_and_counted() {
+async fn link_buffer_overflow_is_dropped_and_counted() {
     let pair = Pair::start(&Setup { link_buffer_bytes: 100_000, ..Setup::default() }).await;
     pair.proxy.refuse(true);
     until("the link is lost", || pair.sender.state_of(pair.receiver.id) == Some(PeerState::Suspect)).await;
@@ -137,7 +137,7 @@ async fn a_message_larger_than_the_buffer_arrives_however_long_that_takes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_the_broker_cannot_bear_does_not_come_back() {
+async fn message_that_panics_the_broker_is_not_resent() {
     let pair = Pair::start(&Setup::default()).await;
     pair.receiver.reachable("panic").await;
     pair.sender.forward(&publish("panic", b"boom"));
@@ -164,7 +164,8 @@ async fn a_peer_without_a_link_is_suspect_and_still_learns_routes_by_gossip() {
     let status = pair.sender.cluster.admin().status();
     assert!(status.nodes[1].reason.starts_with("link: "), "{}", status.nodes[1].reason);
     assert!(!status.converged);
-    // A barrier counts it, since its clients may publish; what gossip tells is an acknowledgement too.
+    // The SUBACK barrier waits for the peer, since its clients may publish. A gossiped position counts as an
+    // acknowledgement.
     let reach = pair.sender.reachable("by/gossip/20").await;
     assert_eq!((reach.peers, reach.acknowledged), (1, 1));
     assert_eq!(pair.receiver.publish("by/gossip/20", b"x"), 1, "the other direction has its own connection");
@@ -187,7 +188,7 @@ async fn a_peer_that_falls_silent_without_closing_anything_is_down() {
     pair.registry.set_silent(pair.receiver.id, false);
     until("it is back", || pair.sender.state_of(pair.receiver.id) == Some(PeerState::Live)).await;
     until("its routes are in use again", || pair.sender.publish("t", &1u32.to_be_bytes()) == 1).await;
-    // What was given up may have been on its way all the same; it never comes after what was sent later.
+    // The dropped message may still have been in flight, but never arrives after a later one.
     until("messages arrive", || {
         pair.receiver.inbound.taken().last().is_some_and(|taken| taken.payload == 1u32.to_be_bytes())
     })
@@ -197,7 +198,7 @@ async fn a_peer_that_falls_silent_without_closing_anything_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_peer_cannot_tell_another_one_does() {
+async fn anti_entropy_pulls_routes_that_their_owner_cannot_push() {
     let registry = Registry::default();
     // A log that is shorter than what is missing, so that gossip alone cannot carry it.
     let setup = Setup { registry: Some(registry.clone()), route_log_max: 8, ..Setup::default() };
@@ -236,7 +237,7 @@ async fn a_large_table_comes_as_a_snapshot() {
 
 /// A table would never arrive over a link that breaks again and again, if each connection began it anew.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_table_arrives_in_parts_when_no_connection_lasts_for_all_of_it() {
+async fn route_snapshot_resumes_across_broken_connections() {
     const ROUTES: usize = 80_000;
     let patience = Duration::from_secs(60);
     let pair = Pair::start(&Setup { route_log_max: 100, dead_after: patience, ..Setup::default() }).await;
@@ -255,7 +256,7 @@ async fn a_table_arrives_in_parts_when_no_connection_lasts_for_all_of_it() {
     pair.end();
 }
 
-/// The session may be at the other end of a link that is broken for a moment: who lives is asked when the link is back.
+/// A briefly unlinked peer may have the session, so it is asked when the link returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_claim_waits_for_a_peer_whose_link_is_broken_for_a_moment() {
     let patience = Duration::from_secs(60);

@@ -1,5 +1,5 @@
-//! Nodes of different releases in one cluster: as many as share a protocol version work together, with the features
-//! that both have.
+//! Mixed-release clusters: nodes that share a protocol version interoperate, using the features that both
+//! support.
 
 use super::node::{Node, Setup, id, route, until};
 use super::registry::Registry;
@@ -80,7 +80,7 @@ async fn a_node_without_a_feature_is_spared_its_frames_and_works_with_the_others
         let mut nodes = mixed_flock(Release { features: features & !bit, ..Release::THIS }).await;
         Node::converged(&nodes).await;
         check_traffic(&nodes).await;
-        // What there is to tell about a forgotten node is told to whoever understands it.
+        // The list of forgotten nodes is sent only on links that support it.
         let victim = nodes.pop().unwrap();
         victim.reachable("last/words").await;
         let victim_id = victim.id;
@@ -91,7 +91,7 @@ async fn a_node_without_a_feature_is_spared_its_frames_and_works_with_the_others
         nodes[0].cluster.membership().forget("node3", false).unwrap();
         until("gossip says it to the other", || nodes[1].cluster.membership.refuses(victim_id, 1)).await;
         check_traffic(&nodes).await;
-        // And one that is itself forgotten hears it by gossip, while its links are closed without a word.
+        // A forgotten node learns of it by gossip even if its links are closed silently.
         nodes[0].cluster.membership().forget("node2", true).unwrap();
         until("it knows", || nodes[1].cluster.membership().is_forgotten()).await;
         until("it stops knocking", || {

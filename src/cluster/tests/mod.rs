@@ -55,7 +55,7 @@ async fn pages_of_routes_have_each_route_once_and_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_published_after_a_route_is_reachable_arrives() {
+async fn publish_after_the_suback_barrier_arrives() {
     let nodes = Node::flock(2, &Setup::default()).await;
     for round in 0..1_000 {
         let topic = format!("round/{round}");
@@ -90,7 +90,7 @@ async fn each_peer_gets_one_copy_and_passes_nothing_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_publication_arrives_as_it_left() {
+async fn forwarded_publish_arrives_unchanged() {
     let nodes = Node::flock(2, &Setup::default()).await;
     nodes[1].reachable("t").await;
     let payload = vec![7; 300_000];

@@ -22,7 +22,7 @@ use crate::net::mesh::TcpListener;
 use crate::tasks::Tasks;
 use crate::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
 
-/// What differs between tests.
+/// The settings that tests vary.
 #[derive(Clone)]
 pub(super) struct Setup {
     pub(super) incarnation: u64,
@@ -31,20 +31,20 @@ pub(super) struct Setup {
     pub(super) seeds: Vec<String>,
     pub(super) secret: &'static str,
     pub(super) name: &'static str,
-    /// In place of "node" and the number.
+    /// Overrides the default name, "node" plus the number.
     pub(super) label: Option<String>,
     pub(super) autoclean: Option<Duration>,
     pub(super) dead_after: Duration,
     pub(super) session_timeout: Duration,
     pub(super) link_buffer_bytes: usize,
     pub(super) route_log_max: usize,
-    /// Retained messages that are kept.
+    /// Maximum number of retained messages.
     pub(super) retained_max: usize,
     /// Whether the node keeps only the retained messages that are published there.
     pub(super) retained_fetch: bool,
     /// In place of gossip.
     pub(super) registry: Option<Registry>,
-    /// What it says of its release; another one than this needs a registry.
+    /// The release that the node announces. Any but the current one needs `registry`.
     pub(super) release: Release,
 }
 
@@ -183,7 +183,7 @@ impl Node {
         self.retain_at(self.cluster.context().stamp(), topic, payload)
     }
 
-    /// The same under any stamp.
+    /// Retains a message with the given timestamp.
     pub(super) fn retain_at(&self, stamp: Stamp, topic: &str, payload: &[u8]) -> usize {
         let publication = retained(topic, payload);
         self.inbound.map.lock().set(crate::net::clock::now(), &publication, stamp);
@@ -198,7 +198,7 @@ impl Node {
         copies
     }
 
-    /// Retains a message that peers are not told of, as one of a time without links.
+    /// Retains a message without forwarding it, as during a partition.
     pub(super) fn retain_alone(&self, topic: &str, payload: &[u8]) {
         let stamp = self.cluster.context().stamp();
         self.inbound.map.lock().set(crate::net::clock::now(), &retained(topic, payload), stamp);
@@ -209,7 +209,7 @@ impl Node {
         self.inbound.map.lock().payloads()
     }
 
-    /// Questions about retained messages so far.
+    /// Number of repair requests for retained messages so far.
     pub(super) fn queries(&self) -> u64 {
         self.metrics.cluster_repairs.get_or_create(&crate::metrics::ReasonLabel { reason: "retained" }).get()
     }
@@ -235,7 +235,7 @@ impl Node {
         self.metrics.cluster_rejected.get_or_create(&crate::metrics::ReasonLabel { reason }).get()
     }
 
-    /// Everything that was refused for a reason that begins so.
+    /// Total rejections whose reason starts with this prefix.
     pub(super) fn rejected_by(&self, prefix: &str) -> u64 {
         let text = self.metrics.encode().unwrap();
         let prefix = format!("flockmq_cluster_rejected_total{{reason=\"{prefix}");
@@ -243,7 +243,7 @@ impl Node {
         counts.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum()
     }
 
-    /// Ends at once, without a goodbye, and returns where it was.
+    /// Stops the node abruptly, without a goodbye, and returns its address.
     pub(super) fn kill(self) -> String {
         let address = self.address();
         self.runtime.shutdown_background();
@@ -320,7 +320,7 @@ pub(super) async fn until(what: &str, happened: impl Fn() -> bool) {
     assert!(tokio::time::timeout(Duration::from_secs(60), wait).await.is_ok(), "{what}: did not happen");
 }
 
-/// What arrived at a node.
+/// A message that a node received.
 #[derive(Clone, Debug)]
 pub(super) struct Taken {
     pub(super) from: NodeId,
@@ -338,9 +338,9 @@ pub(super) struct Recorder {
     bursts: Mutex<usize>,
     map: Mutex<Map>,
     refused: Mutex<usize>,
-    /// Topics that came as parts of the answer to a question.
+    /// Topics received in fetch answers, with the request number.
     pub(super) fetched: Mutex<Vec<(u64, String)>>,
-    /// Which question a peer has answered; or that it answers none.
+    /// Completed fetches by peer; `None` if the peer's link was lost.
     pub(super) answered: Mutex<Vec<(NodeId, Option<u64>)>>,
     /// Topics whose newer message is elsewhere.
     pub(super) moved: Mutex<Vec<String>>,
@@ -359,7 +359,7 @@ impl Recorder {
         *self.bursts.lock()
     }
 
-    /// Retained messages that there was no room for, each time that they came.
+    /// Number of times that a retained message was refused for lack of room.
     pub(super) fn refused(&self) -> usize {
         *self.refused.lock()
     }

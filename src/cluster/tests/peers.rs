@@ -5,7 +5,7 @@ use crate::cluster::PeerState;
 use crate::metrics::DropReason;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_node_is_down_and_its_next_life_is_live_again() {
+async fn killed_node_is_down_and_its_next_incarnation_is_live() {
     let mut nodes = Node::flock(3, &Setup::default()).await;
     let victim = nodes.remove(1);
     let id = victim.id;

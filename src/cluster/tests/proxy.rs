@@ -52,7 +52,7 @@ impl Proxy {
         });
     }
 
-    /// Lets nothing through and closes nothing, or goes on.
+    /// Pauses or resumes all traffic without closing connections.
     pub(super) fn freeze(&self, frozen: bool) {
         self.state.frozen.send_replace(frozen);
     }
@@ -143,7 +143,7 @@ impl State {
     }
 
     async fn thawed(&self) {
-        // The sender is this very state, so it is there.
+        // Cannot fail: `self` owns the sender.
         let _ = self.frozen.subscribe().wait_for(|frozen| !frozen).await;
     }
 }

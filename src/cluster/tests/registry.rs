@@ -1,4 +1,4 @@
-//! Membership without gossip: a table that all nodes of a test share, where the test can lie.
+//! Membership without gossip: a table that all nodes of a test share and that the test can manipulate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,11 +15,11 @@ pub(super) struct Registry(Arc<Mutex<Table>>);
 #[derive(Default)]
 struct Table {
     members: BTreeMap<NodeId, Member>,
-    /// Who looks, whom at, and the address to say instead of the real one.
+    /// Address overrides by viewer and target.
     detours: BTreeMap<(NodeId, NodeId), String>,
     /// Nodes whose heartbeats and news nobody sees.
     silent: BTreeSet<NodeId>,
-    /// What happens while a node says goodbye.
+    /// Callbacks to run while a node says goodbye.
     goodbyes: BTreeMap<NodeId, Box<dyn FnOnce() + Send>>,
 }
 
@@ -44,17 +44,17 @@ impl Registry {
         self.0.lock().detours.insert((viewer, target), address);
     }
 
-    /// The node is dead for so long that nobody is told of it any more.
+    /// Removes a dead node, as gossip does after its grace period.
     pub(super) fn expire(&self, id: NodeId) {
         self.0.lock().members.remove(&id);
     }
 
-    /// This happens while the node says goodbye by gossip.
+    /// Runs `act` while the node says goodbye by gossip.
     pub(super) fn during_goodbye(&self, id: NodeId, act: impl FnOnce() + Send + 'static) {
         self.0.lock().goodbyes.insert(id, Box::new(act));
     }
 
-    /// Nothing new is heard of the node, or again.
+    /// Suppresses or resumes the node's heartbeats and updates.
     pub(super) fn set_silent(&self, id: NodeId, silent: bool) {
         let mut table = self.0.lock();
         if silent {

@@ -1,11 +1,11 @@
-//! Questions of people to nodes that they cannot reach, over the links.
+//! Tests of remote queries over the links.
 
 use std::sync::Arc;
 
 use super::node::{Node, Setup, until};
 use crate::cluster::{Answer, QueryHandler, RemoteQuery};
 
-/// Answers with the question's path, so many times.
+/// Answers with the query's path, repeated this many times.
 struct Echo(usize);
 
 impl QueryHandler for Echo {
@@ -15,7 +15,7 @@ impl QueryHandler for Echo {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_answers_over_its_link_as_long_as_there_is_one() {
+async fn remote_query_is_answered_while_the_link_is_up() {
     let mut nodes = Node::flock(2, &Setup::default()).await;
     let (asked, asking) = (nodes.remove(1), nodes.remove(0));
     asked.cluster.queries().set_handler(Arc::new(Echo(100_000)));

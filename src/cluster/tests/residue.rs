@@ -5,7 +5,7 @@ use super::node::{Node, Setup, route, until};
 const PAIRS: usize = 60_000;
 const LOG_LEN_MAX: usize = 2_000;
 
-/// The same with a million is a test of the route table alone (`routes::tests::residue`).
+/// `routes::tests::residue` runs a million pairs against the route table alone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_pairs_of_advertise_and_withdraw_leave_no_residue_on_any_node() {
     let setup = Setup { route_log_max: LOG_LEN_MAX, ..Setup::default() };
@@ -32,7 +32,7 @@ async fn many_pairs_of_advertise_and_withdraw_leave_no_residue_on_any_node() {
         let held = held();
         assert_eq!((held.routes.routes, held.routes.filters), (0, 0), "{held:?}");
         assert_eq!((held.routes.owners, held.routes.floors), (3, 0), "{held:?}");
-        // One more for a table that came whole and took the place of an empty one.
+        // A snapshot that replaced an empty table uses one more index.
         assert!((3..=5).contains(&held.routes.places) && held.routes.taken == 0, "{held:?}");
         assert_eq!(held.routes.log_len, LOG_LEN_MAX, "{held:?}");
         assert!(held.routes.log_room <= 2 * (LOG_LEN_MAX + 1), "{held:?}");

@@ -22,7 +22,7 @@ async fn all_have(nodes: &[Node], entries: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_node_retains_replaces_and_removes_all_do() {
+async fn retained_store_replace_and_delete_reach_all_nodes() {
     let nodes = Node::flock(3, &Setup::default()).await;
     assert_eq!(nodes[0].retain("a", b"1"), 0, "no route asks for it");
     nodes[1].retain("b", b"1");
@@ -52,11 +52,11 @@ async fn a_retained_message_is_one_copy_for_each_peer_with_a_route_and_without()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_time_of_a_broken_clock_is_not_kept_and_its_sender_is_named() {
+async fn retained_timestamp_too_far_ahead_is_rejected_with_an_alarm() {
     let nodes = Node::flock(2, &Setup::default()).await;
     nodes[1].reachable("a").await;
     until("the route is known", || nodes[0].publish("a", b"1") == 1).await;
-    // One bit of the time is another.
+    // Corrupt one high bit of the time.
     let stamp = nodes[0].cluster.context().stamp();
     let broken = Stamp { time: stamp.time | 1 << 62, ..stamp };
     nodes[0].retain_at(broken, "a", b"2");
@@ -70,7 +70,7 @@ async fn a_time_of_a_broken_clock_is_not_kept_and_its_sender_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_joins_gets_everything_before_it_is_ready() {
+async fn joining_node_gets_all_retained_messages_before_it_is_ready() {
     let first = Node::start(1, &Setup::default()).await;
     until("it is ready", || first.cluster.is_ready()).await;
     for n in 0..5_000 {
@@ -80,7 +80,7 @@ async fn a_node_that_joins_gets_everything_before_it_is_ready() {
     let second = Node::start(2, &setup).await;
     until("it is ready", || second.cluster.is_ready()).await;
     assert_eq!(second.retained().len(), 5_000);
-    // Starting anew it has lost everything, and gets it back.
+    // The node loses everything on restart and gets it back.
     second.kill();
     let second = Node::start(2, &Setup { incarnation: 2, ..setup }).await;
     until("it is ready", || second.cluster.is_ready()).await;
@@ -96,7 +96,7 @@ async fn a_node_that_joins_gets_everything_before_it_is_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_messages_travel_too_and_publishes_pass_between_them() {
+async fn large_retained_messages_replicate_without_blocking_publishes() {
     let setup = Setup { link_buffer_bytes: 4 << 20, ..Setup::default() };
     let first = Node::start(1, &setup).await;
     for n in 0..20 {
@@ -115,7 +115,7 @@ async fn large_messages_travel_too_and_publishes_pass_between_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_both_sides_of_a_cut_changed_is_equal_afterwards_and_the_newest_counts() {
+async fn retained_messages_converge_on_the_newest_after_a_partition() {
     let registry = Registry::default();
     let setup = Setup { registry: Some(registry.clone()), ..Setup::default() };
     let (back, back_listener) = Proxy::unbound().await;
@@ -157,7 +157,7 @@ async fn what_both_sides_of_a_cut_changed_is_equal_afterwards_and_the_newest_cou
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_room_says_so_and_does_not_ask_again_and_again() {
+async fn full_retained_store_reports_divergence_and_backs_off() {
     let first = Node::start(1, &Setup::default()).await;
     for n in 0..100 {
         first.retain(&format!("t/{n}"), b"1");
@@ -173,19 +173,19 @@ async fn a_node_without_room_says_so_and_does_not_ask_again_and_again() {
     assert_eq!(first.retained().len(), 100);
     let status = second.cluster.admin().status();
     assert_eq!(status.nodes[1].retained_agrees, Some(false));
-    // It is not in the way of others.
+    // The full node does not block other traffic.
     second.reachable("now").await;
     assert_eq!(first.publish("now", b"1"), 1);
     Node::kill_all(vec![first, second]);
 }
 
-/// The simulation found this one: seed 11112, at the commit before this test.
+/// A leaving node finishes a repair answer that a peer requested before receiving the goodbye.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_peer_asks_for_before_it_hears_the_goodbye_it_gets() {
+async fn leaving_node_finishes_its_retained_repair_answer() {
     let registry = Registry::default();
     let mut nodes = Node::flock(2, &Setup { registry: Some(registry.clone()), ..Setup::default() }).await;
     let (leaving, staying) = (nodes.remove(0), nodes.remove(0));
-    // So much that it is under way for longer than the rest of the goodbye takes.
+    // Enough data that sending it outlasts the rest of the shutdown.
     for n in 0..20 {
         leaving.retain_alone(&format!("t/{n}"), &vec![n; 1_000_000]);
     }
@@ -198,9 +198,9 @@ async fn what_a_peer_asks_for_before_it_hears_the_goodbye_it_gets() {
     staying.kill();
 }
 
-/// So nodes of the version before get what they always got.
+/// Nodes without retained replication still get retained publishes that match their routes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_does_not_take_part_gets_what_its_routes_ask_for() {
+async fn peer_without_retained_replication_gets_only_routed_publishes() {
     let nodes = Node::flock(2, &Setup::default()).await;
     nodes[1].reachable("a").await;
     let link = nodes[0].cluster.context.links.get_or_create(nodes[1].id);
@@ -216,9 +216,9 @@ async fn a_peer_that_does_not_take_part_gets_what_its_routes_ask_for() {
     Node::kill_all(nodes);
 }
 
-/// The questions and answers alone; what becomes of them is the broker's.
+/// Covers only the fetch requests and answers; the broker handles their results.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_nodes_keep_their_own_messages_a_question_brings_those_of_all_that_have_a_link() {
+async fn retained_fetch_returns_messages_from_all_linked_peers() {
     let registry = Registry::default();
     let setup = Setup { registry: Some(registry), retained_fetch: true, ..Setup::default() };
     let mut nodes = Vec::new();
@@ -243,7 +243,7 @@ async fn where_nodes_keep_their_own_messages_a_question_brings_those_of_all_that
     fetched.sort_unstable();
     assert_eq!(fetched, [(id, "a/1".to_owned()), (id, "a/2".to_owned())]);
 
-    // A deletion is for all, also for one that comes later; messages are not.
+    // Tombstones reach all nodes, including later joiners; messages do not.
     nodes[1].retain("a/1", b"");
     until("it is gone", || nodes[0].retained().is_empty()).await;
     let lost = nodes.remove(0);
@@ -264,7 +264,7 @@ async fn where_nodes_keep_their_own_messages_a_question_brings_those_of_all_that
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_keep_retained_messages_in_different_ways_say_so() {
+async fn retained_mode_mismatch_raises_an_alarm() {
     let setup = Setup { registry: Some(Registry::default()), ..Setup::default() };
     let fetching = Setup { retained_fetch: true, ..setup.clone() };
     let nodes = [Node::start(1, &setup).await, Node::start(2, &fetching).await];
@@ -274,7 +274,7 @@ async fn nodes_that_keep_retained_messages_in_different_ways_say_so() {
         let seen = status.nodes.iter().find(|seen| seen.id == nodes[other].id).unwrap();
         assert!(seen.alarm.contains("the same retained.mode"), "{seen:?}");
     }
-    // What is published goes on to be kept by those who keep everything.
+    // Nodes that replicate everything still store new publishes.
     nodes[1].retain("t", b"x");
     until("it is kept", || nodes[0].retained().len() == 1).await;
     let filter = crate::topic::TopicFilter::parse("#").unwrap();

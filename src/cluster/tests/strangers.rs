@@ -1,4 +1,4 @@
-//! Who does not know the secret: what it gets, and what it can do.
+//! Tests that parties without the cluster secret learn nothing and cannot disturb the cluster.
 
 use std::time::Duration;
 

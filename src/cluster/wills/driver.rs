@@ -1,4 +1,4 @@
-//! Drives the Wills that nodes hold for each other: frames to links, publications to the broker.
+//! Drives Will replication: sends frames to the links and publishes Wills through the broker.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -55,14 +55,14 @@ impl WillDriver {
         })
     }
 
-    /// What a client of this node leaves behind from now on, if anything. Two other nodes hold it, in case that this
-    /// one dies. Sent at once; nobody waits for the others to have it.
+    /// Replicates or revokes a local client's Will. Two other nodes hold it in case this one dies. The update
+    /// is sent immediately and not awaited.
     pub fn replicate(&self, client: &ClientId, replica: Option<WillReplica>) {
         self.drive(|wills, out| wills.replicate(client, replica, out));
     }
 
-    /// Wills of other nodes' clients that an earlier life has published, or has found void: the node of each client, and the
-    /// epoch of its session there. To be called before [`crate::cluster::Cluster::start`].
+    /// Restores the Will replicas that an earlier incarnation published or found void, each as owner, client
+    /// and session epoch. Call before [`crate::cluster::Cluster::start`].
     pub fn recover_spent_wills(&self, spent: impl IntoIterator<Item = (NodeId, ClientId, Stamp)>) {
         self.drive(|wills, _| wills.recover_spent(spent));
     }
@@ -93,7 +93,7 @@ impl WillDriver {
         self.drive(|wills, _| wills.on_ended(now(), peer));
     }
 
-    /// Does what is due.
+    /// Runs the Will timers and updates the metrics.
     pub(in crate::cluster) fn on_tick(&self) {
         let is_idle = self.wills.lock().is_idle();
         if !is_idle {
@@ -118,7 +118,7 @@ impl WillDriver {
         {
             let mut wills = self.wills.lock();
             act(&mut wills, &mut actions);
-            // With the lock held: whoever claims the client's session from now on is let in after the Will.
+            // Do this under the lock, so any later claim for the client's session is answered after the Will.
             for action in &actions {
                 if let Action::Publish { client, .. } = action {
                     self.publish_order.begin_parting(client);
@@ -136,7 +136,8 @@ impl WillDriver {
             Action::Place { to, clients, sweep } => {
                 let Some(link) = self.context.links.get(to) else { return };
                 let this = Weak::clone(&self.this);
-                // Each when its turn comes: what is revoked meanwhile is not entrusted after that.
+                // Read each Will just before sending it, so a Will revoked meanwhile is not replicated after
+                // its revocation.
                 let wills = clients.into_iter().filter_map(move |client| {
                     let this = this.upgrade()?;
                     let replica = this
@@ -150,7 +151,7 @@ impl WillDriver {
             }
             Action::Publish { client, bytes } => {
                 info!(%client, "the Will of a client is published whose node is gone");
-                // The registrars send whoever looks for the client here, until all peers have received the Will.
+                // Register the client, so claims are directed here until all peers have received the Will.
                 let epoch = self.context.stamp();
                 self.session_registry.note_session(&client, epoch);
                 self.context.with_sessions(|sessions| sessions.publish_held_will(now(), &client, &bytes));

@@ -1,4 +1,4 @@
-//! Frames by which nodes hold the Wills of each other's clients.
+//! Will replication frames.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +11,9 @@ use crate::session::ClientId;
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::control(ENTRUST..=FIRE, "Will").needing(FEATURE_SESSIONS)];
 
-/// The longest Will that is held elsewhere, encoded.
+/// Maximum encoded size of a replicated Will.
 pub const WILL_BYTES_MAX: usize = 512 * 1_024;
-/// Nodes that hold one Will at most.
+/// Maximum number of nodes that hold a replica of one Will.
 const HOLDERS_MAX: usize = 16;
 const _: () = assert!(WILL_BYTES_MAX + 65_535 + 1_024 < CONTROL_FRAME_LEN_MAX);
 
@@ -22,45 +22,46 @@ const REVOKE: u8 = 0x39;
 const SWEEP: u8 = 0x3a;
 const FIRE: u8 = 0x3b;
 
-/// What nodes say to each other about Wills.
+/// A Will replication frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WillFrame {
-    /// The sender's client has this Will, in place of what was entrusted of it before.
+    /// Replicates the Will of one of the sender's clients, replacing any earlier replica.
     Entrust {
-        /// Of the sender, for [`WillFrame::Sweep`].
+        /// The sender's replication round, for [`WillFrame::Sweep`].
         number: u64,
-        /// Whose.
+        /// The Will's client.
         client: ClientId,
         /// The epoch of its session.
         epoch: Stamp,
-        /// Who holds it, in the order in which they are to publish it.
+        /// The nodes that hold a replica, in order of priority for publishing it.
         holders: Vec<NodeId>,
-        /// The time between the end of its connection, or now when that is over, and the Will.
+        /// The delay before publication, counted from the end of the connection, or from now if it has
+        /// already ended.
         wait_ms: u64,
-        /// Its connection is over.
+        /// Whether the client is offline.
         is_away: bool,
         /// See `session::Snapshot`.
         bytes: Vec<u8>,
     },
     /// The sender's client has no Will any more.
     Revoke {
-        /// Whose.
+        /// The Will's client.
         client: ClientId,
     },
-    /// What the sender has entrusted under lower numbers is void.
+    /// Discards the sender's Will replicas from lower rounds.
     Sweep {
-        /// Of the sender.
+        /// The sender's replication round.
         number: u64,
     },
-    /// About a Will whose client's node is gone.
+    /// A step in the vote on publishing a Will whose client's node is gone.
     Fire {
-        /// That node.
+        /// The client's node.
         owner: NodeId,
-        /// Whose.
+        /// The Will's client.
         client: ClientId,
         /// The epoch of its session.
         epoch: Stamp,
-        /// What about it.
+        /// The step of the vote.
         step: PublishVote,
     },
 }
@@ -68,15 +69,15 @@ pub enum WillFrame {
 /// A step towards the publication of a Will by one of its holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PublishVote {
-    /// May the sender publish it?
+    /// Requests permission to publish the Will.
     Ask,
-    /// The receiver may: the sender will not.
+    /// Granted: the receiver publishes the Will, the sender does not.
     Yes,
-    /// It may not: it has been published, or its client was seen elsewhere.
+    /// Denied: the Will has been published, or its client was seen on another node.
     No,
-    /// Not yet: the sender still hears of the client's node, or asks the same.
+    /// Retry later: the sender still hears from the client's node, or is requesting permission itself.
     Later,
-    /// The sender has published it.
+    /// The sender has published the Will.
     Done,
 }
 

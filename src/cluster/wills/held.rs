@@ -1,4 +1,4 @@
-//! The holder's side: Wills of other nodes' clients, and who publishes them.
+//! The holder's side of Will replication: stores other nodes' Wills and votes on who publishes them.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -9,33 +9,33 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
 
-/// What an entry takes besides the Will and the Client Identifier.
+/// Memory overhead of an entry, in addition to the Will and the Client Identifier.
 const OVERHEAD: usize = size_of::<Held>() + 128;
 
-/// A Will that another node has entrusted to this one.
+/// A Will replica held for another node.
 #[derive(Debug)]
 pub(super) struct Held {
     epoch: Stamp,
     pub(super) number: u64,
-    /// Who holds it, in the order in which they are to publish it.
+    /// The holders, in order of priority for publishing.
     holders: Vec<NodeId>,
     wait: Duration,
     is_away: bool,
     told_at: Instant,
     bytes: Vec<u8>,
-    /// Its owner's life is over: what that node says now is about another Will.
+    /// The owner's incarnation has ended, so the node's present state and sweeps do not affect this replica.
     pub(super) is_orphan: bool,
     /// The client was seen elsewhere.
     is_back: bool,
     /// When another node last claimed the client's session, whatever the epoch.
     claimed_at: Option<Instant>,
-    /// When it is to be published, since its owner is gone.
+    /// The publication time, set once the owner is gone.
     due: Option<Instant>,
-    /// Holders that have to give it up first, and how long they may take.
+    /// The holders whose votes are pending, and the deadline for them.
     asked: Option<(BTreeSet<NodeId>, Instant)>,
-    /// Not before this they are asked again.
+    /// The earliest time to request the votes again.
     retry_at: Option<Instant>,
-    /// Another holder, which has it from an earlier life of the owner, was told to wait.
+    /// Another holder, whose replica is from an earlier incarnation of the owner, was told to wait.
     is_awaited: bool,
 }
 
@@ -67,8 +67,9 @@ impl Held {
         }
     }
 
-    /// When this is to be published although its owner lives again, and has entrusted `next` in its place. A node waits with the
-    /// Wills of its earlier life, since others may publish them; so they do, in time.
+    /// The publication time to keep when a restarted owner replaces this replica with `next`. A restarted
+    /// node delays its old Wills because the holders may publish them; they do if they can finish before that
+    /// delay ends.
     fn due_before(&self, next: &Self) -> Option<Instant> {
         let is_same = self.is_orphan && !self.is_back && self.epoch == next.epoch;
         self.due.filter(|due| is_same && *due + TURN_MAX <= next.told_at + next.wait)
@@ -77,7 +78,7 @@ impl Held {
     /// The owner was last heard of at `since`.
     fn on_owner_gone(&mut self, now: Instant, since: Instant) {
         let begin = if self.is_away { self.told_at } else { since };
-        // A wait beyond what the clock can say never ends.
+        // A delay that overflows the clock never ends.
         let due = begin.checked_add(self.wait).map(|due| due.max(now));
         self.due = self.due.or(due);
         self.is_back |= self.claimed_at.is_some_and(|at| since <= at);
@@ -96,7 +97,8 @@ impl Wills {
         let before = self.drop_held(&key);
         let is_void = |before: &Held| before.is_orphan && before.is_back && held.epoch <= before.epoch;
         if before.as_ref().is_some_and(is_void) {
-            // The owner has it from its disk, and cannot know that the client was elsewhere since.
+            // The owner recovered the Will from its disk and cannot know that the client has connected
+            // elsewhere since.
             self.note_spent(&key, held.epoch, None, true, out);
             self.send_vote(owner, &key, held.epoch, PublishVote::Done, out);
             return;
@@ -111,10 +113,10 @@ impl Wills {
         self.held.insert(key, held);
     }
 
-    /// The owner has nothing to leave behind for this client any more.
+    /// Handles the owner's revocation of a Will.
     pub(super) fn on_revoked(&mut self, key: (ClientId, NodeId)) {
         if let Some(held) = self.drop_held(&key).filter(|held| held.is_awaited) {
-            // Whoever waits may ask again before it has heard the same.
+            // The waiting holder may ask again before it receives the revocation.
             let (client, owner) = key;
             let spent = Spent { epoch: held.epoch, by: None, is_sure: true, is_noted: false };
             self.remember((owner, client), spent);
@@ -157,7 +159,7 @@ impl Wills {
         }
     }
 
-    /// A node that was down was not dead: it looks after its clients itself.
+    /// Cancels pending publications because a node that was down is alive and handles its own Wills.
     pub fn on_back(&mut self, owner: NodeId, out: &mut Vec<Action>) {
         for (_, held) in self.held.iter_mut().filter(|((_, it), held)| *it == owner && !held.is_orphan) {
             (held.due, held.asked, held.retry_at) = (None, None, None);
@@ -165,7 +167,7 @@ impl Wills {
         self.tell_spent(owner, out);
     }
 
-    /// A node has a new life, or is known no longer: the life that has entrusted something is over.
+    /// Handles the end of an owner's incarnation, after a restart or its removal.
     pub fn on_ended(&mut self, now: Instant, owner: NodeId) {
         self.has_due = true;
         for (_, held) in self.held.iter_mut().filter(|((_, it), held)| *it == owner && !held.is_orphan) {
@@ -174,7 +176,7 @@ impl Wills {
         }
     }
 
-    /// A node said goodbye: it has published what there was to publish.
+    /// Drops the replicas of a node that left gracefully and so published its own Wills.
     pub fn on_left(&mut self, owner: NodeId) {
         self.drop_all(|it, held| it == owner && !held.is_orphan);
     }
@@ -186,7 +188,8 @@ impl Wills {
         }
     }
 
-    /// Does what is due. `is_live` says of a node whether this one hears of it.
+    /// Reassigns holders and advances the Wills that are due. `is_live` says whether this node hears from a
+    /// given node.
     pub fn on_timeout(&mut self, now: Instant, is_live: impl Fn(NodeId) -> bool, out: &mut Vec<Action>) {
         self.place(now, out);
         if !self.has_due {
@@ -234,7 +237,7 @@ impl Wills {
         }
         let mut before_me = held.holders.iter().take_while(|holder| **holder != me);
         let has_turn = !before_me.any(|holder| is_live(*holder))
-            // It may never have got the Will.
+            // The holder with priority may never have received the Will.
             || held.due.is_some_and(|due| due + ANSWER_MAX <= now);
         if !has_turn {
             return;
@@ -264,7 +267,7 @@ impl Wills {
 
     fn give_up(&mut self, key: &(ClientId, NodeId), out: &mut Vec<Action>) {
         if let Some(held) = self.drop_held(key) {
-            // The other holder may not know why.
+            // Remember the outcome, since the other holder may not know that the Will is void.
             self.note_spent(key, held.epoch, None, true, out);
         }
         out.push(Action::Count(WillOutcome::GivenUp));
@@ -297,7 +300,7 @@ impl Wills {
         }
     }
 
-    /// Returns what is forgotten for it, if that is written down.
+    /// Records a spent Will. Returns the entry evicted for it, if that entry was persisted.
     fn remember(&mut self, key: (NodeId, ClientId), spent: Spent) -> Option<(NodeId, ClientId)> {
         let mut oldest = None;
         if !self.spent.contains_key(&key) {
@@ -308,7 +311,7 @@ impl Wills {
         oldest.filter(|oldest| self.spent.remove(oldest).is_some_and(|spent| spent.is_noted))
     }
 
-    /// The owner knows what became of the client's Will: it has said something that is newer.
+    /// Deletes the persisted outcome of a Will, because the owner has sent a newer update for the client.
     pub(super) fn on_told(&mut self, owner: NodeId, client: &ClientId, out: &mut Vec<Action>) {
         if let Some(spent) = self.spent.get_mut(&(owner, client.clone()))
             && std::mem::take(&mut spent.is_noted)
@@ -317,7 +320,7 @@ impl Wills {
         }
     }
 
-    /// An earlier life of this node has written down that these need no publication any more.
+    /// Restores the spent Wills that an earlier incarnation persisted.
     pub fn recover_spent(&mut self, spent: impl IntoIterator<Item = (NodeId, ClientId, Stamp)>) {
         for (owner, client, epoch) in spent {
             let key = (owner, client);
@@ -385,7 +388,7 @@ impl Wills {
         let (client, owner) = key;
         let spent = self.spent.get(&(*owner, client.clone()));
         if let Some(spent) = spent.filter(|spent| epoch <= spent.epoch) {
-            // It may not have heard the answer.
+            // Repeat the earlier vote, which may have been lost.
             return if spent.by == Some(from) { PublishVote::Yes } else { PublishVote::No };
         }
         let Some(held) = self.held.get_mut(key) else { return PublishVote::Yes };
@@ -396,7 +399,7 @@ impl Wills {
             held.is_awaited = true;
             return PublishVote::Later;
         }
-        // Both ask each other: one of them gives way, and says yes when it is asked.
+        // When both holders ask, the one with the lower epoch, then the lower id, gives way.
         if held.asked.is_some() && (epoch, from) < (held.epoch, self.me) {
             return PublishVote::Later;
         }

@@ -1,13 +1,14 @@
-//! The Wills of clients whose node died. Sans-io: what clients leave behind, frames, deaths and time in; frames and
-//! publications out.
+//! Will replication: publishes the Wills of clients whose node has died. Sans-io: Will changes, frames, node
+//! failures and time in; frames and publications out.
 //!
-//! A node entrusts the Will of each of its clients to two *holders*, chosen by the client among the nodes that it is
-//! linked to, and revokes it when the client says goodbye, goes elsewhere, or when the Will was published. When the
-//! node dies, the first of the holders that lives publishes it after its delay, unless a claim of the client was seen.
+//! A node replicates each client's Will to two *holders*, chosen among its linked peers by hashing the Client
+//! Identifier. It revokes the Will when the client disconnects normally or moves, or when the Will is
+//! published. If the node dies, the first live holder publishes the Will after its delay, unless a claim for
+//! the client was seen.
 //!
-//! A holder publishes only what the other one, if it lives, has given up; so what either knows counts, and nothing is
-//! published twice by two nodes that hear each other. A node that was only cut off hears afterwards what was published
-//! for it.
+//! A holder publishes only with the vote of the other holder, if that one is alive. Either can therefore
+//! veto, and two connected holders never both publish. A node that was only partitioned learns afterwards
+//! which Wills were published for it.
 
 pub mod driver;
 pub mod frame;
@@ -30,33 +31,33 @@ pub use self::frame::WILL_BYTES_MAX;
 
 /// Holders of each Will.
 const HOLDERS: usize = 2;
-/// How long links have to be the same before Wills are entrusted to others: several come and go together.
+/// Time for which the links must be stable before holders are reassigned. Links tend to change in bursts.
 const SETTLE_PAUSE: Duration = Duration::from_millis(250);
-/// How long the other holder may take for its answer before it is asked again, and the first one for its turn.
+/// Timeout for the other holder's vote before it is asked again, and for the first holder's turn.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How long the holders may take to publish a Will that is due, if they hear each other.
+/// Maximum time that connected holders need to publish a due Will.
 const TURN_MAX: Duration = Duration::from_secs(2 * ANSWER_MAX.as_secs());
-/// The pause before a holder is asked again that still hears of the dead node.
+/// Delay before asking a holder again that still hears from the owner.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Publications that are remembered, in case that the node that they were made for is not dead, or comes back with its
-/// clients' sessions.
+/// Maximum number of spent Wills that are remembered, in case the owner is not dead or returns with its
+/// sessions.
 const SPENT_MAX: usize = 1 << 17;
 
-/// What a client leaves behind when its node dies.
+/// A Will replica: the data needed to publish a client's Will if its node dies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WillReplica {
     /// The epoch of its session.
     pub epoch: Stamp,
-    /// The time between the end of its connection, or now when that is over, and its Will: the Will's delay or what
-    /// the session lasts, whichever is shorter.
+    /// The delay before publication, counted from the end of the connection, or from now if it has already
+    /// ended. The shorter of the Will delay and the session expiry.
     pub wait: Duration,
-    /// Its connection is over.
+    /// Whether the client is offline.
     pub is_away: bool,
     /// The Will, encoded; see `session::Snapshot`.
     pub bytes: Vec<u8>,
 }
 
-/// What is to be done, in this order.
+/// An action for the driver. Actions must be executed in order.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send a frame.
@@ -66,65 +67,66 @@ pub enum Action {
         /// The frame.
         frame: WillFrame,
     },
-    /// Entrust these clients' Wills, as [`Wills::replica_frame`] has them when their turn comes, and then sweep.
+    /// Replicate these clients' Wills, building each frame with [`Wills::replica_frame`] just before it is
+    /// sent, then send the sweep.
     Place {
         /// To this peer.
         to: NodeId,
-        /// Whose.
+        /// The clients whose Wills to send.
         clients: Vec<ClientId>,
-        /// What the peer has under lower numbers is void.
+        /// If set, the peer discards its replicas from lower rounds.
         sweep: Option<u64>,
     },
     /// Publish a Will of a client of another node.
     Publish {
-        /// Whose.
+        /// The Will's client.
         client: ClientId,
         /// The Will.
         bytes: Vec<u8>,
     },
     /// The Will of this node's client was published elsewhere, because this node was taken for dead.
     Disarm {
-        /// Whose.
+        /// The Will's client.
         client: ClientId,
         /// The epoch that its session had.
         epoch: Stamp,
     },
-    /// Write down that a Will of another node's client needs no publication any more: this node may be killed before the other
-    /// one is back with it.
+    /// Persist that a Will replica no longer needs to be published, since this node may restart before the
+    /// owner returns with that Will.
     Note {
-        /// The other node.
+        /// The client's node.
         owner: NodeId,
         /// The client.
         client: ClientId,
         /// The epoch of its session.
         epoch: Stamp,
     },
-    /// The other node knows it.
+    /// Delete the persisted record of a spent Will.
     Told {
-        /// The other node.
+        /// The client's node.
         owner: NodeId,
         /// The client.
         client: ClientId,
     },
-    /// Count what became of a Will.
+    /// Count a Will's outcome.
     Count(WillOutcome),
 }
 
-/// What becomes of a Will that is entrusted, or was to be.
+/// The outcome of replicating a Will.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WillOutcome {
-    /// It was published here, for a node that died.
+    /// This node published the Will for a dead node.
     Published,
-    /// Its client was seen elsewhere, or another holder knows better.
+    /// The client was seen elsewhere, or another holder vetoed or took over the publication.
     GivenUp,
-    /// There is no room for it.
+    /// The holder's memory limit is reached.
     Refused,
-    /// It is too long to be entrusted.
+    /// The Will is too large to replicate.
     TooLong,
 }
 
 impl WillOutcome {
-    /// The word under which it is counted.
+    /// The metric label.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -136,50 +138,51 @@ impl WillOutcome {
     }
 }
 
-/// The Wills of this node's clients and of others', as far as this node has to do with them.
+/// This node's Will replication state, as owner and as holder.
 #[derive(Debug)]
 pub struct Wills {
     me: NodeId,
     bytes_max: usize,
-    /// Peers that can be entrusted with something.
+    /// The linked peers that can hold replicas.
     linked: BTreeSet<NodeId>,
-    /// Those of them whose link is newer than what they were entrusted with.
+    /// Peers whose link has opened since they were last sent their replicas.
     renewed: BTreeSet<NodeId>,
     place_at: Option<Instant>,
     number: u64,
     owned: BTreeMap<ClientId, Owned>,
-    /// Clients whose Wills from before this life of the node are over. Each node hears of them when it is linked first: it may hold
-    /// such a Will.
+    /// Clients whose Wills from before this incarnation are void. Any node may hold such a Will, so each is
+    /// sent the revocations on its first link.
     old_over: BTreeSet<ClientId>,
-    /// Nodes that have heard of them.
+    /// Nodes that have been sent those revocations.
     met: BTreeSet<NodeId>,
-    /// By client and owner.
+    /// The held replicas, by client and owner.
     held: BTreeMap<(ClientId, NodeId), Held>,
     held_bytes: usize,
-    /// Whether some of those may be due at some time, because their owners are gone.
+    /// Whether any replica may have a publication time, because its owner is gone.
     has_due: bool,
-    /// Wills that are held no more because their time has come.
+    /// Spent Wills: replicas that were published, voided or left to another holder.
     spent: BTreeMap<(NodeId, ClientId), Spent>,
     /// The oldest first.
     spent_order: VecDeque<(NodeId, ClientId)>,
 }
 
-/// What became of a Will whose time had come.
+/// The outcome of a spent Will.
 #[derive(Debug)]
 struct Spent {
     /// The epoch of its session.
     epoch: Stamp,
     /// The holder that publishes it; `None` when it was given up.
     by: Option<NodeId>,
-    /// Whether it was published or is void. Else another holder has this one's consent, and may die before it publishes.
+    /// Whether the Will is known to be published or void. If not, another holder has this node's vote and may
+    /// die before publishing.
     is_sure: bool,
-    /// Whether that is written down.
+    /// Whether the outcome is persisted.
     is_noted: bool,
 }
 
 impl Wills {
-    /// `bytes_max` limits the Wills of others that are held; `first_number` is above all that an earlier life of this
-    /// node has used.
+    /// `bytes_max` limits the memory for held replicas. `first_number` must exceed every round number used by
+    /// earlier incarnations of this node.
     #[must_use]
     pub fn new(me: NodeId, bytes_max: usize, first_number: u64) -> Self {
         Self {
@@ -208,7 +211,8 @@ impl Wills {
                 let held = Held::new(now, epoch, number, holders, wait, is_away, bytes);
                 self.hold(from, client, held, out);
             }
-            // Its client may have come back to a later life of the node.
+            // Applies to orphaned replicas too: the client may have reconnected to a later incarnation of the
+            // node.
             WillFrame::Revoke { client } => {
                 self.on_told(from, &client, out);
                 self.on_revoked((client, from));
@@ -222,13 +226,13 @@ impl Wills {
         }
     }
 
-    /// Whether nothing waits for its time.
+    /// Whether no timer is pending.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         !self.has_due && self.place_at.is_none()
     }
 
-    /// Wills of others that are held, and their bytes.
+    /// The number of held replicas and their size in bytes.
     #[must_use]
     pub fn held(&self) -> (usize, usize) {
         (self.held.len(), self.held_bytes)

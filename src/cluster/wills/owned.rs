@@ -1,4 +1,4 @@
-//! The owner's side: Wills of this node's clients, and who holds them.
+//! The owner's side of Will replication: assigns holders to the Wills of this node's clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -10,17 +10,17 @@ use crate::cluster::rendezvous::first_nodes;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
 
-/// A Will that this node has entrusted. What it is, the broker knows.
+/// The replication state of a local client's Will. The broker has its contents.
 #[derive(Debug)]
 pub(super) struct Owned {
     pub(super) epoch: Stamp,
     holders: Vec<NodeId>,
-    /// The client was connected before this life of the node, or elsewhere: any node may hold the Will from then.
+    /// The Will dates from an earlier incarnation or another node, so any node may hold an old replica.
     is_old: bool,
 }
 
 impl Wills {
-    /// A peer can be sent these frames from now on.
+    /// Handles an opened link to a peer that supports Will frames.
     pub fn on_open(&mut self, now: Instant, peer: NodeId, out: &mut Vec<Action>) {
         self.linked.insert(peer);
         self.renewed.insert(peer);
@@ -28,7 +28,7 @@ impl Wills {
         self.tell_spent(peer, out);
     }
 
-    /// It cannot any more.
+    /// Handles a closed link.
     pub fn on_close(&mut self, now: Instant, peer: NodeId) {
         if self.linked.remove(&peer) {
             self.renewed.remove(&peer);
@@ -36,7 +36,7 @@ impl Wills {
         }
     }
 
-    /// What a client of this node leaves behind from now on, if anything.
+    /// Replicates a local client's Will, or revokes it if `None` is given.
     pub fn replicate(&mut self, client: &ClientId, replica: Option<WillReplica>, out: &mut Vec<Action>) {
         let replica = replica.filter(|replica| {
             let fits = replica.bytes.len() <= WILL_BYTES_MAX;
@@ -52,7 +52,7 @@ impl Wills {
             None => Vec::new(),
         };
         let is_new = before.as_ref().is_none_or(|before| Some(before.epoch) != epoch);
-        // Without holders so far, others may have the one from before, too.
+        // If no holders were assigned yet, any node may still have an older replica.
         let may_be_held = |before: &Owned| before.is_old || before.holders.is_empty();
         let is_old_over = is_new && before.as_ref().is_some_and(may_be_held);
         if is_old_over && self.old_over.len() < SPENT_MAX {
@@ -67,7 +67,7 @@ impl Wills {
             out.push(Action::Send { to, frame: WillFrame::Revoke { client: client.clone() } });
         }
         let Some(replica) = replica else { return };
-        // A client that is connected here is known before it is away.
+        // A Will first seen while its client is offline must have been recovered or moved here.
         let is_old =
             if is_new { before.is_none() && replica.is_away } else { before.is_some_and(|it| it.is_old) };
         self.owned.insert(client.clone(), Owned { epoch: replica.epoch, holders: holders.clone(), is_old });
@@ -81,7 +81,8 @@ impl Wills {
         first_nodes(HOLDERS, client, self.linked.iter().copied())
     }
 
-    /// The frame that entrusts a Will to this peer. `None` when the client has none any more, or others hold it.
+    /// Builds the frame that replicates a Will to this peer. `None` if the Will was revoked or the peer is
+    /// not a holder.
     #[must_use]
     pub fn replica_frame(&self, to: NodeId, client: &ClientId, replica: WillReplica) -> Option<WillFrame> {
         let Owned { holders, .. } = self.owned.get(client).filter(|owned| owned.holders.contains(&to))?;

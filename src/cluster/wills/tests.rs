@@ -1,4 +1,4 @@
-//! Wills of a node that dies, at every step of what was said about them, in simulated flocks.
+//! Will replication in simulated clusters, with the owner dying at every step of the protocol.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ fn client() -> ClientId {
     ClientId::parse("mortal", 64).unwrap()
 }
 
-/// What travels on one link, in order.
+/// A message in flight on a link.
 enum Transfer {
     Frame(WillFrame),
     /// The sender claims the client's session.
@@ -29,13 +29,13 @@ enum Transfer {
 
 struct Site {
     wills: Wills,
-    /// What the client leaves behind here.
+    /// The client's Will on this node.
     replica: Option<WillReplica>,
-    /// When this node publishes that itself: it is of an earlier life.
+    /// The time at which this node publishes a Will recovered from an earlier incarnation.
     due: Option<Instant>,
-    /// Notes on its disk about other nodes' Wills.
+    /// Persisted records of spent Wills.
     notes: BTreeMap<(NodeId, ClientId), Stamp>,
-    /// Whom it takes for dead.
+    /// The nodes that this node considers down.
     down: BTreeSet<NodeId>,
 }
 
@@ -52,7 +52,7 @@ struct World {
     links: BTreeMap<(NodeId, NodeId), VecDeque<Transfer>>,
     disks: BTreeMap<NodeId, Remains>,
     lives: u64,
-    /// Nodes that had published a Will and died while somebody had one, who may not have heard of it.
+    /// Number of nodes that published a Will and died before another node with that Will had learned of it.
     unheard: usize,
     published: Vec<u128>,
     fates: Vec<WillOutcome>,
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Its client with a Will has connected at the owner, and so many steps are done.
+    /// A cluster in which a client with a Will has connected to the owner, after `steps` steps.
     fn armed(nodes: u128, wait: Duration, steps: usize) -> Self {
         let mut world = Self::new(nodes);
         world.connect(OWNER, Some(wait));
@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    /// Delivers the next parcel of some link; false when none is left.
+    /// Delivers the next message of the link selected by `choice`; false if none is left.
     fn step_on(&mut self, choice: usize) -> bool {
         self.links.retain(|_, transfers| !transfers.is_empty());
         let busy: Vec<(NodeId, NodeId)> = self.links.keys().copied().collect();
@@ -214,7 +214,7 @@ impl World {
         true
     }
 
-    /// The client is elsewhere: its Will with a delay is none any more [MQTT5-3.1.4-3].
+    /// Cancels the delayed Will of a client that has connected elsewhere [MQTT5-3.1.4-3].
     fn yield_to(&mut self, at: u128, epoch: Stamp) {
         if self.site(at).replica.as_ref().is_some_and(|replica| replica.epoch < epoch) {
             self.leave_behind(at, None);
@@ -238,7 +238,7 @@ impl World {
         }
     }
 
-    /// Everything that is to come by itself comes.
+    /// Delivers all frames and advances time until nothing is pending.
     fn settle(&mut self) {
         for _ in 0..40 {
             self.run();
@@ -247,7 +247,7 @@ impl World {
         self.run();
     }
 
-    /// The node is gone, with what it had sent and nobody had read.
+    /// Kills a node and drops its frames in flight.
     fn kill(&mut self, dead: u128) {
         if let Some(Site { replica, notes, .. }) = self.sites.remove(&node(dead)) {
             self.disks.insert(node(dead), Remains { replica, notes });
@@ -262,7 +262,7 @@ impl World {
         self.unheard += usize::from(self.published.contains(&dead) && is_left);
     }
 
-    /// The others find out that it is, after their time; it was last heard of then.
+    /// Advances time until the other nodes detect that the node is down.
     fn miss(&mut self, gone: u128) {
         let since = self.now;
         self.now += DEAD_AFTER;
@@ -272,7 +272,7 @@ impl World {
         }
     }
 
-    /// The node is alone, for the others and for itself.
+    /// Partitions the node from all others.
     fn cut_off(&mut self, alone: u128) {
         let pairs = self.pairs();
         for (at, peer) in pairs.into_iter().filter(|(at, peer)| *at == node(alone) || *peer == node(alone)) {
@@ -292,13 +292,14 @@ impl World {
     }
 }
 
-/// Pause of a node before the Wills of its earlier life.
+/// Delay before a restarted node publishes the Wills of its earlier incarnation.
 const RESTART_PAUSE: Duration = Duration::from_secs(10);
 const FRAME_MS_MAX: u64 = 100;
 const NO_DELAY: Duration = Duration::ZERO;
 const DELAY: Duration = Duration::from_secs(5);
 
-/// However much had been said when it dies: when one holder has the Will, it is published once, else not at all.
+/// At whichever step the owner dies, the Will is published once if any holder has it, and otherwise not at
+/// all.
 #[test]
 fn the_will_of_a_client_whose_node_dies_is_published_once() {
     for wait in [NO_DELAY, DELAY] {
@@ -317,7 +318,7 @@ fn the_will_of_a_client_whose_node_dies_is_published_once() {
 }
 
 #[test]
-fn a_will_waits_for_its_delay_counted_from_the_last_sign_of_life() {
+fn will_delay_counts_from_the_owners_last_sign_of_life() {
     let mut world = World::armed(3, DELAY, 99);
     world.kill(OWNER);
     world.miss(OWNER);
@@ -331,7 +332,7 @@ fn a_will_waits_for_its_delay_counted_from_the_last_sign_of_life() {
 
 /// A client that had been away for a while when its node died.
 #[test]
-fn the_delay_of_a_client_that_was_away_goes_on() {
+fn will_delay_of_an_offline_client_continues_after_node_death() {
     let mut world = World::armed(3, DELAY, 99);
     let epoch = world.site(OWNER).replica.clone().unwrap().epoch;
     let left = Duration::from_secs(4);
@@ -350,7 +351,7 @@ fn the_delay_of_a_client_that_was_away_goes_on() {
 }
 
 #[test]
-fn a_client_that_says_goodbye_leaves_nothing() {
+fn normal_disconnect_revokes_the_will_replicas() {
     let mut world = World::armed(3, NO_DELAY, 99);
     world.leave_behind(OWNER, None);
     world.run();
@@ -391,7 +392,7 @@ fn the_will_of_a_client_that_came_back_elsewhere_in_time_is_not_published() {
 /// The first holder dies after any number of steps: the second one publishes, unless it had given the Will up for the
 /// first one just before. Never both.
 #[test]
-fn the_second_holder_takes_over_when_the_first_one_dies_too() {
+fn second_holder_publishes_the_will_when_the_first_dies_too() {
     let holders = World::holders(4);
     for steps in 0..8 {
         for (place, dead) in holders.iter().copied().enumerate() {
@@ -412,7 +413,7 @@ fn the_second_holder_takes_over_when_the_first_one_dies_too() {
 }
 
 #[test]
-fn a_node_that_was_only_cut_off_does_not_publish_what_the_others_have() {
+fn partitioned_owner_does_not_publish_a_will_again() {
     let mut world = World::armed(3, NO_DELAY, 99);
     world.cut_off(OWNER);
     world.settle();
@@ -441,9 +442,9 @@ fn a_node_that_returns_before_the_delay_is_over_keeps_its_wills() {
     assert_eq!(world.published.len(), 1, "and they are held again");
 }
 
-/// The life that had the client is over, whatever the new one says.
+/// The replica of an ended incarnation survives the new incarnation's sweep.
 #[test]
-fn a_node_that_starts_anew_brings_no_will_back() {
+fn will_replica_survives_the_sweep_of_a_restarted_owner() {
     let mut world = World::armed(3, DELAY, 99);
     world.kill(OWNER);
     for at in [2, 3] {
@@ -458,9 +459,9 @@ fn a_node_that_starts_anew_brings_no_will_back() {
     assert_eq!(world.published.len(), 1);
 }
 
-/// The others have published it, and are killed in their turn: whoever is back first, and whoever later.
+/// The holders publish the Will and are then killed too. The nodes restart in varying order.
 #[test]
-fn a_will_published_for_a_dead_node_is_not_published_by_its_next_life() {
+fn will_published_for_a_dead_node_is_not_repeated_after_restart() {
     let others = [2, 3, 4];
     for killed in 0..=others.len() {
         for first in 1..=4 {
@@ -482,7 +483,7 @@ fn a_will_published_for_a_dead_node_is_not_published_by_its_next_life() {
     }
 }
 
-/// Nobody could publish the Will while the node was dead, since all were.
+/// No holder could publish the Will, since all nodes were dead.
 #[test]
 fn the_will_is_published_once_when_all_nodes_were_killed() {
     for pause in [0, 3, 12] {
@@ -502,7 +503,8 @@ fn the_will_is_published_once_when_all_nodes_were_killed() {
     }
 }
 
-/// The node is back before it is missed, or later; the others have it from then on whether the client was elsewhere.
+/// The owner restarts before or after its failure is detected. The holders know that the client has connected
+/// elsewhere.
 #[test]
 fn a_node_that_is_back_does_not_publish_the_will_of_a_client_that_was_elsewhere() {
     for is_missed in [false, true] {
@@ -536,7 +538,7 @@ fn a_node_that_leaves_has_published_its_wills_itself() {
 }
 
 #[test]
-fn new_holders_are_found_in_place_of_those_that_die() {
+fn dead_will_holders_are_replaced() {
     let mut world = World::armed(5, NO_DELAY, 99);
     for dead in World::holders(5) {
         world.kill(dead);
@@ -551,7 +553,7 @@ fn new_holders_are_found_in_place_of_those_that_die() {
 
 /// [`WillOutcome::Refused`] and [`WillOutcome::TooLong`]: what is held is bounded, and what is not held is counted.
 #[test]
-fn what_finds_no_room_is_counted() {
+fn will_replicas_over_the_limits_are_counted() {
     let (mut out, now) = (Vec::new(), clock::now());
     let mut holder = Wills::new(node(2), 1_000, 0);
     for n in 0..10 {
@@ -601,9 +603,9 @@ fn event() -> impl Strategy<Value = Event> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Nodes die in any order while anything is on its way, and are missed some time later: a Will is published once at
-    /// most. And once for sure when only the client's node died, after a holder had the Will, and the client has neither
-    /// said goodbye nor come back.
+    /// Nodes die in any order with frames in flight and are detected later. A Will is published at most once.
+    /// It is published exactly once if only its owner died, a holder had it, and the client neither
+    /// disconnected normally nor reconnected.
     #[test]
     fn a_will_is_published_once_at_most_and_when_it_is_due(
         wait in 0..6_000u64,
@@ -647,8 +649,9 @@ proptest! {
         }
     }
 
-    /// Nodes are killed and restarted in any order, and missed in between or not: a Will is published once at most. And once for
-    /// sure when only its client's node was killed, however often, and the client has neither said goodbye nor come back.
+    /// Nodes are killed and restarted in any order, detected or not. A Will is published at most once. It is
+    /// published exactly once if only its owner was killed, however often, and the client neither
+    /// disconnected normally nor reconnected.
     #[test]
     fn a_will_is_published_once_however_often_nodes_restart(
         wait in 0..6_000u64,
@@ -661,7 +664,7 @@ proptest! {
             match event {
                 Event::Steps(choices) => choices.into_iter().for_each(|choice| _ = world.step_on(choice)),
                 Event::Pass(ms) => {
-                    // Nobody who lives can hold up frames for seconds.
+                    // Frames between running nodes are not delayed for seconds.
                     if FRAME_MS_MAX < ms {
                         world.run();
                     }
@@ -679,7 +682,7 @@ proptest! {
                 Event::Kill(id) if id == OWNER || are_others_killed => {
                     was_killed |= id == OWNER;
                     is_due &= id == OWNER;
-                    // Whoever is dead is back.
+                    // Kill a running node, or restart a dead one.
                     if world.sites.contains_key(&node(id)) { world.kill(id) } else { world.restart(id) }
                 }
                 Event::Miss => {

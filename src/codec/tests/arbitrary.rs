@@ -1,4 +1,4 @@
-//! Strategies for packets: all that a version can say, with lengths around the borders that matter.
+//! Strategies that generate every packet a version can express, with lengths near the encoding boundaries.
 
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::LazyLock;
@@ -365,7 +365,7 @@ fn auth() -> impl Strategy<Value = Packet<'static>> {
     )
 }
 
-/// Any packet that this version can say.
+/// Any packet that this version can express.
 fn packet(version: ProtocolVersion) -> impl Strategy<Value = Packet<'static>> {
     let common = prop_oneof![
         3 => connect(version),

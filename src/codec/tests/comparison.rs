@@ -1,12 +1,12 @@
-//! What must hold for any bytes whatsoever. The fuzz targets compile this file too, so it names nothing but
-//! the public side of the codec, which is next to it in both places.
+//! Invariants that hold for arbitrary bytes. The fuzz targets also compile this file, so it uses only the
+//! codec's public API, which has the same relative path in both.
 
 use super::codec::{
     Outgoing, Packet, ProtocolVersion, Publish, PublishProperties, connect_version, decode, peek_in,
 };
 
-/// Bytes are decoded or refused without a panic; what is decoded means the same after it was encoded again, in
-/// no more bytes. True when they are a packet.
+/// Checks that decoding does not panic, and that a decoded packet round-trips without growing. Returns true
+/// if the bytes are a packet.
 pub(super) fn check_bytes(version: ProtocolVersion, bytes: &[u8]) -> bool {
     let named_version = connect_version(bytes);
     if let Ok(properties) = PublishProperties::from_forwarded(bytes) {

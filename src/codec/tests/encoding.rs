@@ -58,7 +58,7 @@ fn fields_are_at_most_65_535_bytes() {
     let reason_string = Some(&too_long[..]);
     let puback = PubAck { reason_string, ..PubAck::new(ID, ReasonCode::Success) };
     check(V5, &Packet::PubAck(puback), error);
-    // What the version does not have is not written, so it cannot be too long.
+    // A field that the version lacks is not written, so it cannot be too long.
     assert_eq!(Packet::PubAck(puback).encoded_len(V311), Ok(4));
 }
 
@@ -75,7 +75,7 @@ fn strings_have_no_u_0000() {
         &publish_with(PublishProperties { user, ..PublishProperties::default() }),
         EncodeError::NulInString,
     );
-    // Binary data may.
+    // Binary data may contain zero bytes.
     assert_eq!(Publish::new("a", b"\0").encoded_len(V311), Ok(6));
 }
 
@@ -166,7 +166,7 @@ fn reason_codes_belong_to_their_packets() {
         let suback = SubAck { packet_id: ID, reason_string: None, user, codes: smallvec![reason] };
         check(version, &Packet::SubAck(suback), not_allowed(reason, PacketType::SubAck));
     }
-    // Before 5.0 DISCONNECT says that all is well, and would drop the will.
+    // Before 5.0 every DISCONNECT is a normal one, which would discard the Will.
     let disconnect = Packet::Disconnect(Disconnect::new(reason));
     check(V311, &disconnect, not_allowed(reason, PacketType::Disconnect));
     let reason = ReasonCode::GrantedQos1;

@@ -1,4 +1,4 @@
-//! What a broker relays of a message, and the PUBLISH that it makes of it.
+//! Tests of relayed properties and of the outgoing PUBLISH.
 
 use std::borrow::Cow;
 use std::num::NonZeroU16;
@@ -52,7 +52,7 @@ fn relayed_properties_are_the_received_bytes() {
 /// These three belong to one hop: [MQTT5-3.3.2-6] the expiry is counted down, aliases and subscription
 /// identifiers are each receiver's own.
 #[test]
-fn properties_of_one_hop_are_not_relayed() {
+fn topic_alias_expiry_and_subscription_identifiers_are_not_relayed() {
     for (section, relayed) in [
         ("23 0001", ""),
         ("02 00000001", ""),

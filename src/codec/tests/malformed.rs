@@ -150,7 +150,7 @@ fn a_packet_above_the_maximum_packet_size_is_refused_before_its_body() {
 
 /// Bytes that cannot become a packet are refused as soon as they are there.
 #[test]
-fn a_bad_start_is_refused_without_waiting_for_more() {
+fn invalid_fixed_header_is_refused_without_waiting_for_more() {
     assert_eq!(peek(&[], 100), Ok(None));
     assert_eq!(peek(&[0x10], 100), Ok(None));
     assert_eq!(peek(&[0x10, 0x80, 0x80], 100), Ok(None));

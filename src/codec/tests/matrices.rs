@@ -1,4 +1,4 @@
-//! Whole tables of the standard, crossed: first bytes, properties and reason codes with packet types.
+//! Exhaustive tests of the standard's tables: first bytes, properties and reason codes against packet types.
 
 use PacketType::{Auth, ConnAck, Disconnect, PubAck, PubComp, PubRec, PubRel, SubAck, UnsubAck};
 
@@ -20,7 +20,7 @@ const UNSUBACK: usize = 11;
 const DISCONNECT: usize = 12;
 const AUTH: usize = 13;
 
-/// Where properties are: the type, and the packet around `section`.
+/// Builds the packet that carries `section` as its properties, and returns it with its type.
 fn packet_around(place: usize, section: &[u8]) -> (PacketType, Vec<u8>) {
     let (packet_type, first_byte, before, after) = match place {
         CONNECT => (PacketType::Connect, 0x10, "'MQTT' 05 02 0000", "'c'"),
@@ -104,7 +104,7 @@ fn every_packet_has_the_properties_of_the_table_and_no_others() {
         let mut property = vec![id];
         property.extend(bytes(value));
         for place in CONNECT..=AUTH {
-            // What another property needs or the packet must have.
+            // Authentication Data and the AUTH packet both require an Authentication Method.
             let needs_method = (place == AUTH || id == 0x16) && id != 0x15;
             let prefix = if needs_method { bytes("15 'm'") } else { Vec::new() };
             let around = |properties: &[&[u8]]| {
@@ -115,7 +115,7 @@ fn every_packet_has_the_properties_of_the_table_and_no_others() {
             let (packet_type, once) = around(&[&property]);
             let result = receive(V5, &once);
             if !places.contains(&place) {
-                // Where the method before it is not allowed either, that is what is refused.
+                // If the preceding method is not allowed either, the error names the method.
                 let has_method = [CONNECT, CONNACK, AUTH].contains(&place);
                 let refused =
                     if needs_method && !has_method { PropertyId::AuthenticationMethod } else { property_id };
@@ -266,7 +266,7 @@ fn every_first_byte_is_taken_or_refused_by_the_table() {
             if let Err(error) = result {
                 assert_eq!(error.reason_code(), ReasonCode::MalformedPacket, "{error}");
             }
-            // What only one version forbids is all that `peek` leaves to `decode`.
+            // `peek` leaves only version-specific checks to `decode`.
             let is_left_to_decode = matches!(first_byte, 0x11..=0x1F | 0x6A | 0x8A | 0xAA | 0xF0)
                 || version == V31 && 0xF0 < first_byte;
             assert_eq!(

@@ -89,7 +89,7 @@ fn push_varint(out: &mut Vec<u8>, mut value: usize) {
     out.push(value as u8);
 }
 
-/// As a connection does it: the header first, then the packet that it announces.
+/// Decodes as a connection does: the header first, then the packet that it announces.
 fn receive(version: ProtocolVersion, bytes: &[u8]) -> Result<Packet<'_>, DecodeError> {
     let header = peek_in(version, bytes, u32::MAX)?.expect("the header is complete");
     assert_eq!(header.total_len, bytes.len(), "the announced length");

@@ -1,4 +1,4 @@
-//! Properties of all packets and of all bytes.
+//! Property tests over arbitrary packets and bytes.
 
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any, prop_oneof};
@@ -49,7 +49,7 @@ fn mutate(bytes: &mut Vec<u8>, mutation: &Mutation) {
 
 proptest! {
     #[test]
-    fn what_was_encoded_decodes_to_the_same((version, packet) in version_and_packet()) {
+    fn encode_and_decode_round_trip((version, packet) in version_and_packet()) {
         let frame = encoded(version, &packet);
         let decoded = receive(version, &frame);
         prop_assert_eq!(decoded.as_ref(), Ok(&packet));
@@ -108,7 +108,7 @@ proptest! {
 
     /// [`peek`] refuses nothing for its length that is within the limit, and all that is above.
     #[test]
-    fn the_limit_is_exact((version, packet) in version_and_packet()) {
+    fn maximum_packet_size_is_exact((version, packet) in version_and_packet()) {
         let frame = encoded(version, &packet);
         let len = frame.len() as u32;
         prop_assert!(peek(&frame, len).is_ok());
@@ -122,7 +122,7 @@ fn body_of(frame: &[u8]) -> &[u8] {
     &frame[header.header_len..]
 }
 
-/// The checks above can see something: a fair share of the changed packets is still valid.
+/// Guards against vacuous checks: valid packets do pass them, and invalid ones do not.
 #[test]
 fn valid_packets_pass_the_checks_for_bytes() {
     assert!(check_bytes(V5, &bytes("32: 'a' 0001 { 23 0001 26 'n' 'v' } <p>")));

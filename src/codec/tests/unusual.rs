@@ -3,7 +3,7 @@
 use super::{V5, V31, V311, bytes, encoded, receive};
 use crate::codec::{Packet, ProtocolVersion, ReasonCode, connect_version, decode};
 
-/// Decodes, and means the same after it was encoded again.
+/// Asserts that the packet decodes, and round-trips through encoding.
 #[track_caller]
 fn check(version: ProtocolVersion, text: &str) {
     let bytes = bytes(text);
@@ -51,7 +51,7 @@ fn connect_forms_of_each_version_are_accepted() {
     check(V31, "10: 'MQTT' 05 02 0000 { 11 FFFFFFFF 22 0000 21 FFFF 17 00 19 01 16 'd' 15 'm' } 'c'");
 }
 
-/// As mosquitto's bridges say what they are.
+/// mosquitto's bridges identify themselves this way.
 #[test]
 fn a_bridge_sets_the_highest_bit_of_the_level() {
     for (version, text) in [(V31, "10: 'MQIsdp' 83 02 0000 'c'"), (V311, "10: 'MQTT' 84 02 0000 'c'")] {
@@ -76,7 +76,7 @@ fn flags_that_3_1_does_not_use_are_ignored() {
 /// MQTT 3.1, section 3.1: will QoS and retain are "disregarded" without will, and the Remaining Length
 /// takes precedence over the user name and password flags.
 #[test]
-fn what_3_1_disregards_is_disregarded() {
+fn mqtt_3_1_ignores_unused_will_and_credential_flags() {
     for flags in ["0A", "1A", "22", "3A"] {
         check(V31, &format!("10: 'MQIsdp' 03 {flags} 0000 'c'"));
     }
@@ -92,7 +92,7 @@ fn what_3_1_disregards_is_disregarded() {
 
 /// MQTT 3.1, section 2.1: DUP applies to PUBREL, SUBSCRIBE and UNSUBSCRIBE.
 #[test]
-fn repetitions_of_3_1_are_accepted() {
+fn mqtt_3_1_accepts_dup_on_pubrel_subscribe_and_unsubscribe() {
     check(V31, "6A: 0001");
     check(V31, "8A: 0001 'a' 00");
     check(V31, "AA: 0001 'a'");
@@ -152,7 +152,7 @@ fn subscribe_takes_every_option() {
     check(V31, "90: 0001 00 01 02");
 }
 
-/// So that a refused CONNECT can be answered.
+/// The version is needed to answer a refused CONNECT.
 #[test]
 fn the_version_of_a_broken_connect_is_known() {
     assert_eq!(connect_version(&bytes("10: 'MQTT' 05 03")), Some(V5));
@@ -164,7 +164,7 @@ fn the_version_of_a_broken_connect_is_known() {
     assert_eq!(connect_version(&[]), None);
 }
 
-/// Section 3.2.2.3 of 3.1.1 and table 3-1: nothing of a code is lost that the other version can say.
+/// Section 3.2.2.3 of 3.1.1 and table 3-1: conversion preserves every code that both versions can express.
 #[test]
 fn return_codes_of_3_have_their_reason_codes() {
     for code in 0..=5 {

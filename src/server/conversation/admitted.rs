@@ -1,5 +1,5 @@
-//! The way of a client that may connect to its session: behind its earlier connections at this node, then, where the session
-//! is elsewhere, behind a claim.
+//! Attaches an authenticated client to its session: waits for its earlier connections on this node, then
+//! claims the session if it is on another node.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -23,42 +23,42 @@ use crate::server::throttle::Throttle;
 use crate::server::unfinished::Unfinished;
 use crate::session::{ClientId, Negotiated};
 
-/// What a connection has until its client is in.
+/// The state of a connection until its client is admitted.
 pub(in crate::server) struct Entrance {
-    /// The client's address; behind a balancer, as that says.
+    /// The client's address; behind a load balancer, taken from the PROXY header.
     pub(in crate::server) address: SocketAddr,
-    /// The node is too busy for the client, which may come again after this time.
+    /// Set if the node is too busy for the client: the delay after which it may retry.
     pub(in crate::server) busy: Option<Duration>,
     pub(in crate::server) handshake: places::Place<Weak<Connection>>,
-    /// Its place among the connections whose CONNECT has not been handled.
+    /// The entry among the connections whose CONNECT has not been handled.
     pub(in crate::server) newcomer: Option<Newcomer>,
     /// An older connection has a CONNECT of the same client that has not been handled.
     pub(in crate::server) is_behind: bool,
-    /// The Client Identifier and the User Name that the CONNECT has, once that is here.
+    /// The Client Identifier and User Name, once the CONNECT has arrived.
     pub(in crate::server) names: Option<Box<(String, Option<String>)>>,
     /// When the connection was accepted.
     pub(in crate::server) came: Instant,
-    /// Whether the client has closed its side, where that was looked for.
+    /// Whether the client has closed its side; `None` if not checked.
     pub(in crate::server) has_end: Option<bool>,
-    /// What it has sent so far, beside that of all others.
+    /// This connection's share of the budget for buffered handshake bytes.
     pub(in crate::server) unfinished: Unfinished,
-    /// Its place among the connections of its client that wait.
+    /// The position among the client's waiting connections.
     pub(in crate::server) place: Option<Place>,
 }
 
-/// What goes before a connection.
+/// A step that must complete before a connection proceeds.
 pub(in crate::server) enum Earlier {
     /// An earlier connection of the client that waits for its session.
     Connect(oneshot::Receiver<()>),
-    /// The packets that have arrived on the connection that the client has.
+    /// Handling of the packets already received on the client's current connection.
     Packets(LastPackets),
-    /// A look whether the client is still there.
+    /// A check that the client is still connected.
     Presence,
 }
 
-/// How long the CONNECT of an older connection may take to be read.
+/// Longest wait for an older connection's CONNECT to be read.
 const OLDER_WAIT_MAX: Duration = Duration::from_millis(500);
-/// The pause between two looks.
+/// Polling interval during that wait.
 const OLDER_PAUSE: Duration = Duration::from_millis(1);
 
 impl Conversation {
@@ -69,18 +69,19 @@ impl Conversation {
         entrance.is_behind
     }
 
-    /// Others that come at the same time have to know of it, as long as this one's CONNECT has not been handled.
+    /// Tells concurrent new connections that this one is being read. Has no effect once its CONNECT is
+    /// handled.
     pub(super) fn set_being_read(&self, is_being_read: bool) {
         let newcomer = self.entrance.as_ref().and_then(|entrance| entrance.newcomer.as_ref());
         newcomer.inspect(|newcomer| newcomer.set_being_read(is_being_read));
     }
 
-    /// Whether it does so now.
+    /// Whether this CONNECT is currently waiting for that of an older connection.
     pub(super) fn is_behind(&self) -> bool {
         self.entrance.as_ref().is_some_and(|entrance| entrance.is_behind)
     }
 
-    /// Lets the CONNECT of an older connection go first, which has arrived.
+    /// Waits until the CONNECT already received on an older connection has been handled.
     async fn let_older_go_first(&mut self) -> Result<(), End> {
         let until = clock::now() + OLDER_WAIT_MAX;
         while self.is_behind() {
@@ -93,13 +94,14 @@ impl Conversation {
             if until <= clock::now() {
                 entrance.newcomer = None;
             }
-            // Looks again.
+            // Retries the CONNECT, which repeats the check.
             self.in_burst(Self::on_backlog)?;
         }
         Ok(())
     }
 
-    /// The client has done its part and waits for the node.
+    /// Marks the handshake as waiting for the node rather than the client, and joins the client's connect
+    /// queue.
     pub(super) fn wait_for_node(&mut self, client: &ClientId) -> Result<(), End> {
         let Some(entrance) = &mut self.entrance else { return Ok(()) };
         entrance.handshake.wait().map_err(|PutOut| End::Network)?;
@@ -107,8 +109,8 @@ impl Conversation {
         Ok(())
     }
 
-    /// The client may connect. What it has said on earlier connections at this node goes first; `heard` is what was waited for
-    /// last.
+    /// Continues after the client is authorized to connect. Its packets on earlier connections to this node
+    /// are handled first; `heard` identifies the last packets that were most recently waited for.
     pub(super) fn on_granted(
         &mut self,
         now: Instant,
@@ -141,7 +143,8 @@ impl Conversation {
         Ok(self.shared.broker.clients().last_packets(client, heard).map(Earlier::Packets))
     }
 
-    /// Waits for what goes before this connection: for the last packets of one connection for [`LAST_PACKETS_WAIT_MAX`] at most.
+    /// Waits for the step that precedes this connection. The wait for one connection's last packets is
+    /// limited to [`LAST_PACKETS_WAIT_MAX`].
     pub(super) async fn follow(&mut self) -> Result<(), End> {
         if self.is_behind() {
             return self.let_older_go_first().await;
@@ -154,7 +157,7 @@ impl Conversation {
             match &mut *earlier {
                 // The sender is dropped, never used.
                 Earlier::Connect(turn) => _ = turn.await,
-                // When the time is up the older connection is taken over all the same, and the rest is not read.
+                // On timeout the older connection is taken over anyway, and its remaining bytes are not read.
                 Earlier::Packets(last) => {
                     _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, last.handled()).await;
                 }
@@ -179,7 +182,7 @@ impl Conversation {
         })
     }
 
-    /// Gives the client its session as soon as it is here.
+    /// Attaches the client to its session, claiming it from another node first if necessary.
     fn claim(
         &mut self,
         now: Instant,
@@ -210,7 +213,7 @@ impl Conversation {
                     self.on_attached(now, &negotiated, attached);
                     return Ok(());
                 }
-                // Another connection was faster in this moment.
+                // Another connection of the client won the race.
                 Err(NotYet::Unheard) => return self.on_granted(now, negotiated, heard, burst),
                 Err(NotYet::NotTheirs) => {
                     return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
@@ -229,16 +232,17 @@ impl Conversation {
         self.has_more || !self.tail.is_empty() || self.connection.has_bytes()
     }
 
-    /// What the client has done since its CONNECT. One that has closed its side and said nothing more is gone. Any other one is heard
-    /// [MQTT5-3.1.4]; but a node that stood still finds the CONNECTs of clients that have long been connected elsewhere, and takes no
-    /// session from there.
+    /// Describes the client's activity since its CONNECT. A client that closed its side without sending more
+    /// is gone. Otherwise its packets are processed [MQTT5-3.1.4]. After a pause of the process, however,
+    /// queued CONNECTs may be from clients that are connected to another node by now, and these must not take
+    /// the session from there.
     fn claimant(&self) -> Claimant {
         let has_said_more = self.has_said_more();
         let gone = self.entrance.as_ref().filter(|entrance| entrance.has_end == Some(true));
         Claimant { has_said_more, has_left: gone.map(|entrance| entrance.came) }
     }
 
-    /// Waits for the client's session, at most until the time for the CONNECT is up.
+    /// Waits for the client's session, at most until the connect timeout.
     pub(super) async fn await_session(&mut self) -> Result<(), End> {
         let Stage::Claiming(negotiated, mut claim) = std::mem::replace(&mut self.stage, Stage::Refused)
         else {
@@ -275,13 +279,14 @@ impl Conversation {
         self.in_burst(|this, now, burst| {
             let is_patient = !has_left && !this.claimant().has_said_more;
             this.attach(now, &negotiated, (!is_patient).then_some(&claim), burst)?;
-            // Who wants the session from now on finds the client connected.
+            // Later claims for the session find the client connected.
             drop(claim);
             this.on_backlog(now, burst)
         })
     }
 
-    /// Gives the client its session; under the epoch of its `claim` where another node may have let in a later connection.
+    /// Attaches the client to its session. Uses the epoch of `claim` when another node may have admitted a
+    /// later connection.
     fn attach(
         &mut self,
         now: Instant,
@@ -300,13 +305,14 @@ impl Conversation {
         Ok(())
     }
 
-    /// The client may have its session, unless it takes too little to be told so [MQTT5-3.1.2-24].
+    /// Prepares the connection for attaching. Refuses the client if the CONNACK exceeds its Maximum Packet
+    /// Size [MQTT5-3.1.2-24].
     fn prepare(&mut self, now: Instant, negotiated: &Negotiated) -> Result<Arc<dyn Wire>, End> {
         if !negotiated.connack_fits() {
             return Err(self.refuse_connect(ReasonCode::PacketTooLarge, ""));
         }
         if let Some(entrance) = &mut self.entrance {
-            // From here on nobody else gets the place.
+            // From here on the connection cannot be evicted from its handshake slot.
             entrance.handshake.wait().map_err(|PutOut| End::Network)?;
             self.connection.set_arrival(Arrival {
                 address: entrance.address,

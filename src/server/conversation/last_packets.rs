@@ -1,4 +1,5 @@
-//! The end of a connection whose client has closed it or comes back on another one: what had arrived is handled first.
+//! Handles the packets already received on a connection before it ends, when its client has closed it or has
+//! reconnected.
 
 use std::io;
 use std::sync::Arc;
@@ -8,29 +9,30 @@ use super::{Conversation, End, SCRATCH};
 use crate::broker::{Attached, Burst};
 use crate::net::clock;
 
-/// Bytes of one connection that are read at most before another one takes its place: more than a socket holds with the
-/// system's usual limits.
+/// Most bytes read from a connection before it is taken over. Larger than a socket buffer under the usual
+/// system limits.
 const LAST_BYTES_MAX: usize = 8 << 20;
-/// The same for a client whose messages or bytes per second are limited. They are handled at once, whatever its rates.
+/// The corresponding limit for a rate-limited client. These bytes are handled at once, regardless of its
+/// rates.
 const LIMITED_LAST_BYTES_MAX: usize = 64 << 10;
 
 impl Conversation {
-    /// Handles everything that has arrived, then lets those go on who wait to take this connection's place.
+    /// Handles all received packets, then wakes the connections that are waiting to take over.
     pub(super) async fn take_last_packets(&mut self) -> Result<(), End> {
         let Some(&Attached { ref client, generation }) = self.attached() else { return Ok(()) };
         let client = Arc::clone(client);
         let newcomers = client.take_newcomers(generation);
         let handled = self.handle_arrived().await;
         if handled.is_err() && !newcomers.is_empty() {
-            // Its Will goes out before anything that the next connection says.
+            // Publish the Will before any message from the next connection.
             self.shared.broker.lifecycle().on_closed(clock::now(), &client, generation);
         }
         client.let_in(generation, newcomers);
         handled
     }
 
-    /// The client has closed while it was held back. Its Will and its place must not wait until all that it has sent is within
-    /// its rate: what was read counts, and a last part of the rest, and that at once.
+    /// Handles a client that closed while throttled. Its Will and its connection slot must not wait for the
+    /// rate limit, so the buffered packets and a bounded amount of unread input are handled at once.
     pub(super) async fn on_hung_up(&mut self) -> End {
         match self.handle_arrived().await {
             Ok(()) => End::Network,
@@ -38,7 +40,8 @@ impl Conversation {
         }
     }
 
-    /// Nothing was heard of the client for too long. Perhaps it is this node that has not listened: what has arrived counts.
+    /// Handles an idle timeout. This node may have been slow to read, so packets already received still count
+    /// as activity.
     pub(super) async fn on_silence(&mut self) -> Result<(), End> {
         if self.attached().is_some() && !self.shared.tasks.stopping().is_cancelled() {
             self.handle_arrived().await?;
@@ -50,8 +53,8 @@ impl Conversation {
         Err(self.on_overdue())
     }
 
-    /// Reads until the socket is empty and handles it, up to [`LAST_BYTES_MAX`] or [`LIMITED_LAST_BYTES_MAX`]. The client's rates
-    /// do not count meanwhile, and nothing waits for room behind this node.
+    /// Reads and handles input until the socket is empty, up to [`LAST_BYTES_MAX`] or
+    /// [`LIMITED_LAST_BYTES_MAX`]. Ignores rate limits and backpressure.
     async fn handle_arrived(&mut self) -> Result<(), End> {
         self.end_hold(clock::now());
         let throttle = self.throttle.take();
@@ -69,7 +72,7 @@ impl Conversation {
         handled
     }
 
-    /// Handles as much as others can wait for. False when there is nothing more, or no more is read.
+    /// Handles one burst of input. Returns false when the socket is empty or the byte limit is reached.
     fn handle_some(&mut self, now: Instant, burst: &mut Burst, left: &mut usize) -> Result<bool, End> {
         self.on_backlog(now, burst)?;
         while !self.has_backlog && !burst.is_spent() {
@@ -86,7 +89,7 @@ impl Conversation {
         Ok(true)
     }
 
-    /// Reads what has come behind the CONNECT, and notes whether that was all.
+    /// Buffers the bytes received behind the CONNECT and records whether the client has closed its side.
     pub(super) fn look_for_end(&mut self) {
         let mut left = LIMITED_LAST_BYTES_MAX;
         let has_end = SCRATCH.with_borrow_mut(|scratch| {
@@ -105,7 +108,7 @@ impl Conversation {
         self.entrance.iter_mut().for_each(|entrance| entrance.has_end = Some(has_end));
     }
 
-    /// Returns 0 when there is nothing more, or no room for it.
+    /// Returns 0 if no bytes are available or `into` is empty.
     fn read_arrived(&self, into: &mut [u8]) -> Result<usize, End> {
         loop {
             match self.connection.read_arrived(into) {

@@ -1,4 +1,4 @@
-//! Refusals: the answer to the client, and the line for people.
+//! Refusals: the reply to the client, and the log line for operators.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -15,12 +15,12 @@ use crate::net::clock;
 use crate::net::places::Newcomer;
 use crate::server::Shared;
 
-/// The User Property that says after how many milliseconds a client may come again.
+/// The User Property that tells a client after how many milliseconds to retry.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
 
 impl Conversation {
-    /// A packet that breaks the rules: the connection is closed, with the reason where the version has a way
-    /// to say it [MQTT5-4.13.1-1].
+    /// Closes the connection after an invalid packet, sending the reason if the MQTT version allows it
+    /// [MQTT5-4.13.1-1].
     pub(super) fn on_malformed(&mut self, frame: &[u8], error: &DecodeError) -> End {
         let reason = error.reason_code();
         match &self.stage {
@@ -28,7 +28,7 @@ impl Conversation {
                 self.shared.broker.clients().refuse_because(&it.client, it.generation, reason, error);
                 End::Ours
             }
-            // In the version of the CONNECT that began it, which is 5.
+            // Reply in the CONNECT's version; enhanced authentication implies MQTT 5.
             Stage::Proving(_) => self.refuse_connect(reason, ""),
             Stage::AwaitingProxyHeader
             | Stage::New
@@ -80,7 +80,7 @@ impl Conversation {
         self.tell_refused(reason, &"");
     }
 
-    /// Tells people who was refused, and why.
+    /// Reports the refused client and the reason as an incident.
     pub(super) fn tell_refused(&self, reason: &'static str, detail: &dyn fmt::Display) {
         let Some(entrance) = &self.entrance else { return };
         let names = entrance.names.as_deref();
@@ -89,7 +89,8 @@ impl Conversation {
         self.shared.metrics.incidents.tell(Kind::Refused, who, reason, detail);
     }
 
-    /// Refuses the CONNECT. `because` is the word for people, where they need more than the reason code.
+    /// Refuses the CONNECT. `because`, if not empty, is a more specific reason for the log than the reason
+    /// code.
     pub(super) fn refuse_connect(&self, reason: ReasonCode, because: &'static str) -> End {
         self.shared.count_refused(reason.name());
         let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
@@ -115,7 +116,7 @@ impl Conversation {
             user: hint.as_ref().map_or_else(UserProperties::default, |hint| hint[..].into()),
             ..ConnAckProperties::default()
         };
-        // What makes the packet too large for the client is left out [MQTT5-3.2.2-20].
+        // Omit the properties if they make the packet too large for the client [MQTT5-3.2.2-20].
         for properties in [properties, ConnAckProperties::default()] {
             let connack = ConnAck { session_present: false, reason, properties };
             let mut bytes = Vec::new();
@@ -131,7 +132,7 @@ impl Conversation {
     }
 }
 
-/// The other protocol, besides MQTT, with which these bytes begin.
+/// Recognizes a protocol other than MQTT from its first bytes.
 fn protocol_of(bytes: &[u8]) -> Option<&'static str> {
     match bytes {
         // The record of a ClientHello.
@@ -149,7 +150,7 @@ impl Shared {
         self.metrics.connections_refused.get_or_create(&ReasonLabel { reason }).inc();
     }
 
-    /// Counts and tells that somebody was refused who has not said a name.
+    /// Counts and reports the refusal of a client that has not identified itself.
     pub(in crate::server) fn refuse_unknown(&self, address: SocketAddr, reason: &'static str) {
         self.count_refused(reason);
         let who = Who { address: Some(address), ..Who::default() };

@@ -1,4 +1,4 @@
-//! A client that comes back while its older connection has something to say yet [MQTT5-3.1.4-3].
+//! Takeover while the older connection still has unread packets [MQTT5-3.1.4-3].
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ impl Kind {
     }
 }
 
-/// A client that gets everything.
+/// A client subscribed to all topics.
 async fn watcher(node: &Node) -> Stream {
     let watcher = node.client(b'w').await;
     let mut body = vec![0, 1];
@@ -62,7 +62,7 @@ async fn watcher(node: &Node) -> Stream {
     watcher
 }
 
-/// The topics of what the watcher has got, once all that was published before is there.
+/// The topics that the watcher received, after waiting for all earlier publishes.
 async fn topics(watcher: &Stream) -> Vec<String> {
     watcher.send(&PINGREQ);
     until(|| watcher.has_got(&PINGRESP)).await;
@@ -82,7 +82,8 @@ async fn connected(kind: Kind, node: &Node) -> Stream {
     stream
 }
 
-/// The client says all this and closes its connection or not, and connects again before the node has read it.
+/// The client publishes to `says`, optionally closes its connection, and reconnects before the node has read
+/// those packets.
 async fn check(says: &[&str], has_disconnect: bool, closes: bool, expected: &[&str]) {
     for kind in KINDS {
         let node = Node::new(Settings::default());
@@ -109,7 +110,7 @@ async fn takeover_comes_after_everything_that_had_arrived() {
     check(&[], true, true, &["new"]).await;
 }
 
-/// Each connection says something, and nobody waits for anything.
+/// Each connection publishes without waiting for any reply.
 #[tokio::test(start_paused = true)]
 async fn takeover_of_a_takeover_keeps_the_order() {
     for kind in KINDS {
@@ -129,7 +130,7 @@ async fn takeover_of_a_takeover_keeps_the_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn takeover_comes_after_what_a_held_client_had_sent() {
+async fn takeover_comes_after_the_backlog_of_a_rate_limited_client() {
     const MESSAGES: usize = 500;
     let node = Node::new(Settings { message_rate_max: 1, ..Settings::default() });
     let watcher = watcher(&node).await;

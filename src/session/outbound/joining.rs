@@ -1,8 +1,8 @@
-//! Another session of the same client joins this one: its messages come among those that wait here, each once.
+//! Merges another session of the same client into this one, without duplicating messages.
 //!
-//! Copies of one message are known by its id. What the client has acknowledged to either session it is not sent again.
-//! The messages that one node has taken from its clients are numbered in order, so those of one origin go on in the
-//! order of their numbers; beyond that, each session's own order is kept as far as the other one's allows it.
+//! Duplicates are detected by message id. A message acknowledged in either session is not sent again. Each
+//! node numbers its clients' publishes, so messages of one origin are merged in sequence order; beyond that,
+//! each session's own order is kept where possible.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,8 +22,8 @@ pub(super) enum Waiting {
 }
 
 impl Outbound {
-    /// The last `direct` messages of the queue came here while the rest of this session was on its way: they stay behind
-    /// what joins, but for what was published after them.
+    /// Merges `other` into this session. The last `direct` queued messages arrived here during the move;
+    /// merged messages go before them unless they were published later.
     pub(in crate::session) fn join(
         &mut self,
         other: Snapshot,
@@ -49,7 +49,8 @@ impl Outbound {
         let came: BTreeSet<MessageId> =
             direct.iter().filter_map(|waiting| self.history.id(waiting.name())).collect();
 
-        // What may still come here on its own way, though the client has it or gets it from among these.
+        // Ids whose duplicates may still arrive directly, although the client has them or gets them through
+        // this merge.
         let mut expected: BTreeSet<MessageId> = theirs.iter().filter_map(|queued| queued.id).collect();
         expected.extend(&there);
         expected.retain(|id| !here.contains(id));
@@ -78,14 +79,15 @@ impl Outbound {
         joined
     }
 
-    /// What this session has, with a queue of these, or has had lately.
+    /// Returns the ids of the in-flight messages, of `queued` and of recently acknowledged messages.
     fn ids(&self, queued: impl Iterator<Item = Name>) -> BTreeSet<MessageId> {
         let sent = self.inflight.iter().filter_map(Inflight::pending).map(|pending| pending.name);
         let ids = sent.chain(queued).filter_map(|name| self.history.id(name));
         ids.chain(self.history.acknowledged()).collect()
     }
 
-    /// The same with this many of the queue at most, the newest.
+    /// Returns the ids of in-flight and recently acknowledged messages, and of the newest `queued_max` queued
+    /// ones.
     pub(in crate::session) fn newest_ids(&self, queued_max: usize) -> BTreeSet<MessageId> {
         let spilled = self.spilled.iter().rev().map(|spilled| spilled.name);
         let newest = spilled.chain(self.queue.iter().rev().map(|pending| pending.name));
@@ -101,7 +103,7 @@ impl Outbound {
         queue
     }
 
-    /// Makes these the queue. Who is new in it and who is behind one of those gets a place.
+    /// Installs these messages as the queue. The first new message and all after it get new positions.
     pub(super) fn line_up(&mut self, queue: VecDeque<Waiting>) {
         let mut is_moved = false;
         for mut waiting in queue {
@@ -138,7 +140,7 @@ impl Outbound {
         });
     }
 
-    /// Puts messages into a queue, but for those that are here. Returns how many as well.
+    /// Merges messages into a queue, skipping duplicates. Also returns the number added.
     fn merge(
         &mut self,
         queue: VecDeque<Waiting>,
@@ -156,7 +158,7 @@ impl Outbound {
         for queued in theirs {
             let name = queued.id.map_or(Name::default(), |id| self.history.name(id, false));
             if is_here(&queued) {
-                // What follows it there follows it here, too.
+                // Messages that follow the duplicate in the other session follow it here too.
                 latest = own.find(name).map_or(latest, |at| latest.max(at + 1));
                 continue;
             }
@@ -188,8 +190,8 @@ impl Outbound {
     }
 }
 
-/// Messages that came here directly may be older than some of the others: those that were published for this node alone, before
-/// one that both have. What is newer than such a message, of its origin, stays behind it: the first part of what is returned.
+/// Splits off the messages that must stay behind a direct one. A message sent only to this node may be older
+/// than some of `theirs`; the newer ones of the same origin are returned first, the rest second.
 fn split_late(theirs: Vec<Queued>, came: &BTreeSet<MessageId>) -> (Vec<Queued>, Vec<Queued>) {
     if came.is_empty() {
         return (Vec::new(), theirs);
@@ -234,7 +236,7 @@ impl Waiting {
     }
 }
 
-/// Where the named messages of a queue are.
+/// The queue indexes of the messages that have ids.
 struct Places(Vec<(Name, usize)>);
 
 impl Places {
@@ -250,7 +252,8 @@ impl Places {
         Some(self.0[found].1)
     }
 
-    /// Behind the last message of the same origin with a lower number, and at the first one with a higher number.
+    /// Returns the valid insertion range: after the origin's last lower sequence number, up to its first
+    /// higher one.
     fn around(&self, name: Name) -> (usize, usize) {
         let next = self.0.partition_point(|(other, _)| *other < name);
         let of_origin = |entry: &&(Name, usize)| entry.0.origin() == name.origin();

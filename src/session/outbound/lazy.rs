@@ -13,7 +13,7 @@ static UNUSED: LazyLock<Outbound> = LazyLock::new(Outbound::default);
 pub(in crate::session) struct LazyOutbound(Option<Box<Outbound>>);
 
 impl LazyOutbound {
-    /// The state if it was ever changed: for changes that mean nothing to a session that has none.
+    /// Returns the state if it is allocated; for changes that have no effect on an unused one.
     pub(in crate::session) fn if_used(&mut self) -> Option<&mut Outbound> {
         self.0.as_deref_mut()
     }

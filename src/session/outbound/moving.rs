@@ -1,4 +1,4 @@
-//! The direction to the client on its way to another node, and what follows it.
+//! The outbound state during a session's move: snapshot, restore and tail.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -8,11 +8,12 @@ use crate::session::changes::Change;
 use crate::session::history::{History, Name};
 use crate::session::snapshot::{Queued, Snapshot, Unacknowledged};
 
-/// More than are used in a window, and odd, so that it takes long to come back to where it began.
+/// Number of Packet Identifiers to skip: larger than a typical window, and odd, so that repeated skips have a
+/// long cycle.
 const IDS_SKIPPED: u16 = 11_111;
 
 impl Outbound {
-    /// Adds to a snapshot what waits and what is unacknowledged.
+    /// Adds the queued and in-flight messages to a snapshot.
     pub(in crate::session) fn fill(&self, snapshot: &mut Snapshot) {
         let inflight = self.inflight.iter().map(|entry| Unacknowledged {
             id: entry.id,
@@ -25,13 +26,14 @@ impl Outbound {
         snapshot.history = self.history.clone();
     }
 
-    /// Whether a delivery was first sent at this time or later, and has got no answer.
+    /// Returns, for each in-flight entry, whether it was first sent at or after `since` and is still
+    /// unanswered.
     pub(in crate::session) fn sent_since(&self, since: Instant) -> Vec<bool> {
         let is_late = |entry: &Inflight| entry.pending().is_some() && entry.sent_at >= Some(since);
         self.inflight.iter().map(is_late).collect()
     }
 
-    /// As another node had it, or this one before it stopped.
+    /// Restores the state of a moved or recovered session.
     pub(in crate::session) fn resumed(
         last_id: u16,
         inflight: VecDeque<Unacknowledged>,
@@ -62,7 +64,7 @@ impl Outbound {
         outbound
     }
 
-    /// What was sent is written down in these places, and what waits in those that it has.
+    /// Restores the journal positions of the in-flight messages. Queued messages already have theirs.
     pub(in crate::session) fn set_places(&mut self, places: &[u64]) {
         for (entry, place) in self.inflight.iter_mut().zip(places) {
             self.journal.skip(*place);
@@ -74,7 +76,7 @@ impl Outbound {
         self.journal.skip(self.spilled_through());
     }
 
-    /// Has all deliveries written down, none of which is.
+    /// Journals all deliveries of a session that was not persisted so far.
     pub(in crate::session) fn write_all(&mut self) {
         for at in 0..self.inflight.len() {
             let place = self.journal.next_place();
@@ -91,14 +93,14 @@ impl Outbound {
                 }
             }
         }
-        // Places of an earlier time say nothing any more.
+        // Positions from an earlier journal are no longer valid.
         self.queue.iter_mut().for_each(|pending| pending.place = 0);
         let queue = self.take_queue();
         self.line_up(queue);
     }
 
-    /// The session may have gone on elsewhere, too. A client that has not heard the end of a message of QoS 2 from there
-    /// would take another one under its Packet Identifier for the same.
+    /// Skips Packet Identifiers, because the session may also have continued on another node. A client with
+    /// an unfinished QoS 2 exchange there would take a new message with the same identifier for a duplicate.
     pub(in crate::session) fn skip_ids(&mut self) {
         self.last_id = self.last_id.wrapping_add(IDS_SKIPPED);
         self.lapped = true;
@@ -109,7 +111,7 @@ impl Outbound {
         self.collects = true;
     }
 
-    /// The newest messages, if so many have come since [`Outbound::collect`].
+    /// Returns the newest `count` messages, which must have been queued since [`Outbound::collect`].
     pub(in crate::session) fn newest(&self, count: usize) -> Vec<Queued> {
         let spilled = self.spilled.iter().rev().take(count).filter_map(Spilled::copy).cloned();
         let left = count.saturating_sub(self.spilled.len());

@@ -1,4 +1,4 @@
-//! The fate of one more message, before anybody hands it over. Changes nothing.
+//! Predicts the outcome of delivering one more message. Changes nothing.
 
 use super::spilled::Spilled;
 use super::{Outbound, Pending, QueueMax, Window};
@@ -9,7 +9,7 @@ use crate::session::outlook::{Ahead, Backlog, Outlook, Wait};
 use crate::session::settings::Settings;
 
 impl Outbound {
-    /// Where [`Outbound::deliver`] would put one more message.
+    /// Returns the room that [`Outbound::deliver`] would find for one more message.
     pub(in crate::session) fn room(
         &self,
         qos: Qos,
@@ -30,7 +30,7 @@ impl Outbound {
         }
     }
 
-    /// What [`Outbound::deliver`] would do with one more message, behind those of `ahead`.
+    /// Predicts the outcome of [`Outbound::deliver`] for one more message, after the copies in `ahead`.
     pub(in crate::session) fn outlook(
         &self,
         qos: Qos,
@@ -82,7 +82,7 @@ impl Outbound {
         if takes(len, total) { Outlook::Waits { wait, displaced } } else { Outlook::QueueFull }
     }
 
-    /// What waits and what is unacknowledged, against its limits.
+    /// Returns the queued and in-flight counts with their limits.
     pub(in crate::session) fn backlog(
         &self,
         window: Option<&Window>,

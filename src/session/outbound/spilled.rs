@@ -1,7 +1,7 @@
-//! The part of a queue that is only on the disk.
+//! The spilled part of a queue, which is only on disk.
 //!
-//! Memory has the oldest messages of a queue, which are sent next; behind the first one that is spilled all are. Of each
-//! of those a few words stay here, so that limits, orders and names are what they would be without.
+//! The oldest messages, which are sent next, are in memory; once one message is spilled, all later ones are
+//! too. A small stub of each stays in memory, so that limits, order and deduplication work without the disk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use crate::session::history::Name;
 use crate::session::snapshot::Queued;
 use crate::topic::SubscriptionFilter;
 
-/// What is known of one message without reading it.
+/// The in-memory stub of a spilled message.
 #[derive(Clone, Debug)]
 pub(in crate::session) struct Spilled {
-    /// By the session's journal.
+    /// Position in the session's journal.
     pub(in crate::session) place: u64,
-    /// By the session's history.
+    /// The compact message id from the session's history.
     pub(super) name: Name,
-    /// What it takes in the queue.
+    /// The size charged to the queue.
     bytes: u32,
     aside: Option<Box<Aside>>,
 }
 
-/// What few of them have.
+/// Rarely used fields of a stub.
 #[derive(Clone, Debug)]
 struct Aside {
     share: Option<Arc<SubscriptionFilter>>,
     receipt: Option<Arc<Receipt>>,
-    /// Of a message that is soon to follow its session to another node.
+    /// The full copy, if the message is about to follow its session to another node.
     copy: Option<Queued>,
 }
 
@@ -69,13 +69,13 @@ impl Spilled {
         self.aside.as_ref()?.copy.as_ref()
     }
 
-    /// The same for another node, which has no use for what this one holds.
+    /// Clones the stub for a snapshot, without the receipt and the in-memory copy.
     fn bare(&self) -> Self {
         Self::new(self.place, self.name, self.bytes(), self.share().cloned())
     }
 }
 
-/// All of one session, in the order of the queue, which is that of their places.
+/// The stubs of one session, in queue order, which is also position order.
 #[derive(Debug, Default)]
 pub(super) struct Rest {
     /// `None` when there are none.
@@ -93,7 +93,7 @@ impl Rest {
         self.entries.is_none()
     }
 
-    /// What they take in the queue.
+    /// Returns the total size charged to the queue.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -120,12 +120,12 @@ impl Rest {
         self.remove(VecDeque::pop_back)
     }
 
-    /// Takes the first one, if it is the one at this place.
+    /// Removes the first stub if it has this position.
     pub(super) fn take_first(&mut self, place: u64) -> Option<Spilled> {
         self.remove(|entries| entries.pop_front_if(|spilled| spilled.place == place))
     }
 
-    /// Takes the one at this place, wherever in the queue, if it came by a shared subscription.
+    /// Removes the stub with this position if it belongs to a shared subscription.
     pub(super) fn take_shared(&mut self, place: u64) -> Option<Spilled> {
         self.remove(|entries| {
             let at = entries.binary_search_by_key(&place, |spilled| spilled.place).ok()?;
@@ -134,7 +134,7 @@ impl Rest {
         })
     }
 
-    /// Leaves only those that came by a shared subscription. Returns how many these are.
+    /// Keeps only the stubs of shared subscriptions and returns their number.
     pub(super) fn keep_shared(&mut self) -> usize {
         let mut entries = std::mem::take(self).entries.map_or_else(VecDeque::new, |entries| *entries);
         entries.retain(|spilled| spilled.share().is_some());
@@ -153,7 +153,7 @@ impl Rest {
     fn remove(&mut self, take: impl FnOnce(&mut VecDeque<Spilled>) -> Option<Spilled>) -> Option<Spilled> {
         let removed = take(self.entries.as_mut()?)?;
         self.bytes -= removed.bytes();
-        // What a long queue took is not kept for a short one.
+        // Free the allocation, which may be large.
         self.entries.take_if(|entries| entries.is_empty());
         Some(removed)
     }

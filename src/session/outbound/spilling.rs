@@ -1,4 +1,4 @@
-//! How messages that wait leave memory and come back.
+//! Spills queued messages to disk and reads them back.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::session::snapshot::Queued;
 use crate::session::spilling::ReadCopy;
 use crate::topic::SubscriptionFilter;
 
-/// Memory of a message in the queue beside its own bytes. The queue grows by leaps, so it may have room for twice as many.
+/// Memory overhead of one queue entry, doubled because the queue's capacity can be twice its length.
 const ENTRY_BYTES: usize = 2 * size_of::<Pending>();
 
 impl Outbound {
-    /// What the queue takes of memory, in bytes.
+    /// Returns the memory used by the queue, in bytes.
     pub(in crate::session) fn bytes_here(&self) -> usize {
         self.queue_bytes + self.queue.len() * ENTRY_BYTES
     }
@@ -25,12 +25,12 @@ impl Outbound {
         !self.spilled.is_empty()
     }
 
-    /// The place of the newest message that is only on the disk; 0 when there is none.
+    /// Returns the position of the newest spilled message; 0 if there is none.
     pub(in crate::session) fn spilled_through(&self) -> u64 {
         self.spilled.iter().next_back().map_or(0, |spilled| spilled.place)
     }
 
-    /// Leaves so many bytes of the queue in memory at most, but so many messages in any case.
+    /// Spills messages until at most `bytes_max` are in memory, but keeps at least `len_min` messages.
     pub(in crate::session) fn spill(&mut self, bytes_max: usize, len_min: usize) {
         let may_spill = self.journal.is_on() && !self.collects;
         while may_spill && bytes_max < self.bytes_here() && len_min < self.queue.len() {
@@ -54,7 +54,7 @@ impl Outbound {
         }
     }
 
-    /// The places of the next messages that are only on the disk, which will take so many bytes, but at least one.
+    /// Returns the positions of the next spilled messages: about `bytes_max` in total, and at least one.
     pub(in crate::session) fn next_spilled(
         &self,
         bytes_max: usize,
@@ -69,8 +69,8 @@ impl Outbound {
         sizes.collect()
     }
 
-    /// The next messages were read. What has left the queue meanwhile is ignored. `may_have` knows by place and message
-    /// whether the client may have it still.
+    /// Puts messages read from disk back into the queue, ignoring any that were removed meanwhile. `may_have`
+    /// checks, by position and message, that the client is still authorized.
     pub(in crate::session) fn on_read(
         &mut self,
         copies: Vec<ReadCopy>,
@@ -96,7 +96,7 @@ impl Outbound {
         }
     }
 
-    /// The same for messages of shared subscriptions that another member is to get.
+    /// Removes shared subscription messages that were read from disk and returns them for redispatch.
     pub(in crate::session) fn take_read(&mut self, copies: Vec<ReadCopy>, out: &mut Outbox) -> Vec<Returned> {
         let mut taken = Vec::new();
         for (place, copy) in copies {
@@ -115,7 +115,7 @@ impl Outbound {
         taken
     }
 
-    /// The session has ended: leaves only what other members are to get of what is on the disk. Returns how much that is.
+    /// Clears an ended session except for its spilled shared subscription messages, and returns their number.
     pub(in crate::session) fn keep_shared_spilled(&mut self) -> usize {
         self.inflight.clear();
         self.queue.clear();
@@ -126,7 +126,7 @@ impl Outbound {
 }
 
 impl Pending {
-    /// It is on the disk, in its place. `copy` stays here with it.
+    /// Converts a persisted message to its stub. `copy`, if given, stays in memory.
     fn into_spilled(self, copy: Option<Queued>) -> Spilled {
         let bytes = self.bytes();
         Spilled::new(self.place, self.name, bytes, self.share).with(self.receipt, copy)

@@ -1,4 +1,4 @@
-//! Messages that were taken for a client which does not get them any more.
+//! Removal of pending messages that have expired or are no longer authorized.
 
 use std::time::Instant;
 
@@ -7,14 +7,15 @@ use crate::message::Message;
 use crate::topic::TopicRef;
 
 impl Outbound {
-    /// How many messages of the topic wait and have expired: they go when their turn comes.
+    /// Counts the topic's expired messages in the queue. They are dropped when they reach the front.
     pub(in crate::session) fn expired(&self, now: Instant, topic: TopicRef<'_>) -> usize {
         let of_topic = self.queue.iter().filter(|it| it.message.topic().as_ref() == topic);
         of_topic.filter(|it| matches!(it.message.remaining_expiry(now), Some(Err(_)))).count()
     }
 
-    /// Drops the messages of a full queue that have expired [MQTT5-3.3.2-5]; of those that are on the disk only, nobody knows
-    /// that without reading them. Returns how many these were. Looks once a second at most, since the queue may be long.
+    /// Drops the expired messages of a full queue [MQTT5-3.3.2-5] and returns their number. Spilled messages
+    /// are skipped, since their expiry is only on disk. Runs at most once a second, since the queue may be
+    /// long.
     pub(super) fn drop_expired(&mut self, now: Instant) -> usize {
         if self.cleared_at.as_ref().is_some_and(|at| now < **at + CLEAR_PAUSE) {
             return 0;
@@ -23,7 +24,7 @@ impl Outbound {
         self.retain_queue(|message| !matches!(message.remaining_expiry(now), Some(Err(_))))
     }
 
-    /// Drops what waits and what is unacknowledged but for what `is_allowed`. Returns how many messages that were.
+    /// Drops the queued and in-flight messages that fail `is_allowed`, and returns their number.
     pub(in crate::session) fn withhold(&mut self, is_allowed: impl Fn(&Message) -> bool) -> usize {
         let before = self.load();
         self.retain_queue(&is_allowed);

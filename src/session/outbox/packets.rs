@@ -1,5 +1,5 @@
-//! Encoded packets, one behind the other. Small ones are copied into one piece of memory; the payload of a large PUBLISH is
-//! shared by all who are to get it.
+//! A sequence of encoded packets. Small packets are copied into contiguous chunks; the payload of a large
+//! PUBLISH is shared by all recipients.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -7,18 +7,19 @@ use std::sync::Arc;
 
 use crate::message::Message;
 
-/// From here on a payload is shared. Copying a smaller one costs no more than a piece of its own, and less when it is written.
+/// Minimum size of a shared payload. Copying a smaller one costs no more than a separate chunk, and is
+/// cheaper to write.
 pub(in crate::session) const SHARED_BYTES_MIN: usize = 8 << 10;
-/// A piece grows up to here, so that a long row never has to be moved to a larger place. For a client that reads, more than
-/// half of this never waits.
+/// Size at which a new chunk starts, so that a long backlog is never reallocated. A client that reads never
+/// has more than half of this pending.
 const PIECE_BYTES: usize = 128 << 10;
-/// Pieces that are written at once.
+/// Maximum slices per vectored write.
 const SLICES_MAX: usize = 64;
 
 /// Bytes for one client's socket, in order.
 #[derive(Debug, Default)]
 pub struct Packets {
-    /// What stands before `end`, where there is anything.
+    /// The chunks before `end`, if any.
     front: Option<Box<Front>>,
     end: Vec<u8>,
 }
@@ -26,7 +27,7 @@ pub struct Packets {
 #[derive(Debug, Default)]
 struct Front {
     pieces: VecDeque<Piece>,
-    /// So many bytes of the first piece are gone.
+    /// Bytes of the first chunk that were already written.
     gone: usize,
     /// Bytes that are left of all pieces.
     len: usize,
@@ -60,7 +61,7 @@ impl Front {
 }
 
 impl Packets {
-    /// All bytes.
+    /// Returns the total number of bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.front.as_ref().map_or(0, |front| front.len) + self.end.len()
@@ -84,7 +85,7 @@ impl Packets {
         }
     }
 
-    /// The next bytes behind the first `skipped`, in the pieces in which they lie: all of them, or enough for one write.
+    /// Returns the bytes after the first `skipped` as slices: all of them, or as many as one write takes.
     #[must_use]
     pub fn next_slices(&self, skipped: usize) -> Slices<'_> {
         let mut slices = Slices { slices: [IoSlice::new(&[]); SLICES_MAX], len: 0 };
@@ -103,7 +104,7 @@ impl Packets {
         slices
     }
 
-    /// Where encoders append. A new piece begins with room for `expected` bytes.
+    /// Returns the buffer that encoders append to. A new chunk reserves `expected` bytes.
     pub(super) fn end_mut(&mut self, expected: usize) -> &mut Vec<u8> {
         if PIECE_BYTES <= self.end.len() {
             self.end_piece();
@@ -163,7 +164,7 @@ impl Packets {
         taken
     }
 
-    /// Puts bytes before all others, but for the first `gone`.
+    /// Prepends `packets`, without their first `gone` bytes.
     pub(super) fn put_back(&mut self, mut packets: Self, gone: usize) {
         if packets.len() <= gone {
             return;
@@ -192,7 +193,7 @@ impl From<Vec<u8>> for Packets {
     }
 }
 
-/// Some bytes in the pieces in which they lie.
+/// The slices of one vectored write.
 #[derive(Debug)]
 pub struct Slices<'a> {
     slices: [IoSlice<'a>; SLICES_MAX],
@@ -200,7 +201,7 @@ pub struct Slices<'a> {
 }
 
 impl<'a> Slices<'a> {
-    /// The pieces, for a write that takes many.
+    /// Returns the slices.
     #[must_use]
     pub fn as_slice(&self) -> &[IoSlice<'a>] {
         &self.slices[..self.len]
@@ -245,7 +246,7 @@ mod tests {
     enum Step {
         Append(u8, usize),
         Share(u8, usize),
-        /// Takes so much out of a hundred, writes so much of that, and puts back the rest.
+        /// Takes a percentage of the bytes, writes a percentage of those and puts back the rest.
         Write(usize, usize),
     }
 
@@ -261,9 +262,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
-        /// Whatever is shared and however much each write takes, the bytes are those of one long row.
+        /// For any mix of shared payloads and partial writes, the bytes equal those of one contiguous buffer.
         #[test]
-        fn pieces_are_one_row_of_bytes(steps in prop::collection::vec(step(), 0..40)) {
+        fn chunks_behave_like_one_contiguous_buffer(steps in prop::collection::vec(step(), 0..40)) {
             let (mut packets, mut row) = (Packets::default(), Vec::new());
             for step in steps {
                 match step {
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_payload_is_shared_and_a_long_row_takes_no_more_memory_than_it_has_bytes() {
+    fn large_payload_is_shared_and_a_long_backlog_wastes_no_memory() {
         let message = payload(7, 1 << 20);
         let mut packets = [Packets::default(), Packets::default()];
         packets.iter_mut().for_each(|it| it.push_payload(Arc::clone(&message)));

@@ -1,7 +1,8 @@
-//! Everything that a session is besides its connection, on its way to another node.
+//! A session's state, apart from its connection, for transfer to another node.
 //!
-//! It travels as a row of records in pieces of any size, so that a session with a hundred thousand messages holds up
-//! nobody. Times are what is left of them, since no two nodes' clocks agree.
+//! A snapshot is a sequence of records sent in chunks of any size, so that a session with a hundred thousand
+//! messages does not block the link. Deadlines are sent as remaining durations, since the nodes' clocks
+//! differ.
 
 mod record;
 #[cfg(test)]
@@ -25,58 +26,59 @@ use crate::message::{Message, MessageId};
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::{SubscriptionFilter, TopicName};
 
-/// A session in transit, or a part of one: what was added to a session since has only a queue.
+/// A session in transit, or its tail, which has only a queue.
 ///
-/// Messages are shared with whoever else keeps them until they are encoded.
+/// Messages are shared with their other holders until they are encoded.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// Who the client proved to be.
+    /// The authenticated user name.
     pub user: Option<Arc<str>>,
-    /// How long the session outlives a connection.
+    /// The Session Expiry Interval.
     pub expiry: Expiry,
-    /// When the session ends unless its client returns; `None` for one that was connected, or is kept for ever.
+    /// Time until the session expires; `None` if it was connected or never expires.
     pub ends_in: Option<Duration>,
-    /// A Will that waits for its delay, and what is left of that.
+    /// A pending Will and its remaining delay.
     pub will: Option<(Box<Will>, Duration)>,
     /// In the order of the filters.
     pub subscriptions: Vec<Subscription>,
-    /// Retained messages that some of them have not got yet.
+    /// The unfinished retained replays of the subscriptions.
     pub outstanding: Vec<Outstanding>,
     /// QoS 2 messages of the client that were published and wait for their PUBREL.
     pub(super) unreleased: BTreeSet<PacketId>,
     /// The Packet Identifier that was used last.
     pub(super) last_id: u16,
-    /// What the client has not acknowledged, in the order in which it was sent.
+    /// The in-flight deliveries, in the order sent.
     pub(super) inflight: VecDeque<Unacknowledged>,
-    /// What was never sent to the client, oldest first.
+    /// The unsent messages, oldest first.
     pub queue: VecDeque<Queued>,
-    /// What follows it, and has to be read from the disk of the node that has the session.
+    /// The rest of the queue, to be read from the disk of the node that has the session.
     pub(super) spilled: VecDeque<Spilled>,
     /// The number under which that node's disk has the session.
     stored_as: u64,
-    /// What is remembered of messages that the client has acknowledged.
+    /// The ids of recently acknowledged messages.
     pub(super) history: History,
-    /// Where it came from the disk has it until the last clone of this is gone: then it is safe elsewhere, or given up.
+    /// Guards that keep these messages on the old node's disk until they are durable elsewhere or given up.
     pub remains: Vec<Arc<dyn Remains>>,
-    /// On the way out: encoded and not given away. On the way in: the beginning of a record.
+    /// Encoding: bytes not yet handed out. Decoding: the start of an incomplete record.
     carry: Vec<u8>,
-    /// On the way out: so much of it has been given away.
+    /// Encoding: number of bytes of `carry` already handed out.
     given: usize,
-    /// On the way out: whether everything but the queue has been encoded.
+    /// Encoding: whether everything but the queue has been encoded.
     has_begun: bool,
 }
 
-/// Something that is kept for as long as somebody holds this.
+/// A guard that keeps stored data alive until it is dropped.
 pub trait Remains: fmt::Debug + Send + Sync {}
 
 /// Retained messages that a new subscription has not got yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outstanding {
-    /// That of the subscription.
+    /// The subscription's filter.
     pub filter: SubscriptionFilter,
-    /// The first topic that may be still to come, in the order of the topics; `None` for the first of all.
+    /// The topic at which the replay resumes; `None` to start from the beginning.
     pub next: Option<TopicName>,
-    /// What was written after this time, at this node, came as it was published. `None` where nobody can say that.
+    /// Messages retained after this timestamp (time, node) were delivered live. `None` if that is not
+    /// certain.
     pub until: Option<(u64, u128)>,
 }
 
@@ -101,59 +103,59 @@ pub struct Queued {
     pub subscription_ids: Box<[u32]>,
     /// The shared subscription by which the client was chosen, if it was.
     pub share: Option<Arc<SubscriptionFilter>>,
-    /// What names the message in the whole cluster, where it has a name.
+    /// The message's cluster-wide id, if it has one.
     pub id: Option<MessageId>,
 }
 
 impl Queued {
-    /// What it takes in a queue.
+    /// Returns the size charged to a queue.
     #[must_use]
     pub fn bytes(&self) -> usize {
         queued_bytes(&self.message, &self.subscription_ids)
     }
 }
 
-/// Where the messages of another session go, as far as their numbers leave it open.
+/// The position of merged messages in the queue, where sequence numbers do not decide it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// In front: they are the older ones.
     Before,
-    /// Behind all others: they are what followed.
+    /// At the back: they are the newer ones.
     Behind,
-    /// Behind all others, whatever their numbers.
+    /// At the back, regardless of sequence numbers.
     Last,
 }
 
-/// How another session joined one.
+/// The result of merging two sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joined {
-    /// Messages whose other copy may still come here on its own way, and is not to be delivered.
+    /// Ids of messages whose duplicates may still arrive directly and must be dropped.
     pub expected: BTreeSet<MessageId>,
-    /// How many of the newest messages of the queue came here while the session was on its way.
+    /// Number of messages at the end of the queue that arrived directly during the move.
     pub direct: usize,
     /// Copies that came with the other session, without those that were left out.
     pub came: usize,
-    /// How many messages were put into the queue.
+    /// Number of messages added to the queue.
     pub added: usize,
-    /// Copies that were given up because the client has, or gets, another one.
+    /// Copies dropped as duplicates.
     pub doubled: usize,
-    /// Messages of QoS 2 that were left out: sent without an acknowledgement, so that the client may have got them.
+    /// In-flight QoS 2 messages that were dropped, because the client may already have them.
     pub left_out: usize,
 }
 
-/// Why bytes are not a part of a session. It says what is wrong.
+/// A malformed snapshot; names the faulty part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the session's {0} is malformed")]
 pub struct SnapshotError(&'static str);
 
 impl Snapshot {
-    /// Only these messages: what follows the snapshot of a session.
+    /// Creates a tail: a snapshot with only these messages.
     #[must_use]
     pub fn of_queue(queue: impl IntoIterator<Item = Queued>) -> Self {
         Self { queue: queue.into_iter().collect(), has_begun: true, ..Self::default() }
     }
 
-    /// The same messages, noted to be for the client of this user.
+    /// Sets the user whose session these messages are for.
     #[must_use]
     pub fn of_user(self, user: Option<Arc<str>>) -> Self {
         Self { user, ..self }
@@ -167,7 +169,7 @@ impl Snapshot {
         before - self.inflight.len() - self.queue.len()
     }
 
-    /// Only a Will.
+    /// Creates a snapshot with only a Will.
     #[must_use]
     pub fn of_will(will: &Will) -> Self {
         let user = will.author().cloned();
@@ -186,25 +188,25 @@ impl Snapshot {
         record::encode_subscription(subscription)
     }
 
-    /// Only what retained messages are to come, encoded for the same.
+    /// Encodes only the record of an unfinished retained replay.
     #[must_use]
     pub fn encode_outstanding(outstanding: &Outstanding) -> Vec<u8> {
         record::encode_outstanding(outstanding)
     }
 
-    /// Adds a message of QoS 2 of the client that was published and waits for its PUBREL.
+    /// Adds an incoming QoS 2 message that was published and waits for its PUBREL.
     ///
     /// # Errors
-    /// It is no Packet Identifier.
+    /// `id` is not a valid Packet Identifier.
     pub fn add_unreleased(&mut self, id: u16) -> Result<(), SnapshotError> {
         self.unreleased.insert(PacketId::new(id).ok_or(SnapshotError("packet identifier"))?);
         Ok(())
     }
 
-    /// Adds a delivery that was sent behind all others of these; without a copy its PUBREC has come.
+    /// Appends an in-flight delivery. No copy means that its PUBREC has arrived.
     ///
     /// # Errors
-    /// It is no Packet Identifier.
+    /// `id` is not a valid Packet Identifier.
     pub fn add_unacknowledged(&mut self, id: u16, copy: Option<Queued>) -> Result<(), SnapshotError> {
         let id = PacketId::new(id).ok_or(SnapshotError("packet identifier"))?;
         self.last_id = id.get();
@@ -212,8 +214,7 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Adds a message that was never sent, behind all others of these, which the disk has in this place. It takes so many
-    /// bytes in a queue.
+    /// Appends an unsent message that is stored at this position and takes `bytes` in a queue.
     pub fn add_spilled(
         &mut self,
         place: u64,
@@ -225,26 +226,27 @@ impl Snapshot {
         self.spilled.push_back(Spilled::new(place, name, bytes, share));
     }
 
-    /// The message in this place was sent after all. False when there is none.
+    /// Removes a spilled message that turns out to have been sent. Returns false if there is none at this
+    /// position.
     pub fn remove_spilled(&mut self, place: u64) -> bool {
         let at = self.spilled.binary_search_by_key(&place, |spilled| spilled.place);
         at.ok().and_then(|at| self.spilled.remove(at)).is_some()
     }
 
-    /// Leaves out so many messages of the queue, the newest.
+    /// Removes the newest `count` messages of the queue.
     pub fn leave_out_newest(&mut self, count: usize) {
         let left = count.saturating_sub(self.spilled.len());
         self.spilled.truncate(self.spilled.len().saturating_sub(count));
         self.queue.truncate(self.queue.len().saturating_sub(left));
     }
 
-    /// The node's disk has the session under this number.
+    /// Sets the session's number in this node's store.
     pub fn set_stored_as(&mut self, number: u64) {
         self.stored_as = number;
     }
 
-    /// What has to be read before there is a next piece, when that is so: the number under which the disk has the session,
-    /// and the places of the next messages, of about so many bytes. [`Snapshot::supply`] takes them.
+    /// Returns the disk read needed for the next chunk, if any: the session's number in the store and the
+    /// positions of about `bytes_max` of messages. Pass the result to [`Snapshot::supply`].
     pub fn take_missing(&mut self, bytes_max: usize) -> Option<(u64, Vec<u64>)> {
         if !self.has_begun || !self.queue.is_empty() || !self.carry.is_empty() || self.spilled.is_empty() {
             return None;
@@ -259,7 +261,7 @@ impl Snapshot {
         Some((self.stored_as, places))
     }
 
-    /// Adds the queue of another one.
+    /// Appends the queue of another snapshot.
     pub fn supply(&mut self, more: Self) {
         self.queue.extend(more.queue);
     }
@@ -277,39 +279,40 @@ impl Snapshot {
         }))
     }
 
-    /// A session of these messages, for the same.
+    /// Creates a session with these messages, for the tests of higher modules.
     #[cfg(test)]
     pub(crate) fn of_session(messages: impl IntoIterator<Item = Arc<Message>>) -> Self {
         Self { expiry: Expiry::Never, has_begun: false, ..Self::of_messages(messages) }
     }
 
-    /// More of its messages may come later, so that whoever takes them has to remember more of what its client has had.
+    /// Widens the deduplication window, because more of the session's messages may arrive late.
     pub fn widen_dedup_window(&mut self) {
         self.history.widen();
         self.has_begun = false;
     }
 
-    /// Whether it says that.
+    /// Whether the deduplication window is widened.
     #[must_use]
     pub fn is_doubted(&self) -> bool {
         self.history.is_doubted()
     }
 
-    /// Whether it is a session, and not only messages of one: no session moves that ends with its connection.
+    /// Whether this is a whole session rather than a tail. Only persistent sessions move.
     #[must_use]
     pub fn is_session(&self) -> bool {
         self.expiry != Expiry::AtClose
     }
 
-    /// The next piece of the encoded form, of `bytes_max` bytes at most; `None` after the last. What was given is no
-    /// longer in the snapshot.
+    /// Returns the next encoded chunk, of at most `bytes_max` bytes; `None` after the last. Encoded parts are
+    /// removed from the snapshot.
     pub fn give_piece(&mut self, now: Instant, bytes_max: usize) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.has_begun, true) {
             record::encode_all_but_the_queue(self, now);
         }
         while self.carry.len() - self.given < bytes_max {
             let Some(queued) = self.queue.pop_front() else { break };
-            // Less than a piece, while a record may be as long as thousands of them.
+            // Compact only here, where less than a chunk is left to move; one record can span thousands of
+            // chunks.
             self.carry.drain(..std::mem::take(&mut self.given));
             record::encode_queued(&queued, now, &mut self.carry);
         }
@@ -322,10 +325,10 @@ impl Snapshot {
         (!piece.is_empty()).then_some(piece)
     }
 
-    /// Takes the next piece, as [`Snapshot::give_piece`] gave it elsewhere.
+    /// Decodes the next chunk from [`Snapshot::give_piece`].
     ///
     /// # Errors
-    /// What is wrong with it. The snapshot is of no use then.
+    /// The chunk is malformed. The snapshot is unusable afterwards.
     pub fn take_piece(&mut self, now: Instant, piece: &[u8]) -> Result<(), SnapshotError> {
         self.carry.extend_from_slice(piece);
         let mut carry = std::mem::take(&mut self.carry);
@@ -350,8 +353,8 @@ impl Snapshot {
         self.carry.is_empty()
     }
 
-    /// The client was elsewhere already when these deliveries were sent, so that it has not got them: they wait again.
-    /// One entry for each that is unacknowledged, in their order.
+    /// Requeues deliveries that were sent after the client had connected elsewhere, and so never arrived.
+    /// Takes one flag per in-flight entry, in order.
     fn take_back(&mut self, sent_too_late: &[bool]) {
         let mut back = Vec::new();
         let entries = std::mem::take(&mut self.inflight).into_iter().zip(sent_too_late);
@@ -377,8 +380,8 @@ impl PartialEq for Queued {
 impl Eq for Queued {}
 
 impl Session {
-    /// From now on [`Session::take_changes`] says what changes. The first answer has everything that the session is,
-    /// but for [`Session::snapshot_of_self`].
+    /// Starts the journal. The first call of [`Session::take_changes`] returns the whole session except for
+    /// [`Session::snapshot_of_self`].
     pub fn start_changes(&mut self) {
         self.outbound.journal.start();
         for subscription in self.subscriptions().collect::<Vec<_>>() {
@@ -390,23 +393,23 @@ impl Session {
         self.outbound.write_all();
     }
 
-    /// The same for a session that is written down already: what was sent in these places.
+    /// Resumes the journal of a stored session; `places` are the positions of its in-flight messages.
     pub fn resume_changes(&mut self, places: &[u64]) {
         self.outbound.journal.start();
         self.outbound.set_places(places);
     }
 
-    /// Nobody writes the session down any longer.
+    /// Stops the journal.
     pub fn stop_changes(&mut self) {
         self.outbound.if_used().into_iter().for_each(|outbound| outbound.journal.stop());
     }
 
-    /// What has changed since the last call, and whether the client may hear of it only once that is written.
+    /// Returns the changes since the last call, and whether output must be held until they are on disk.
     pub fn take_changes(&mut self) -> (Vec<Change>, bool) {
         self.outbound.journal.take()
     }
 
-    /// What the session is besides its subscriptions and messages.
+    /// Returns a snapshot without subscriptions and messages.
     #[must_use]
     pub fn snapshot_of_self(&self) -> Snapshot {
         Snapshot {
@@ -417,8 +420,8 @@ impl Session {
         }
     }
 
-    /// Everything that the session is, as it stands between two connections. The caller adds the Will that waits and
-    /// what is left of the session's time.
+    /// Returns the session's full state between two connections. The caller adds the pending Will and the
+    /// time until expiry.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot {
@@ -435,8 +438,8 @@ impl Session {
         snapshot
     }
 
-    /// The session of a snapshot, without a connection, under the limits of this listener. What was kept elsewhere is
-    /// kept here, too: its limits are applied when the client connects.
+    /// Restores an offline session from a snapshot, with these settings. All messages are kept; the queue is
+    /// trimmed to the limits only when the client connects.
     #[must_use]
     pub fn from_snapshot(client_id: ClientId, snapshot: Snapshot, settings: &Arc<Settings>) -> Self {
         let subscriptions = snapshot.subscriptions.into_iter();
@@ -460,8 +463,8 @@ impl Session {
         }
     }
 
-    /// The same for a session that is to join another one, whose client has been there `since`: nothing that was sent
-    /// here from then on has arrived.
+    /// Returns a snapshot for merging into a session whose client has been connected elsewhere `since`.
+    /// Messages sent from here after that time count as unsent.
     #[must_use]
     pub fn snapshot_to_join(&self, since: Instant) -> Snapshot {
         let mut snapshot = self.snapshot();
@@ -469,38 +472,39 @@ impl Session {
         snapshot
     }
 
-    /// Another session of the client joins this one: its messages, each once, in the order of their origins. The last
-    /// `direct` of the queue came here while the rest of this session was on its way; what joins goes before them. What
-    /// finds no room is dropped and counted.
+    /// Merges another session of the client into this one, without duplicates and in order per origin. The
+    /// last `direct` queued messages arrived here during the move; merged messages go before them. Messages
+    /// that do not fit are dropped and counted.
     pub fn join(&mut self, other: Snapshot, direct: usize, place: Place, out: &mut Outbox) -> Joined {
         self.outbound.join(other, direct, place, &self.settings, out)
     }
 
-    /// The session was sent to another node and stays here after all: both may go on with it for a while, and then the other one
-    /// joins this one.
+    /// Keeps a session whose snapshot was already sent to another node. Both copies may run for a while,
+    /// until the other is merged into this one.
     pub fn stay(&mut self) {
         self.outbound.skip_ids();
         self.outbound.widen_dedup_window();
     }
 
-    /// Another node may have an older session of the client, which will join this one: more is remembered of its
-    /// messages.
+    /// Widens the deduplication window: another node may hold an older session of the client, to be merged
+    /// into this one.
     pub fn widen_dedup_window(&mut self) {
         self.outbound.widen_dedup_window();
     }
 
-    /// No other node has one any more, or it has joined this one.
+    /// Narrows the deduplication window: no other node holds a session of the client any more.
     pub fn narrow_dedup_window(&mut self) {
         self.outbound.narrow_dedup_window();
     }
 
-    /// The messages that it has, or that its client has acknowledged lately; of the queue this many at most, the newest.
+    /// Returns the ids of in-flight and recently acknowledged messages, and of the newest `queued_max` queued
+    /// ones.
     #[must_use]
     pub fn newest_ids(&self, queued_max: usize) -> BTreeSet<MessageId> {
         self.outbound.newest_ids(queued_max)
     }
 
-    /// From now on what is put into the queue stays in memory, until the client is connected: it may have to follow the
+    /// Keeps newly queued messages in memory until the client connects, since they may have to follow the
     /// session to another node.
     pub fn collect(&mut self) {
         self.outbound.collect();
@@ -513,13 +517,13 @@ impl Session {
         self.outbound.newest(count)
     }
 
-    /// Another node has the session, but for the newest `count` messages of the queue. Returns how many messages went there.
-    /// The session's changes do not say so: what outlives this node ends with the session.
+    /// Removes the messages that another node now has, all but the newest `count`, and returns their number.
+    /// Not journaled: the stored messages are deleted with the session.
     pub fn hand_over(&mut self, count: usize) -> usize {
         self.outbound.hand_over(count)
     }
 
-    /// How many messages were ever put into the queue.
+    /// Returns the total number of messages ever queued.
     #[must_use]
     pub fn enqueued(&self) -> u64 {
         self.outbound.enqueued()

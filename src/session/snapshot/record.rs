@@ -1,4 +1,4 @@
-//! The records of a session in transit: each has its length in front (4 bytes, big end first), its body is postcard.
+//! The records of a snapshot: a 4-byte big-endian length followed by a postcard body.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -60,10 +60,11 @@ enum Record<'a> {
         is_doubted: bool,
         /// Node and incarnation.
         origins: Vec<(u128, u64)>,
-        /// Oldest first: the place of the origin, and the step from the number before of the same origin, or from 0.
+        /// Oldest first: the origin's index, and the delta from that origin's previous sequence number, or
+        /// from 0.
         messages: Vec<(u8, i64)>,
     },
-    /// The same.
+    /// An unfinished retained replay. Only for peers with the feature.
     Outstanding {
         #[serde(borrow)]
         filter: Cow<'a, str>,
@@ -104,7 +105,7 @@ struct WireCopy<'a> {
     payload: &'a [u8],
 }
 
-/// Writes them in one go and not one by one, with the same result.
+/// Serializes the bytes in bulk; the encoding is the same as byte by byte.
 fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
@@ -229,7 +230,7 @@ pub(super) fn decode(snapshot: &mut Snapshot, now: Instant, record: &[u8]) -> Re
                 properties: checked_properties(properties)?,
                 message_expiry: expiry_ms.map(Duration::from_millis),
                 delay: Duration::from_millis(delay_ms),
-                // A session says so of its own user; a Will that travels alone has an empty name for that.
+                // In a session, no user means anonymous. A Will sent alone uses an empty name for anonymous.
                 author: snapshot.user.clone().or_else(|| snapshot.is_session().then(Arc::default)),
             });
             snapshot.will = Some((Box::new(will), Duration::from_millis(left_ms)));
@@ -276,7 +277,7 @@ fn encode(record: &Record<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; LENGTH_BYTES]);
     let encoded = postcard::to_io(record, &mut *out).is_ok();
     let length = u32::try_from(out.len() - start - LENGTH_BYTES).ok().filter(|_| encoded);
-    // No message is longer than an MQTT packet, and memory takes everything.
+    // Cannot fail: a message is bounded by the MQTT packet size, and the output is in memory.
     debug_assert!(length.is_some(), "a record of {} bytes", out.len() - start);
     match length {
         Some(length) => out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes()),
@@ -350,7 +351,7 @@ fn copy_of(wire: &WireCopy<'_>, now: Instant) -> Result<Queued, SnapshotError> {
         qos: qos_of(wire.published_qos)?,
         retain: wire.published_retain,
         properties: checked_properties(wire.properties)?,
-        // An instant beyond what the clock can say never comes.
+        // An expiry that overflows the clock is never reached.
         expires_at: wire.left_ms.and_then(|left| now.checked_add(Duration::from_millis(left))),
         publisher: wire.publisher,
     };
@@ -369,7 +370,7 @@ fn copy_of(wire: &WireCopy<'_>, now: Instant) -> Result<Queued, SnapshotError> {
     })
 }
 
-/// What a peer keeps becomes part of packets to clients, so it is checked as what it forwards is.
+/// Validates a peer's properties, as for forwarded messages, since they end up in packets to clients.
 fn checked_properties(properties: &[u8]) -> Result<&[u8], SnapshotError> {
     match crate::codec::PublishProperties::from_forwarded(properties) {
         Ok(_) => Ok(properties),

@@ -1,4 +1,4 @@
-//! What comes out of a snapshot is what went in, however it was cut.
+//! Snapshots round-trip for any chunk size.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,7 @@ use crate::message::Publication;
 use crate::net::clock;
 use crate::topic::{TopicName, TopicRef};
 
-/// The time of every test here, so that what is left of something is exact.
+/// A fixed time for all tests, so that remaining durations are exact.
 fn base() -> Instant {
     static BASE: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     *BASE.get_or_init(clock::now)
@@ -151,7 +151,7 @@ fn show(snapshot: &Snapshot) -> String {
     )
 }
 
-/// As docs/internals/protocol.md has it, behind its length.
+/// The bytes in docs/internals/protocol.md, with the length prefix.
 #[test]
 fn the_record_of_acknowledged_messages_is_read_and_written_byte_for_byte() {
     let documented = [0, 0, 0, 0x0c, 7, 1, 1, 7, 0xac, 0x02, 2, 0, 0xd8, 0x04, 0, 1];
@@ -168,7 +168,7 @@ fn the_record_of_acknowledged_messages_is_read_and_written_byte_for_byte() {
 
 proptest! {
     #[test]
-    fn a_snapshot_survives_any_cut(snapshot in arbitrary_snapshot(), size in 1usize..700) {
+    fn snapshot_round_trips_for_any_chunk_size(snapshot in arbitrary_snapshot(), size in 1usize..700) {
         let expected = show(&snapshot);
         let (mut from, mut to) = (snapshot, Snapshot::default());
         while let Some(piece) = from.give_piece(base(), size) {
@@ -190,7 +190,7 @@ proptest! {
     }
 
     #[test]
-    fn junk_is_refused_or_taken_but_never_fatal(junk in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn snapshot_decoding_never_panics_on_junk(junk in prop::collection::vec(any::<u8>(), 0..300)) {
         let mut snapshot = Snapshot::default();
         let _ = snapshot.take_piece(clock::now(), &junk);
     }

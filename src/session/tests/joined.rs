@@ -1,4 +1,4 @@
-//! Two nodes had a session of one client, and one of them joins the other.
+//! Merging the sessions that two nodes held for one client.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +12,7 @@ const ORIGINS: usize = 3;
 /// A message of the model: the origin, and its number there.
 type Of = (usize, u64);
 
-/// Who gets a message.
+/// The sessions that receive a message.
 #[derive(Clone, Copy, Debug)]
 enum Reaches {
     Older,
@@ -22,13 +22,13 @@ enum Reaches {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A client publishes at a node; of its numbers so many go to others in between.
+    /// A client publishes on a node; `gap` sequence numbers are skipped, as if used for other messages.
     Publish { origin: usize, gap: u64, qos: Qos, reaches: Reaches },
-    /// What is on its way from this node to the newer session arrives.
+    /// The next message in transit from this node reaches the newer session.
     Arrive(usize),
     /// The oldest delivery of the older session, or of the newer one, is acknowledged; at QoS 2 halfway or to the end.
     Acknowledge { by_newer: bool, halfway: bool },
-    /// The client of one of them goes away.
+    /// The client of one session disconnects.
     Leave { newer: bool },
 }
 
@@ -45,7 +45,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A disk that has what a session has said to be kept.
+/// A mock disk that applies a session's journal.
 #[derive(Default)]
 struct Disk(BTreeMap<u64, Queued>);
 
@@ -79,7 +79,7 @@ impl Disk {
 /// One of the two sessions, and its client.
 struct Side {
     peer: Peer,
-    /// When there is one, memory has hardly anything of the queue.
+    /// If set, almost the whole queue is spilled.
     disk: Option<Disk>,
     /// Sent and not acknowledged: the message, its QoS and its Packet Identifier.
     unacknowledged: VecDeque<(Of, u8, u16)>,
@@ -131,7 +131,7 @@ impl Side {
         self.read();
     }
 
-    /// Has everything written, and read that is wanted.
+    /// Applies the journal, spills the queue and serves the session's reads.
     fn use_disk(&mut self) {
         let (Some(disk), Peer { session, out, now, .. }) = (&mut self.disk, &mut self.peer) else { return };
         loop {
@@ -183,7 +183,7 @@ impl Side {
         self.peer.session.on_connected(self.peer.now, &negotiated, true, &mut self.peer.out);
         self.read();
         loop {
-            // What was acknowledged halfway is released again.
+            // Complete the QoS 2 exchanges whose PUBREL was retransmitted.
             for packet_id in std::mem::take(&mut self.released) {
                 self.peer.send(pubcomp(packet_id)).unwrap();
             }
@@ -211,7 +211,7 @@ impl Side {
     }
 }
 
-/// As it arrives at another node.
+/// Encodes and decodes a snapshot, as a transfer to another node does.
 fn carried(mut snapshot: Snapshot, disk: Option<&Disk>, now: Instant) -> Snapshot {
     let mut arrived = Snapshot::default();
     loop {
@@ -224,8 +224,8 @@ fn carried(mut snapshot: Snapshot, disk: Option<&Disk>, now: Instant) -> Snapsho
     }
 }
 
-/// How many of the steps are done before the newer session begins, whether the older one's client reads on then, and which
-/// of them have their queues on a disk.
+/// Runs the steps and checks the merge. The newer session starts after `before` steps; `reads_on` lets the
+/// older session's client keep acknowledging; `disks` selects the sessions that spill.
 fn check(steps: &[Step], before: usize, reads_on: bool, disks: [bool; 2]) {
     let [mut older, mut newer] = disks.map(Side::new);
     let mut next = [1_u64; ORIGINS];
@@ -267,7 +267,7 @@ fn check(steps: &[Step], before: usize, reads_on: bool, disks: [bool; 2]) {
             Step::Acknowledge { .. } | Step::Leave { .. } => {}
         }
     }
-    // In the end the newer one has what both got, too, or it is still on its way.
+    // Messages sent to both sessions have reached the newer one or are still in transit.
     let earlier: BTreeSet<Of> = newer.sent.drain(..).collect();
     let snapshot = older.peer.session.snapshot_to_join(began_at);
     let snapshot = carried(snapshot, older.disk.as_ref(), newer.peer.now);
@@ -307,11 +307,11 @@ fn check(steps: &[Step], before: usize, reads_on: bool, disks: [bool; 2]) {
 }
 
 proptest! {
-    /// Whatever reaches which of them, and whatever their clients acknowledge: afterwards each message is sent once, and
-    /// those of one origin in their order. What nobody can know is at QoS 2 left out and counted: whether the client has
-    /// got what was sent before it went elsewhere.
+    /// For any deliveries and acknowledgements, the merged session sends each message once, in order per
+    /// origin. QoS 2 messages that were in flight when the client moved may have arrived, so they are dropped
+    /// and counted.
     #[test]
-    fn two_sessions_of_a_client_become_one_with_each_message_once(
+    fn session_merge_delivers_each_message_once(
         steps in prop::collection::vec(step(), 0..80),
         before in 0usize..40,
         reads_on: bool,
@@ -324,7 +324,7 @@ proptest! {
 proptest! {
     /// A session has moved, and its tail comes. Some messages of one publisher reached both nodes, some only one of them.
     #[test]
-    fn the_tail_of_a_session_and_what_came_here_directly_are_one_row(direct: u16, tail: u16) {
+    fn takeover_tail_and_direct_messages_are_merged_in_order(direct: u16, tail: u16) {
         let [mut here, mut there] = [Side::new(false), Side::new(false)];
         for (side, numbers) in [(&mut here, direct), (&mut there, tail)] {
             side.leave();

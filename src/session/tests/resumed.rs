@@ -3,7 +3,7 @@
 use super::*;
 
 impl Peer {
-    /// Comes back through a listener with these limits; what is sent behind the CONNACK.
+    /// Reconnects through a listener with these limits and returns the packets sent after the CONNACK.
     fn move_to(&mut self, settings: Settings) -> Vec<String> {
         self.session.on_closed(self.now, Closing::Ended);
         self.settings = Arc::new(settings);
@@ -25,7 +25,7 @@ fn bytes_of_one() -> usize {
     Copies::new(publication, crate::net::clock::now(), 1).message().bytes()
 }
 
-/// What exceeds a smaller queue is dropped by the rule of the listener that has it, and counted.
+/// Messages beyond a smaller queue limit are dropped by the new listener's policy, and counted.
 #[test]
 fn a_queue_is_cut_to_the_new_limits() {
     let narrow = Settings { inflight_max: 1, ..Settings::default() };
@@ -57,9 +57,9 @@ fn a_queue_is_cut_to_the_new_limits() {
     check(&nothing, false, &["a"]);
 }
 
-/// The queue of a client that is away is that of its last listener.
+/// An offline client keeps the queue limits of its last listener.
 #[test]
-fn a_client_that_is_away_keeps_the_limits_that_it_had() {
+fn offline_session_keeps_the_limits_of_its_last_listener() {
     let mut peer = Peer::v5();
     peer.move_to(Settings { queue_len_max: 1, ..Settings::default() });
     peer.session.on_closed(peer.now, Closing::Ended);
@@ -69,7 +69,7 @@ fn a_client_that_is_away_keeps_the_limits_that_it_had() {
     assert_eq!(peer.move_to(Settings::default()), ["PUBLISH a q1 #1"]);
 }
 
-/// [MQTT5-3.3.2-5]: nobody gets them, so they are in nobody's way.
+/// [MQTT5-3.3.2-5]: expired messages are never delivered, so they must not block new ones.
 #[test]
 fn expired_messages_make_room_in_a_full_queue() {
     let mut peer = Peer::v5();
@@ -88,9 +88,9 @@ fn expired_messages_make_room_in_a_full_queue() {
     assert_eq!(got, ["PUBLISH kept q1 #1", "PUBLISH live q1 #2"]);
 }
 
-/// Section 4.9: each connection opens the client's window anew; [MQTT5-4.3.3-10]: what was published is known still.
+/// Section 4.9: each connection starts a new send quota; [MQTT5-4.3.3-10]: duplicates are still detected.
 #[test]
-fn identifiers_of_earlier_connections_take_nothing_of_the_window() {
+fn receive_maximum_ignores_packet_identifiers_of_earlier_connections() {
     let mut peer = Peer::v5();
     let publish = |number| Packet::Publish(publish("a", Qos::ExactlyOnce, Some(number)));
     let publish_new = |peer: &mut Peer, number| {
@@ -103,16 +103,16 @@ fn identifiers_of_earlier_connections_take_nothing_of_the_window() {
     peer.sent();
     assert!(matches!(peer.send(publish(1)), Ok(Request::None)));
     assert_eq!(peer.sent(), ["PUBREC #1 Success"]);
-    // Its PUBREL ends it and gives no place back that it did not have.
+    // The PUBREL of an earlier connection's message frees no quota.
     peer.send(pubrel(1)).unwrap();
     assert_eq!(peer.sent(), ["PUBCOMP #1 Success"]);
     assert_eq!(peer.send(publish(6)).map(|_| ()), Err(ReasonCode::ReceiveMaximumExceeded));
 }
 
-/// Of two nodes that go on with one session, each uses other Packet Identifiers: a client that knows one from the one node
-/// takes nothing for it that comes from the other.
+/// Two nodes that continue one session use different Packet Identifiers, so that the client does not take a
+/// message from one for a duplicate from the other.
 #[test]
-fn a_session_that_stays_here_after_all_leaves_identifiers_to_where_it_was_sent() {
+fn aborted_takeover_skips_packet_identifiers() {
     let mut peer = Peer::v5();
     peer.deliver("a", Qos::ExactlyOnce);
     assert_eq!(peer.sent(), ["PUBLISH a q2 #1"]);

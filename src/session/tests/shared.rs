@@ -62,7 +62,7 @@ fn subscribe<'a>(filter: &'a str, options: SubscribeOptions) -> Packet<'a> {
 
 /// [MQTT5-3.8.3-4]: No Local on a shared subscription is a protocol error, available or not.
 #[test]
-fn a_shared_subscription_is_not_local() {
+fn no_local_on_a_shared_subscription_is_a_protocol_error() {
     let no_local = SubscribeOptions { no_local: true, ..SubscribeOptions::with_qos(Qos::AtLeastOnce) };
     let check = |filter, options, shared_available, expected: Result<(), ReasonCode>| {
         let settings = Settings { shared_available, ..Settings::default() };
@@ -92,7 +92,7 @@ fn the_connack_says_when_there_are_no_shared_subscriptions() {
 }
 
 #[test]
-fn a_message_goes_to_the_window_then_to_the_queue_then_nowhere() {
+fn shared_subscription_offer_fills_the_window_then_the_queue() {
     let settings = Settings { inflight_max: 1, queue_len_max: 1, ..Settings::default() };
     let mut peer = Peer::connected(&connect(V5, true, persistent()), settings.clone());
     let group = share("$share/g/a");
@@ -117,9 +117,9 @@ fn a_message_goes_to_the_window_then_to_the_queue_then_nowhere() {
     assert_eq!(passing.rooms(), [Room::Full, Room::Full]);
 }
 
-/// [MQTT5-3.1.2-25]: somebody else may take what is too large for this client.
+/// [MQTT5-3.1.2-25]: another member may take a message that is too large for this client.
 #[test]
-fn what_is_too_large_is_refused_and_not_dropped() {
+fn offer_above_maximum_packet_size_is_refused_and_not_dropped() {
     let properties = ConnectProperties { packet_size_max: NonZeroU32::new(30), ..persistent() };
     let settings = Settings { inflight_max: 1, ..Settings::default() };
     let mut peer = Peer::connected(&connect(V5, true, properties), settings);
@@ -133,10 +133,10 @@ fn what_is_too_large_is_refused_and_not_dropped() {
     assert_eq!(peer.out.take_tally(), Tally { delivered: 1, ..Tally::default() });
 }
 
-/// [MQTT5-4.8.2-5]: QoS 2 that was sent is nobody else's; QoS 1 without acknowledgement and all that was never
-/// sent is. What came by plain subscriptions stays.
+/// [MQTT5-4.8.2-5]: in-flight QoS 2 messages are not redispatched; unacknowledged QoS 1 and unsent messages
+/// are. Messages of non-shared subscriptions stay.
 #[test]
-fn the_end_of_a_session_gives_back_what_others_may_get() {
+fn session_end_returns_shared_subscription_messages_for_redispatch() {
     let properties = ConnectProperties { receive_maximum: NonZeroU16::new(5), ..persistent() };
     let mut peer = Peer::connected(&connect(V5, true, properties), Settings::default());
     let (g, h) = (share("$share/g/+"), share("$queue/+"));
@@ -163,7 +163,7 @@ fn the_end_of_a_session_gives_back_what_others_may_get() {
 
 /// [MQTT5-4.8.2-4]: a QoS 2 message is completed with the client that it was sent to.
 #[test]
-fn what_was_sent_is_completed_when_the_client_comes_back() {
+fn shared_subscription_messages_in_flight_are_resent_on_reconnect() {
     let mut peer = Peer::v5();
     let group = share("$share/g/+");
     assert!(peer.offer("one", Qos::AtLeastOnce, Room::Now, &group));
@@ -178,9 +178,9 @@ fn what_was_sent_is_completed_when_the_client_comes_back() {
     assert_eq!(sent, ["PUBLISH one q1 #1 dup", "PUBLISH two q2 #2 dup"]);
 }
 
-/// [MQTT5-4.8.2-6]: what a client refuses is not for anybody else.
+/// [MQTT5-4.8.2-6]: a message that a client refuses goes to no other member.
 #[test]
-fn a_refused_message_is_not_given_back() {
+fn refused_shared_subscription_message_is_not_redispatched() {
     let mut peer = Peer::v5();
     let group = share("$share/g/+");
     assert!(peer.offer("one", Qos::AtLeastOnce, Room::Now, &group));
@@ -196,9 +196,9 @@ fn a_refused_message_is_not_given_back() {
     assert_eq!(peer.taken(), [""; 0]);
 }
 
-/// Somebody else cares for a copy until the client has it or its session keeps it, and no longer.
+/// A receipt is held exactly until the client has the copy or its offline session owns it.
 #[test]
-fn a_receipt_is_held_until_somebody_sees_to_the_copy() {
+fn receipt_is_held_until_the_delivery_has_an_outcome() {
     struct Nobody;
     impl Settle for Nobody {
         fn settle(&self, _: u64, _: DeliveryOutcome) {}
@@ -251,10 +251,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// The room that is told is the place that a message then finds, and every acknowledged one that was taken
-    /// is in exactly one place: acknowledged, given back, or still pending.
+    /// The predicted room matches the actual outcome, and every accepted QoS 1 or 2 message is exactly one of
+    /// acknowledged, returned or pending.
     #[test]
-    fn no_message_is_lost_or_doubled(steps in steps(), window in 1..4_u16, queue in 0..4_usize) {
+    fn shared_subscription_member_neither_loses_nor_duplicates_messages(steps in steps(), window in 1..4_u16, queue in 0..4_usize) {
         let settings = Settings { queue_len_max: queue, inflight_max: window, ..Settings::default() };
         let mut peer = Peer::connected(&connect(V5, true, persistent()), settings);
         let group = share("$share/g/+");

@@ -27,9 +27,9 @@ fn all(disk: &mut Disk, prefix: &[u8]) -> Model {
     found
 }
 
-/// Whatever is written, removed and read between its steps, and wherever it ends and begins again.
+/// Compares against a model under random writes, deletions, reads and restarts between compaction steps.
 #[test]
-fn a_store_is_the_same_while_it_is_compacted() {
+fn compaction_preserves_the_store_contents() {
     for seed in 0..12 {
         let mut random = StdRng::seed_from_u64(seed);
         let (directory, mut model) = (torn::directory(), Model::new());

@@ -1,4 +1,4 @@
-//! Real files that are damaged on purpose: what is said of them, and what can be saved.
+//! Deliberately corrupts real store files, and checks the report and the data that can be salvaged.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -45,8 +45,8 @@ fn retained(topic: &str) -> Write {
     Write::Retained { topic: TopicName::parse(topic).unwrap(), stamp, message: Some(message(topic, "warm")) }
 }
 
-/// A data directory with a session that two messages wait for, one retained and one delayed message, and `more`
-/// retained ones in commits of their own.
+/// A data directory with one session that has two queued messages, one retained and one delayed message, and
+/// `more` retained messages in separate commits.
 fn filled(more: usize) -> tempfile::TempDir {
     let directory = torn::directory();
     DataDir::open(directory.path()).unwrap().next_incarnation(0xF10C, 5).unwrap();
@@ -88,7 +88,7 @@ fn filled(more: usize) -> tempfile::TempDir {
     directory
 }
 
-/// Every file of a directory with what it has.
+/// Every file under a directory, with its contents.
 fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(directory).unwrap() {
@@ -102,7 +102,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     all
 }
 
-/// Looks at a store that is left as it is.
+/// Checks a store, asserting that the check modifies nothing.
 fn checked(directory: &Path) -> Findings {
     let before = files(directory);
     let findings = check(directory, moment()).unwrap();
@@ -110,12 +110,12 @@ fn checked(directory: &Path) -> Findings {
     findings
 }
 
-/// What a node would start with out of an exported and imported copy of this directory.
+/// The state recovered after exporting this directory and importing it elsewhere.
 fn saved(directory: &Path) -> recovery::Recovered {
     saved_with(directory, |_| ()).0
 }
 
-/// The same, and what `look` finds in it.
+/// Like `saved`, and also returns the result of `look` on the imported store.
 fn saved_with<T>(directory: &Path, look: impl FnOnce(&mut Disk) -> T) -> (recovery::Recovered, T) {
     let (mut text, target) = (Vec::new(), torn::directory());
     let findings = export(directory, moment(), &mut text).unwrap();
@@ -131,7 +131,7 @@ fn journal(directory: &Path) -> PathBuf {
     files.find(|path| path.extension().is_some_and(|it| it == "jnl")).expect("there is a journal")
 }
 
-/// Where the journal says this for the first time.
+/// The offset of the first occurrence of `text` in the journal.
 fn place_of(journal: &Path, text: &str) -> usize {
     let bytes = fs::read(journal).unwrap();
     bytes.windows(text.len()).position(|window| window == text.as_bytes()).expect("it is in the journal")
@@ -144,7 +144,7 @@ fn flip(file: &Path, at: usize) {
 }
 
 #[test]
-fn what_is_exported_comes_back() {
+fn export_and_import_round_trip() {
     let directory = filled(3);
     let found = checked(directory.path());
     assert!(found.is_sound(), "{found:?}");
@@ -162,7 +162,7 @@ fn what_is_exported_comes_back() {
 }
 
 #[test]
-fn an_export_can_be_read_and_says_who_it_is() {
+fn export_is_human_readable_and_carries_the_node_identity() {
     let (directory, target) = (filled(0), tempfile::tempdir().unwrap());
     let mut text = Vec::new();
     export(directory.path(), moment(), &mut text).unwrap();
@@ -176,7 +176,7 @@ fn an_export_can_be_read_and_says_who_it_is() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_journal_costs_what_is_behind_it() {
+fn flipped_bit_in_the_journal_loses_only_later_commits() {
     let directory = filled(40);
     let journal = journal(directory.path());
     flip(&journal, place_of(&journal, "more/20"));
@@ -201,9 +201,9 @@ fn a_journal_that_was_cut_off_is_noticed() {
     assert_eq!(saved(directory.path()).retained.len(), 6);
 }
 
-/// Tables hold what has left the journal.
+/// Tables hold the data flushed from the journal.
 #[test]
-fn a_damaged_table_costs_its_damaged_part() {
+fn damaged_table_loses_only_its_damaged_blocks() {
     let directory = filled(2_000);
     let opened = Opened::open(&directory.path().join("store"), TABLE_BYTES_MAX, 1).unwrap();
     opened.write_table();
@@ -219,7 +219,7 @@ fn a_damaged_table_costs_its_damaged_part() {
 }
 
 #[test]
-fn what_is_no_whole_export_leaves_nothing() {
+fn import_of_an_invalid_export_leaves_no_store() {
     let directory = filled(0);
     let mut text = Vec::new();
     export(directory.path(), moment(), &mut text).unwrap();
@@ -243,7 +243,7 @@ fn what_is_no_whole_export_leaves_nothing() {
 }
 
 #[test]
-fn without_a_store_there_is_nothing_to_say() {
+fn check_fails_on_a_missing_or_locked_store() {
     let directory = tempfile::tempdir().unwrap();
     let missing = directory.path().join("missing");
     let error = check(&missing, moment()).unwrap_err().to_string();
@@ -255,9 +255,10 @@ fn without_a_store_there_is_nothing_to_say() {
     assert!(error.contains("is in use by another process"), "{error}");
 }
 
-/// Without any of these fjall opens nothing, while the journal, or tables that are sound, have all that there was.
+/// fjall opens nothing if one of its metadata files is damaged, although the journal or intact tables still
+/// hold all data.
 #[test]
-fn damage_in_any_small_file_of_a_store_costs_nothing_that_can_be_read() {
+fn damaged_metadata_file_loses_no_readable_data() {
     for is_in_tables in [false, true] {
         let directory = filled(30);
         let store = directory.path().join("store");
@@ -281,7 +282,7 @@ fn damage_in_any_small_file_of_a_store_costs_nothing_that_can_be_read() {
                 fs::write(&path, damaged).unwrap();
                 let at = format!("{name}, 16 bytes from {at}");
                 let found = checked(directory.path());
-                // What no one reads does no harm.
+                // Damage to bytes that are never read is harmless.
                 let starts = Disk::open(directory.path()).map(drop);
                 assert_eq!(found.is_sound(), starts.is_ok(), "{at}: {found:?}, {starts:?}");
                 if is_first && !name.starts_with("keyspaces/1/tables") {

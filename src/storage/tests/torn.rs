@@ -1,4 +1,4 @@
-//! A process that is killed, or power that fails, while a commit is being written: any part of it is on the disk.
+//! Torn writes: after a kill or power failure during a commit, any part of the commit may be on disk.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -11,10 +11,11 @@ use super::super::disk::{Disk, MARK_FILE, STORE_DIRECTORY};
 use super::super::engine::{Engine, EngineError};
 use super::{all, batch};
 
-/// Longer than any journal of these tests. The file itself is longer still: what is behind the journal is 0.
+/// Longer than any journal in these tests. The file itself is longer still, padded with zeros.
 const JOURNAL_BYTES_MAX: usize = 1 << 20;
 
-/// Where syncs cost nothing, if there is such a place: these tests write by hand what a failure leaves.
+/// A temporary directory, in memory if possible so that syncs are free. These tests construct the
+/// post-failure state themselves.
 pub(crate) fn directory() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
@@ -25,7 +26,7 @@ struct Journal {
     mark: PathBuf,
 }
 
-/// How far a journal and its mark had come.
+/// A snapshot of a journal and of the last-commit file.
 #[derive(Clone, PartialEq)]
 struct Written {
     bytes: Vec<u8>,
@@ -51,7 +52,7 @@ impl Journal {
         Written { bytes, mark: fs::read(&self.mark).unwrap() }
     }
 
-    /// With `room` the file goes on behind that, as a journal does that is being written.
+    /// Restores a snapshot. With `room` the file is padded with zeros, like an active journal.
     fn write(&self, written: &Written, room: bool) {
         let file = File::options().write(true).open(&self.path).unwrap();
         file.set_len(0).unwrap();
@@ -63,13 +64,13 @@ impl Journal {
     }
 }
 
-/// A disk that ends in the middle of one of its commits.
+/// An engine that fails partway through one of its commits.
 pub(crate) struct ShortWrite {
     data_dir: PathBuf,
     disk: Option<Disk>,
-    /// Commits before it.
+    /// Number of commits that succeed first.
     after: usize,
-    /// How many thousandths of that commit are written.
+    /// The part of the failing commit that is written, in thousandths.
     share: usize,
 }
 
@@ -106,9 +107,10 @@ impl Engine for ShortWrite {
     }
 }
 
-/// Whatever part of it: the store is as before, is not taken for damaged, and can be written again.
+/// For any part written, the store keeps its previous contents, is not reported as damaged, and accepts
+/// writes again.
 #[test]
-fn a_commit_that_was_written_in_part_has_never_been() {
+fn torn_commit_is_rolled_back() {
     let directory = directory();
     let open = || Disk::open(directory.path()).unwrap();
     let mut disk = open();

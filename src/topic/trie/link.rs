@@ -1,4 +1,4 @@
-//! What points from a node to a child.
+//! A compact reference from a node to a child.
 
 /// A child or none, in four bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

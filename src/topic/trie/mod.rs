@@ -33,21 +33,22 @@ pub(super) struct Trie<V> {
     nodes: Slab<Node>,
     leaves: Slab<Leaf<V>>,
     edges: HashTable<Edge>,
-    /// Seeded, because the levels come from outside.
+    /// Randomly seeded, because levels are untrusted input.
     hasher: RandomState,
 }
 
 #[derive(Clone, Debug)]
 struct Node {
     parent: u32,
-    /// Its own level (`+` too), and where that starts in every filter below.
+    /// The node's level, possibly `+`, and its byte offset in every filter below.
     level: SmallVec<[u8; 16]>,
     start: u16,
     plus: Link,
     /// The leaf of the filter that goes on with `#`, and of the one that ends here.
     hash: Link,
     end: Link,
-    /// How many named edges leave here, and the XOR of their links: with one left, it is that one.
+    /// The number of named edges from here, and the XOR of their links, which is the link itself when only
+    /// one remains.
     named: u32,
     named_xor: u32,
 }
@@ -56,13 +57,14 @@ struct Node {
 struct Leaf<V> {
     filter: TopicFilter,
     parent: u32,
-    /// The level of the edge from `parent` within the filter; both at the end for a filter that ends there.
+    /// The byte range, within the filter, of the level on the edge from `parent`. Empty and at the end if the
+    /// filter ends at `parent`.
     start: u16,
     end: u16,
     value: V,
 }
 
-/// An edge with a literal level. The text is in the child; the tag saves most looks at it.
+/// An edge with a literal level. The text is stored in the child; the tag avoids most comparisons with it.
 #[derive(Clone, Copy, Debug)]
 struct Edge {
     tag: u32,
@@ -97,7 +99,7 @@ impl Node {
 }
 
 impl<V> Leaf<V> {
-    /// What the filter has behind the level of its edge.
+    /// The filter's levels after that of its edge.
     fn tail(&self) -> Option<&str> {
         self.filter.as_str().get(usize::from(self.end) + 1..)
     }
@@ -153,18 +155,18 @@ impl<V> Trie<V> {
         self.leaves.iter().map(|(_, leaf)| (&leaf.filter, &leaf.value))
     }
 
-    /// How many places the arena of the leaves has. A filter stays in its place for as long as it is here.
+    /// The number of slots in the leaf arena. A filter keeps its slot until it is removed.
     pub(super) fn places(&self) -> usize {
         self.leaves.capacity()
     }
 
-    /// The filters in these places.
+    /// The filters in these slots.
     pub(super) fn range(&self, places: Range<usize>) -> impl Iterator<Item = (&TopicFilter, &V)> {
         let leaves = places.filter_map(|place| self.leaves.get(place));
         leaves.map(|leaf| (&leaf.filter, &leaf.value))
     }
 
-    /// Keeps, of the filters in these places, those for which `keep` is true.
+    /// Removes the filters in these slots for which `keep` is false.
     pub(super) fn retain_range(
         &mut self,
         places: Range<usize>,
@@ -179,8 +181,8 @@ impl<V> Trie<V> {
         }
     }
 
-    /// Calls `found` once for every filter that matches. No recursion, no allocation: per level at most one
-    /// way is left for later, and no filter here has more than [`LEVELS_MAX`] levels.
+    /// Calls `found` once for every matching filter. Needs no recursion or allocation: each level defers at
+    /// most one branch, and no filter here has more than [`LEVELS_MAX`] levels.
     pub(super) fn for_each_match<'s>(
         &'s self,
         name: TopicRef<'_>,
@@ -246,14 +248,14 @@ impl<V> Trie<V> {
             + levels
     }
 
-    /// How many nodes, leaves and edges there are: they follow from the set of filters alone.
+    /// The numbers of nodes, leaves and edges, which depend only on the set of filters.
     #[cfg(test)]
     pub(super) fn shape(&self) -> (usize, usize, usize) {
         (self.nodes.len(), self.leaves.len(), self.edges.len())
     }
 
-    /// Where a filter with the levels `rest` below `node` hangs or would hang: the first place on its way
-    /// that does not lead to a further node.
+    /// Follows the levels `rest` from `node` to the position where the filter is or would be attached: the
+    /// first that does not lead to another node.
     fn descend<'t>(&self, mut node: u32, mut rest: Option<&'t str>) -> (Place<'t>, Link) {
         loop {
             let place = Place::new(node, rest);
@@ -331,7 +333,8 @@ impl<V> Trie<V> {
         }
     }
 
-    /// Arenas reuse what was freed; an empty trie gives it back. The table shrinks by itself.
+    /// Shrinks a sparse edge table, and frees the arenas once the trie is empty. Until then they reuse freed
+    /// slots.
     fn give_back(&mut self) {
         let capacity = self.edges.capacity();
         if capacity > 64 && self.edges.len() < capacity / 8 {
@@ -427,7 +430,8 @@ fn is_edge<V>(
     }
 }
 
-/// The table takes its bucket from the low bits of a hash and its mark from the high ones.
+/// Spreads a tag over 64 bits, since the table takes its bucket from the low bits and its control byte from
+/// the high ones.
 fn spread(tag: u32) -> u64 {
     u64::from(tag).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -1,13 +1,13 @@
-//! Where below a node a filter goes on.
+//! Child positions below a trie node.
 
 use crate::topic::split_level;
 
-/// A place below a node where a child hangs or could hang.
+/// A position below a node where a child is or could be attached.
 #[derive(Clone, Copy)]
 pub(super) struct Place<'t> {
     pub(super) node: u32,
     pub(super) step: Step<'t>,
-    /// What the filter has behind the step.
+    /// The filter's levels after the step.
     pub(super) tail: Option<&'t str>,
 }
 

@@ -1,4 +1,4 @@
-//! mosquitto_pub, mosquitto_sub and mosquitto_rr: what people type into shells.
+//! The command-line clients mosquitto_pub, mosquitto_sub and mosquitto_rr.
 
 pub(crate) mod program;
 
@@ -239,7 +239,7 @@ fn reason_codes_are_seen() {
     let mut subscriber = Program::subscriber(node, V5, &["-t", "heard", "-q", "1"]);
     for (topic, code) in [("unheard", 16), ("$SYS/broker/version", 135), ("heard", 0)] {
         let mut publisher = Program::start("mosquitto_pub", node, V5, &["-t", topic, "-m", "x", "-q", "1"]);
-        // The identifier that the node assigned is what it calls itself.
+        // The client logs under its Assigned Client Identifier.
         publisher.line("Client auto-");
         publisher.line(&format!("received PUBACK (Mid: 1, RC:{code})"));
         publisher.done();

@@ -11,20 +11,20 @@ use crate::support::mosquitto::command;
 use crate::support::mqtt::Version;
 use crate::support::{PATIENCE, wait_for};
 
-/// How subscribers print a message: topic, payload, QoS, and the RETAIN flag.
+/// Output format of subscribers: topic, payload, QoS and the RETAIN flag.
 pub(crate) const FORMAT: &str = "> %t %p q%q r%r";
 
-/// A program that was started; it is killed when this is dropped.
+/// A running program, killed on drop.
 pub(crate) struct Program {
     name: String,
     child: Child,
     lines: mpsc::Receiver<String>,
-    /// All lines so far, for the failure's sake.
+    /// All output lines so far, for failure messages.
     printed: Vec<String>,
 }
 
 impl Program {
-    /// Starts `mosquitto_sub` and the like, with the lines of `-d`.
+    /// Starts a mosquitto client with debug output (`-d`).
     pub(crate) fn start(program: &str, node: SocketAddr, version: Version, arguments: &[&str]) -> Self {
         Self::spawn(command(program, node, version).arg("-d").args(arguments), program)
     }
@@ -52,7 +52,7 @@ impl Program {
         subscriber
     }
 
-    /// The next line that contains `part`; others before it are read over.
+    /// Returns the next line that contains `part`, skipping other lines.
     #[track_caller]
     pub(crate) fn line(&mut self, part: &str) -> String {
         let deadline = Instant::now() + PATIENCE;
@@ -77,7 +77,7 @@ impl Program {
         }
     }
 
-    /// Gives lines to its standard input, and ends that.
+    /// Writes `lines` to the program's stdin and closes it.
     pub(crate) fn feed(&mut self, lines: &[&str]) {
         let mut input = self.child.stdin.take().expect("stdin is a pipe");
         for line in lines {
@@ -97,11 +97,11 @@ impl Program {
         wait_for(&what, PATIENCE, || child.try_wait().expect("the program can be waited for"))
     }
 
-    /// Waits for the end, which must be a success.
+    /// Waits for the program to exit and asserts success.
     #[track_caller]
     pub(crate) fn done(mut self) {
         let status = self.wait();
-        // The pipes end with the program, so this does.
+        // The pipes close when the program exits, so this iterator ends.
         self.printed.extend(self.lines.iter());
         assert!(status.success(), "{} ends with {status}: {:#?}", self.name, self.printed);
     }
@@ -117,7 +117,7 @@ fn forward(output: impl std::io::Read, lines: &mpsc::Sender<String>) {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nothing to do about an error here.
+        // The process may have exited already, so errors are ignored.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

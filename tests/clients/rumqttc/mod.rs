@@ -1,5 +1,5 @@
-//! rumqttc, the Rust client, in this process: its client for 3.1.1 and the one for 5. It sends no codes with
-//! DISCONNECT, and leaves topic aliases of the server to its user.
+//! rumqttc, the Rust client, run in-process for MQTT 3.1.1 and 5. The library sends no reason code with
+//! DISCONNECT and does not resolve the server's Topic Aliases.
 
 mod v4;
 mod v5;
@@ -48,7 +48,7 @@ flows! {
 /// Large enough for every packet of these tests; the default is 10 KiB.
 const PACKET_SIZE_MAX: u32 = 1 << 20;
 
-/// Requests that wait for the connection's thread: there is never more than one.
+/// Capacity of the request channel to the connection's thread. At most one request is ever pending.
 const REQUESTS_MAX: usize = 10;
 
 /// All clients of one test.
@@ -58,14 +58,14 @@ struct Rumqttc {
     connections: HashMap<String, Connection>,
 }
 
-/// A connection's own end: its events are served by a thread.
+/// The test's handle to a connection. A thread runs its event loop.
 struct Connection {
     requests: Box<dyn Requests>,
     answers: mpsc::Receiver<Answer>,
     cut: oneshot::Sender<()>,
 }
 
-/// What the client of either version is asked for; false when it refuses by itself.
+/// Requests to the client of either version. Each returns false if the library rejects the request locally.
 trait Requests {
     fn subscribe(&self, subscribe: &Subscribe) -> bool;
     fn unsubscribe(&self, filter: &str) -> bool;
@@ -78,12 +78,12 @@ trait Events: Send + 'static {
     async fn next(&mut self) -> News;
 }
 
-/// What an event means for a test.
+/// A library event, translated for the test.
 enum News {
     Nothing,
     Message(Message),
     Answer(Answer),
-    /// Why the connection ended, and the code of the CONNACK or DISCONNECT that says so.
+    /// The connection ended: the error text, and the reason code of the CONNACK or DISCONNECT, if any.
     Closed(String, Option<u8>),
 }
 
@@ -129,7 +129,7 @@ impl Rumqttc {
                         News::Answer(answer) => answer,
                         News::Closed(error, code) => {
                             let answer = Answer { error: Some(error), code, ..Answer::default() };
-                            // Nobody waits for it when the connection ends by itself.
+                            // The test is not waiting for an answer if the connection ends outside a request.
                             let _ = answering.send(answer);
                             return code;
                         }

@@ -15,7 +15,7 @@ use super::{Events, News, PACKET_SIZE_MAX, REQUESTS_MAX, Requests, acknowledged}
 use crate::job::{Answer, Connect, Publish, Subscribe};
 use crate::support::inbox::{Message, Properties};
 
-/// rumqttc has names for reason codes and keeps the numbers to itself.
+/// Numeric values of reason codes, which rumqttc exposes only by name.
 const CODES: [(&str, u8); 8] = [
     ("Success", 0x00),
     ("NoMatchingSubscribers", 0x10),
@@ -127,7 +127,7 @@ fn seen(properties: PublishProperties) -> Properties {
 
 pub(super) struct Loop {
     events: EventLoop,
-    /// What the last PUBREC said: PUBCOMP completes its flow.
+    /// Reason code of the last PUBREC, reported when PUBCOMP completes the flow.
     pubrec: u8,
 }
 

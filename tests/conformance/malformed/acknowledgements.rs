@@ -42,6 +42,6 @@ pub(super) fn all() -> Vec<Case> {
 
 /// [MQTT5-2.2.1-5] [MQTT5-3.4.2-1] [MQTT5-3.5.2-1] [MQTT5-3.6.2-1] [MQTT5-3.7.2-1] [MQTT311-2.3.1-6]
 #[test]
-fn acknowledgements_that_cannot_be_end_the_connection() {
+fn malformed_acknowledgements_close_the_connection() {
     check(&all());
 }

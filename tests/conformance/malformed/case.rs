@@ -1,29 +1,29 @@
-//! One row of the tables, and the check behind all of them.
+//! The test case type for malformed packets, and the function that runs the cases.
 
 use std::time::Duration;
 
 use crate::node::TestNode;
 use crate::packets::{Connect, Publish, V5, V31, V311, Version};
 
-/// How long the broker may keep a connection open that it must close.
+/// Timeout for the broker to close the connection.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The start of no line.
+/// A prefix that matches no line.
 const NOTHING: &str = "-";
 
 pub(crate) const MALFORMED: u8 = 0x81;
 pub(crate) const PROTOCOL_ERROR: u8 = 0x82;
 
-/// Bytes that a client sends, and what it hears before the end of the connection.
+/// Bytes that a client sends, and the expected response before the connection closes.
 #[derive(Clone, Debug)]
 pub(crate) struct Case {
     pub(crate) name: String,
     pub(crate) version: Version,
-    /// Nothing goes before the bytes; otherwise the client is connected.
+    /// Whether the bytes are the first on the connection. Otherwise the client connects first.
     pub(crate) is_first: bool,
     pub(crate) bytes: Vec<u8>,
     answer: Option<String>,
-    /// What may be heard before.
+    /// Name of packets to ignore before the response.
     skipped: &'static str,
 }
 
@@ -34,23 +34,23 @@ impl Case {
     }
 }
 
-/// What a connected client sent: MQTT 5 hears `reason`, older versions nothing.
+/// A case sent by a connected client. MQTT 5 expects DISCONNECT with `reason`, older versions no response.
 pub(crate) fn connected(version: Version, name: &str, bytes: Vec<u8>, reason: u8) -> Case {
     let answer = (version == V5).then(|| format!("DISCONNECT {reason:#04x}"));
     Case { name: name.to_owned(), version, is_first: false, bytes, answer, skipped: NOTHING }
 }
 
-/// The same in all three versions.
+/// Like `connected`, for all three versions.
 pub(crate) fn in_all(name: &str, bytes: impl Fn(Version) -> Vec<u8>, reason: u8) -> Vec<Case> {
     [V5, V311, V31].map(|version| connected(version, name, bytes(version), reason)).to_vec()
 }
 
-/// The same in 3.1.1 and 3.1.
+/// Like `connected`, for MQTT 3.1.1 and 3.1.
 pub(crate) fn in_older(name: &str, bytes: impl Fn(Version) -> Vec<u8>) -> Vec<Case> {
     [V311, V31].map(|version| connected(version, name, bytes(version), 0)).to_vec()
 }
 
-/// What a client sent first, answered by a CONNACK with this code, or by none.
+/// A case sent as the first packet. Expects a CONNACK with the given code, or no response.
 pub(crate) fn first(version: Version, name: &str, bytes: Vec<u8>, connack: Option<u8>) -> Case {
     let answer = connack.map(|code| format!("CONNACK {code:#04x}"));
     Case { name: name.to_owned(), version, is_first: true, bytes, answer, skipped: NOTHING }
@@ -73,7 +73,7 @@ pub(crate) fn check(cases: &[Case]) {
         peer.send(&[&case.bytes[..], &never].concat());
         let mut heard = peer.until_closed(LIMIT);
         heard.retain(|line| !line.starts_with(case.skipped));
-        // What else a CONNACK or DISCONNECT may say is not the tables' matter.
+        // Compare prefixes only: properties of CONNACK and DISCONNECT are not checked here.
         let expected = case.answer.iter().map(String::as_str).chain(["closed"]).collect::<Vec<_>>();
         let fits = heard.len() == expected.len()
             && heard.iter().zip(&expected).all(|(heard, expected)| heard.starts_with(expected));

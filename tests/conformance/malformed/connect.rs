@@ -1,4 +1,4 @@
-//! CONNECT: what goes before it, its flags, its fields, its identifiers.
+//! Invalid CONNECT packets: flags, fields and identifiers, and other packets sent before CONNECT.
 
 use super::case::{Case, MALFORMED, PROTOCOL_ERROR, check, first};
 use crate::packets::{
@@ -6,7 +6,7 @@ use crate::packets::{
     packet, subscribe, text, unsubscribe,
 };
 
-/// Every field that there is.
+/// A CONNECT with all optional fields.
 fn full(version: Version) -> Connect {
     Connect::new(version, "culprit").will(Will::new("will", "gone", 1)).user_name("name").password(b"word")
 }
@@ -101,7 +101,7 @@ pub(super) fn fields() -> Vec<Case> {
     let mut cases = Vec::new();
     for version in [V5, V311, V31] {
         let whole = full(version).bytes()[2..].to_vec();
-        // Name and level say in which version to answer; before they are there nobody can be answered.
+        // Protocol name and level select the version of the response. Without them the node cannot respond.
         let level_at = if version == V31 { 8 } else { 6 };
         // In 3.1 user name and password may be missing at the end although their flags are set.
         let optional = if version == V31 { 12 } else { 0 };
@@ -150,7 +150,7 @@ pub(super) fn identifiers() -> Vec<Case> {
 /// [MQTT5-3.1.0-1] [MQTT5-3.1.2-1] [MQTT5-3.1.2-2] [MQTT5-3.1.4-6] [MQTT5-3.2.2-7] [MQTT5-3.14.0-1] [MQTT311-3.1.0-1]
 /// [MQTT311-3.1.2-1] [MQTT311-3.1.2-2] [MQTT311-3.1.4-5] [MQTT311-3.2.2-5]
 #[test]
-fn what_is_no_connect_of_a_known_version_ends_the_connection() {
+fn first_packet_must_be_a_connect_of_a_known_version() {
     check(&first_packets());
 }
 
@@ -171,8 +171,9 @@ fn a_connect_of_the_wrong_length_ends_the_connection() {
 }
 
 /// [MQTT5-3.1.3-8] [MQTT5-3.2.2-7] [MQTT5-4.7.0-1] [MQTT311-3.1.3-7] [MQTT311-3.1.3-8] [MQTT311-3.1.3-9]
-/// [MQTT311-3.2.2-5] [MQTT311-3.2.2-6]: what 3.x has no return code for is closed without a word.
+/// [MQTT311-3.2.2-5] [MQTT311-3.2.2-6]: if 3.x has no return code for the error, the connection closes
+/// without a CONNACK.
 #[test]
-fn identifiers_and_wills_that_are_not_taken_are_refused() {
+fn invalid_client_identifier_or_will_topic_is_refused() {
     check(&identifiers());
 }

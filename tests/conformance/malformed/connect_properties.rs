@@ -26,7 +26,7 @@ const OF_WILL: [u8; 7] = [
     property::USER,
 ];
 
-/// What no property section may be, whatever packet it is in: name, bytes, reason code.
+/// Invalid property sections for a packet that permits the `allowed` properties: name, bytes, reason code.
 pub(super) fn broken_sections(allowed: &[u8]) -> Vec<(String, Vec<u8>, u8)> {
     let mut sections = Vec::new();
     for (id, kind, name) in ALL {
@@ -110,12 +110,12 @@ pub(super) fn will() -> Vec<Case> {
 /// [MQTT5-1.5.5-1] [MQTT5-2.2.2-1] [MQTT5-3.1.4-1] [MQTT5-3.2.2-7] [MQTT5-4.12.0-1] and section 2.2.2.2: an identifier
 /// that does not belong to the packet is malformed, one that comes twice a protocol error.
 #[test]
-fn properties_that_connect_may_not_have_refuse_it() {
+fn invalid_connect_properties_refuse_the_connection() {
     check(&connect());
 }
 
 /// [MQTT5-3.1.4-1] [MQTT5-3.3.2-14] and section 3.1.3.2.
 #[test]
-fn properties_that_a_will_may_not_have_refuse_it() {
+fn invalid_will_properties_refuse_the_connection() {
     check(&will());
 }

@@ -71,7 +71,7 @@ pub(super) fn auth() -> Vec<Case> {
 /// [MQTT5-3.14.1-1] [MQTT5-3.14.2-1] [MQTT311-3.14.1-1] and section 3.14.2.2.2: a session that was to end with its
 /// connection cannot be prolonged.
 #[test]
-fn disconnects_that_cannot_be_are_answered() {
+fn malformed_disconnect_is_answered_with_an_error() {
     check(&disconnect());
 }
 

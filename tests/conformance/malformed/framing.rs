@@ -7,7 +7,7 @@ use crate::packets::{
     V311, Version, packet, put_properties, put_varint, subscribe, text, unsubscribe,
 };
 
-/// A packet of each type that has fixed flags, right but for the flags that come on top.
+/// An otherwise valid packet of a type with fixed flags, using the flags in `first_byte`.
 fn with_flags(first_byte: u8, version: Version) -> Vec<u8> {
     let mut bytes = match first_byte & 0xF0 {
         0x80 => subscribe(version, 7, &[], &[("a", 0)]),
@@ -123,13 +123,13 @@ pub(super) fn directions() -> Vec<Case> {
 /// [MQTT5-4.13.1-1] [MQTT311-2.2.2-1] [MQTT311-2.2.2-2] [MQTT311-3.6.1-1] [MQTT311-3.8.1-1] [MQTT311-3.10.1-1]
 /// [MQTT311-3.14.1-1] [MQTT311-4.8.0-1]
 #[test]
-fn flags_that_a_packet_may_not_have_end_the_connection() {
+fn invalid_fixed_header_flags_close_the_connection() {
     check(&flags());
 }
 
-/// Sections 2.1 and 3.1 of MQTT 3.1: they are "not used" but for PUBLISH.
+/// Sections 2.1 and 3.1 of MQTT 3.1: fixed header flags are "not used" except in PUBLISH.
 #[test]
-fn flags_that_3_1_does_not_use_mean_nothing() {
+fn unused_fixed_header_flags_are_ignored_in_v31() {
     let node = TestNode::start();
     let mut peer = node.open(V31);
     let mut connect = Connect::new(V31, "old").bytes_with_flags(0x03);
@@ -146,9 +146,10 @@ fn flags_that_3_1_does_not_use_mean_nothing() {
     while !peer.receive().starts_with("PUBLISH still/here") {}
 }
 
-/// [MQTT5-1.5.5-1] [MQTT5-4.13.1-1] [MQTT5-4.13.2-1]: and what is too large is refused by its header alone.
+/// [MQTT5-1.5.5-1] [MQTT5-4.13.1-1] [MQTT5-4.13.2-1]: an oversized packet is refused from its fixed header
+/// alone.
 #[test]
-fn lengths_that_cannot_be_end_the_connection() {
+fn invalid_remaining_length_closes_the_connection() {
     check(&lengths());
 }
 

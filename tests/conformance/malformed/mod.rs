@@ -1,5 +1,5 @@
-//! Packets that break the rules: each gets the answer that its version has for it and the end of its connection,
-//! what follows it is not processed, and nobody else notices.
+//! Malformed packets and protocol errors. The node responds as the version requires, closes the connection
+//! and discards the following packets. Other clients are not affected.
 
 mod acknowledgements;
 mod case;
@@ -13,7 +13,7 @@ mod subscribe;
 
 use case::Case;
 
-/// All tables together, so that their size can be seen to.
+/// All cases, for checking their count and uniqueness.
 fn all() -> Vec<Case> {
     [
         framing::flags(),

@@ -80,7 +80,7 @@ pub(super) fn properties() -> Vec<Case> {
     };
     let mut cases: Vec<Case> = broken_sections(&OF_PUBLISH)
         .into_iter()
-        // A server may send several, a client none: below.
+        // A server may send several Subscription Identifiers, a client none. Tested below.
         .filter(|(name, ..)| name != "id twice")
         .map(|(name, section, code)| case(&name, section, code))
         .collect();
@@ -123,13 +123,13 @@ pub(super) fn properties() -> Vec<Case> {
 /// [MQTT5-2.2.1-2] [MQTT5-2.2.1-3] [MQTT5-3.3.1-2] [MQTT5-3.3.1-4] [MQTT5-3.3.2-1] [MQTT5-1.5.5-1] [MQTT5-2.2.2-1]
 /// [MQTT311-2.3.1-1] [MQTT311-2.3.1-5] [MQTT311-3.3.1-2] [MQTT311-3.3.1-4] [MQTT311-3.3.2-1] [MQTT311-4.8.0-1]
 #[test]
-fn publish_headers_that_cannot_be_end_the_connection() {
+fn malformed_publish_header_closes_the_connection() {
     check(&headers());
 }
 
 /// [MQTT5-3.3.2-2] [MQTT5-4.7.0-1] [MQTT5-4.7.3-1] [MQTT311-3.3.2-2] [MQTT311-4.7.1-1] [MQTT311-4.7.3-1]
 #[test]
-fn what_is_no_topic_name_ends_the_connection() {
+fn invalid_topic_name_closes_the_connection() {
     check(&topics());
 }
 
@@ -139,9 +139,9 @@ fn properties_that_publish_may_not_have_end_the_connection() {
     check(&properties());
 }
 
-/// The fixed flags of a PUBLISH are all meant: what is valid stays so.
+/// Valid combinations of DUP, QoS and RETAIN are accepted.
 #[test]
-fn flags_that_publish_may_have_are_taken() {
+fn valid_publish_flags_are_accepted() {
     let node = crate::node::TestNode::start();
     for version in [V5, V311] {
         let mut peer = node.client(version, "peer");

@@ -1,4 +1,4 @@
-//! Texts that are not UTF-8, or contain U+0000, in every field that is a text.
+//! Invalid UTF-8 and U+0000 in every string field.
 
 use super::case::{Case, MALFORMED, check, connected, first, in_all};
 use crate::packets::{
@@ -7,7 +7,7 @@ use crate::packets::{
 };
 use crate::property::{CONTENT_TYPE, REASON_STRING, RESPONSE_TOPIC, USER};
 
-/// What no text may be.
+/// Byte sequences that are not valid MQTT strings.
 const BROKEN: [(&str, &[u8]); 10] = [
     ("a lone continuation byte", b"a\x80b"),
     ("the byte FF", b"a\xFFb"),
@@ -97,6 +97,6 @@ pub(super) fn all() -> Vec<Case> {
 /// [MQTT311-1.5.3-2] [MQTT311-3.1.3-4] [MQTT311-3.1.3-10] [MQTT311-3.1.3-11] [MQTT311-3.3.2-1] [MQTT311-3.8.3-1]
 /// [MQTT311-3.10.3-1] [MQTT311-4.7.3-2]
 #[test]
-fn texts_that_are_none_end_the_connection() {
+fn invalid_utf_8_strings_close_the_connection() {
     check(&all());
 }

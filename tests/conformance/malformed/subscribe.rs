@@ -7,7 +7,7 @@ use crate::packets::{
 };
 use crate::property::{SUBSCRIPTION_ID, USER, varint};
 
-/// Identifier and properties, and what is to follow.
+/// A packet body: Packet Identifier, empty properties, then `rest`.
 fn body(version: Version, packet_id: u16, rest: &[u8]) -> Vec<u8> {
     let mut body = packet_id.to_be_bytes().to_vec();
     put_properties(&mut body, version, &[]);
@@ -15,7 +15,7 @@ fn body(version: Version, packet_id: u16, rest: &[u8]) -> Vec<u8> {
     body
 }
 
-/// What is wrong with both packets alike.
+/// Cases common to SUBSCRIBE and UNSUBSCRIBE.
 fn in_both(name: &str, first_byte: u8, options: &[u8]) -> Vec<Case> {
     let of = |what: &str| format!("{name} {what}");
     let rest = |filter: &[u8]| [filter, options].concat();
@@ -111,12 +111,12 @@ pub(super) fn unsubscribe() -> Vec<Case> {
 /// [MQTT5-3.8.3-2] [MQTT5-3.8.3-4] [MQTT5-3.8.3-5] [MQTT5-1.5.5-1] [MQTT311-2.3.1-1] [MQTT311-3.8.3-3]
 /// [MQTT311-3.8.3-4]
 #[test]
-fn subscribes_that_cannot_be_end_the_connection() {
+fn malformed_subscribe_closes_the_connection() {
     check(&subscribe());
 }
 
 /// [MQTT5-3.10.3-2] [MQTT311-2.3.1-1] [MQTT311-3.10.3-2]
 #[test]
-fn unsubscribes_that_cannot_be_end_the_connection() {
+fn malformed_unsubscribe_closes_the_connection() {
     check(&unsubscribe());
 }

@@ -1,4 +1,4 @@
-//! What happens in a history, and how it is made up.
+//! The operations of a history, and the strategies that generate histories.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -11,7 +11,7 @@ use crate::packets::{V5, V311, Version};
 const TOPICS: [&str; 6] = ["a", "a/b", "b", "/", "a/long/topic", "another/long/topic"];
 const FILTERS: [&str; 8] = ["a", "a/b", "b", "#", "+", "a/#", "+/b", "+/+"];
 
-/// One step. What a client cannot do in its state is passed over.
+/// One step of a history. Skipped if it is not possible in the client's current state.
 #[derive(Clone, Debug)]
 pub(super) enum Op {
     Connect {
@@ -39,7 +39,7 @@ pub(super) enum Op {
         client: usize,
         publish: PublishOp,
     },
-    /// A QoS 2 message without PUBREL comes again.
+    /// The client retransmits a QoS 2 message that it has not released yet.
     Repeat {
         client: usize,
         which: usize,
@@ -57,7 +57,7 @@ pub(super) enum Op {
     AcknowledgeAll {
         client: usize,
     },
-    /// The client's socket takes nothing more.
+    /// The client stops reading its socket.
     Stall {
         client: usize,
     },
@@ -151,7 +151,7 @@ fn connect() -> impl Strategy<Value = Op> {
     })
 }
 
-/// A client that comes for its session, or makes one.
+/// A CONNECT that resumes or creates a persistent session.
 fn resume() -> impl Strategy<Value = Op> {
     (client(), select(&[V5, V311][..]), option::of(1..=2_u16)).prop_map(|(client, version, window)| {
         Op::Connect {
@@ -191,7 +191,7 @@ fn acknowledge() -> impl Strategy<Value = Op> {
     })
 }
 
-/// Four clients that connect first, then anything.
+/// Histories in which up to four clients connect, followed by arbitrary operations.
 pub(super) fn of_any_ops(length: usize) -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         4 => connect(),
@@ -211,7 +211,7 @@ pub(super) fn of_any_ops(length: usize) -> impl Strategy<Value = Vec<Op>> {
     (vec(connect(), 2..=CLIENTS), vec(op, 1..length)).prop_map(|(first, rest)| [first, rest].concat())
 }
 
-/// Few topics, narrow windows, many connections of lasting sessions.
+/// Histories with few topics, small in-flight windows and many reconnects of persistent sessions.
 pub(super) fn of_torn_sessions(length: usize) -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         6 => resume(),
@@ -261,7 +261,8 @@ pub(super) fn of_retained_messages(length: usize) -> impl Strategy<Value = Vec<O
     begin.prop_map(|(first, kept, rest)| [first, kept, rest].concat())
 }
 
-/// Two clients follow two others, which publish their status and are gone and back at any moment.
+/// Histories in which two subscribers watch two devices that publish their status and reconnect at any
+/// moment.
 pub(super) fn of_devices(length: usize) -> impl Strategy<Value = Vec<Op>> {
     let follow = |client| {
         let connect = ConnectOp { version: V5, clean: true, expiry: 0, window: None, aliases: 0, will: None };
@@ -298,7 +299,7 @@ pub(super) fn of_devices(length: usize) -> impl Strategy<Value = Vec<Op>> {
         1 => (1..8_u64).prop_map(|seconds| Op::Advance { seconds }),
     ];
     vec(op, 1..length).prop_map(move |ops| {
-        // Steps of one device follow each other, so that it has something to do without waiting.
+        // Group the steps by device, so that each device has several packets to pipeline.
         let mut ops = ops;
         ops.chunks_mut(8).for_each(|ops| ops.sort_by_key(Op::client));
         (0..2).flat_map(follow).chain(ops).collect()

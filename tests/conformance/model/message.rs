@@ -20,7 +20,7 @@ impl Message {
     }
 }
 
-/// What one client is to get of a message.
+/// The copy of a message that one client should receive.
 #[derive(Clone, Debug)]
 pub(super) struct Copy {
     pub(super) message: Rc<Message>,
@@ -30,7 +30,7 @@ pub(super) struct Copy {
 }
 
 impl Copy {
-    /// The line in which it arrives, in the form of [`normal`].
+    /// The expected PUBLISH as a line of text, in the form of [`normal`].
     pub(super) fn line(&self, packet_id: Option<u16>, is_dup: bool, version: Version, now: u64) -> String {
         let Message { topic, payload, expires_at, .. } = &*self.message;
         let mut line = format!("PUBLISH {topic} \"{payload}\" q{}", self.qos);
@@ -53,7 +53,8 @@ impl Copy {
     }
 }
 
-/// The order of Subscription Identifiers means nothing [MQTT5-3.3.4-4]: they go last and sorted.
+/// Normalizes a line: Subscription Identifiers go last, sorted, because their order is not significant
+/// [MQTT5-3.3.4-4].
 pub(super) fn normal(line: &str) -> String {
     let (mut ids, words): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with("id="));
     ids.sort_unstable();

@@ -33,7 +33,7 @@ fn run(history: &[Op]) {
     for (number, op) in history.iter().enumerate() {
         perform(&mut reference, &mut subject, op, &format!("step {number}, {op:?}"));
     }
-    // Whoever may still come back does, and acknowledges everything: nothing may be left anywhere.
+    // Resume all remaining sessions and acknowledge everything. No message may be left afterwards.
     for client in 0..CLIENTS {
         let back = reference.comeback(client);
         for op in back.into_iter().chain([Op::Unstall { client }]) {
@@ -66,8 +66,8 @@ fn perform(reference: &mut Reference, subject: &mut Subject, op: &Op, at: &str) 
     subject.check_ledger(at);
 }
 
-/// Performs a history of clients that do not wait: the node sees nothing until another client does something, or the same one
-/// connects for a second time.
+/// Runs a history with pipelining clients. The node processes input only when another client acts or the same
+/// client connects for a second time.
 fn run_without_waiting(history: &[Op]) {
     let (mut reference, mut node) = (Reference::new(), Served::new());
     let mut rest = history;
@@ -108,8 +108,9 @@ fn config(cases: u32) -> Config {
     Config { cases, failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() }
 }
 
-/// A client comes back while a retained message still waits for it, and its own Will replaces that message: it gets the
-/// Will as it is published, and the old message before it or never. Which of two topics is replayed first is not known.
+/// A client reconnects while a retained message is still pending for it, and its own Will replaces that
+/// message. The client receives the Will as a live message, and the old message either before the Will or
+/// never. Both topics are tried because replay order is unspecified.
 #[test]
 fn a_will_at_a_takeover_may_replace_a_message_that_is_still_to_be_replayed() {
     for topic in ["a", "b"] {
@@ -144,16 +145,16 @@ proptest! {
         run(&history);
     }
 
-    /// The same with retained messages, replayed through narrow windows.
-    /// [MQTT5-3.3.1-5] [MQTT5-3.3.1-6] [MQTT5-3.3.1-9] [MQTT5-3.3.1-10] [MQTT5-3.3.1-11] [MQTT5-3.10.4-2]
+    /// Histories with retained messages, replayed through small in-flight windows. [MQTT5-3.3.1-5]
+    /// [MQTT5-3.3.1-6] [MQTT5-3.3.1-9] [MQTT5-3.3.1-10] [MQTT5-3.3.1-11] [MQTT5-3.10.4-2]
     #[test]
     fn histories_of_retained_messages_go_as_the_standard_says(history in history::of_retained_messages(40)) {
         run(&history);
     }
 
-    /// The same with sessions that are torn and resumed most of the time.
+    /// Histories in which connections often drop and sessions are resumed.
     #[test]
-    fn histories_of_torn_sessions_go_as_the_standard_says(history in history::of_torn_sessions(40)) {
+    fn histories_of_resumed_sessions_go_as_the_standard_says(history in history::of_torn_sessions(40)) {
         run(&history);
     }
 }

@@ -1,4 +1,4 @@
-//! The reference: what the standard says must come of each step.
+//! The reference model: computes the outcome that the standard requires for each step.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -14,12 +14,12 @@ use crate::property::{
     two, varint,
 };
 
-/// Messages that the broker has under way to one client at most.
+/// Maximum number of messages in flight to one client.
 const INFLIGHT_MAX: usize = 128;
-/// Packet identifier of the requests; none of the messages gets so far.
+/// Packet Identifier for SUBSCRIBE and UNSUBSCRIBE; higher than any that a PUBLISH reaches.
 const REQUEST_ID: u16 = 60_000;
 
-/// Something that happens later, unless the client's epoch has changed by then.
+/// A Will Delay or session expiry timer. Cancelled if the client's epoch changes first.
 struct Timer {
     at: u64,
     client: usize,
@@ -32,7 +32,7 @@ pub(super) struct Reference {
     now: u64,
     sessions: [Option<Session>; CLIENTS],
     retained: BTreeMap<String, Rc<Message>>,
-    /// In the order in which they were set.
+    /// Pending timers, in the order in which they were set.
     timers: Vec<Timer>,
     /// Lines that must come on a connection that was taken over.
     last_words: [Option<VecDeque<String>>; CLIENTS],
@@ -53,7 +53,8 @@ impl Reference {
         }
     }
 
-    /// Takes a step: what the broker is to be given, or nothing when the client cannot do it now.
+    /// Applies a step to the model. Returns the input for the broker, or `None` if the step is not possible
+    /// in the client's state.
     pub(super) fn step(&mut self, op: &Op) -> Option<Input> {
         match op {
             Op::Connect { client, connect } => Some(self.connect(*client, connect)),
@@ -96,7 +97,7 @@ impl Reference {
         self.sessions[client].as_mut()?.connection.as_mut()
     }
 
-    /// The version of a client that is connected and reads what it is sent.
+    /// The client's version, if the client is connected and not stalled.
     fn able(&mut self, client: usize) -> Option<Version> {
         let connection = self.connected(client)?;
         (!connection.is_stalled).then_some(connection.version)
@@ -139,7 +140,8 @@ impl Reference {
         session.forget_sent();
         session.pump(now);
         if continues {
-            // The broker publishes it before it goes on with replays, whose message of that topic is older then.
+            // The broker publishes the Will before it continues retained replays, which makes their message
+            // for this topic stale.
             if let Some(will) = will.as_ref().filter(|will| will.retain) {
                 session.replay_no_more(will.topic);
             }
@@ -149,12 +151,12 @@ impl Reference {
         Input::Connect { client, version: op.version, aliases_max, bytes: connect_bytes(client, op) }
     }
 
-    /// The old connection of a client that connects again: its Will, when it is to be published.
+    /// Closes the old connection in a takeover. Returns its Will if that must be published.
     fn take_connection_away(&mut self, client: usize, continues: bool) -> Option<WillOp> {
         let session = self.sessions[client].as_mut()?;
         let connection = session.connection.take()?;
         let said = (connection.version == V5).then(|| "DISCONNECT 0x8e".to_owned());
-        // Of a socket that takes nothing the rest is lost, whatever it was.
+        // On a stalled socket all remaining output is lost.
         self.last_words[client] = (!connection.is_stalled).then(|| said.into_iter().collect());
         session.will.take().filter(|will| will.delay == 0 || !continues)
     }
@@ -188,7 +190,7 @@ impl Reference {
         }
     }
 
-    /// A session ends: the Will that waits is published first.
+    /// Ends a session, publishing its pending Will first.
     fn end_session(&mut self, client: usize) {
         let Some(session) = &mut self.sessions[client] else { return };
         let will = session.pending_will.take();
@@ -275,7 +277,7 @@ impl Reference {
         Some(Input::Bytes { client, bytes: Publish::new("a", "again").qos(2, id).dup().bytes(version) })
     }
 
-    /// PUBREL, for an identifier that nobody knows when there is none.
+    /// Sends PUBREL. Uses an unknown Packet Identifier if there is no such unreleased message.
     fn release(&mut self, client: usize, which: usize) -> Option<Input> {
         let version = self.able(client)?;
         let session = self.session(client);
@@ -376,7 +378,7 @@ impl Reference {
         }
     }
 
-    /// Takes a line that the broker sent to the client.
+    /// Checks a line that the broker sent to the client.
     #[track_caller]
     pub(super) fn observe(&mut self, client: usize, line: &str, at: &str) {
         let now = self.now;
@@ -389,7 +391,7 @@ impl Reference {
         }
     }
 
-    /// Takes a line of the connection that was taken over in this step.
+    /// Checks a line sent on the connection that was taken over in this step.
     #[track_caller]
     pub(super) fn observe_before_takeover(&mut self, client: usize, line: &str, at: &str) {
         if let Some(expected) = &mut self.last_words[client] {
@@ -397,12 +399,12 @@ impl Reference {
         }
     }
 
-    /// The client has not listened on the connection that it has left.
+    /// Drops the lines expected on the old connection, which the client no longer reads.
     pub(super) fn forget_last_words(&mut self, client: usize) {
         self.last_words[client] = None;
     }
 
-    /// Everything that had to come in this step has come.
+    /// Asserts that every packet expected in this step has arrived.
     #[track_caller]
     pub(super) fn expect_complete(&mut self, client: usize, at: &str) {
         let missing = self.last_words[client].take().unwrap_or_default();
@@ -420,7 +422,7 @@ impl Reference {
         }
     }
 
-    /// How a client with a session comes back for what is left.
+    /// The CONNECT that resumes the client's offline session, if there is one.
     pub(super) fn comeback(&self, client: usize) -> Option<Op> {
         let session = self.sessions[client].as_ref()?;
         let is_gone = session.connection.is_none();

@@ -24,16 +24,16 @@ use super::subject::Input;
 use crate::packets::Version;
 use crate::text;
 
-/// Turns after which a node has done all that it can.
+/// Number of scheduler yields after which the node is idle.
 const TURNS: usize = 40;
 
-/// A connection as its client has it.
+/// The client's end of a connection.
 struct Connection {
     pipe: Arc<Pipe>,
     ear: Arc<Ear>,
     version: Version,
     received: Vec<u8>,
-    /// The node has had its turn since the CONNECT.
+    /// Whether the node has run since the CONNECT was sent.
     is_known: bool,
 }
 
@@ -123,7 +123,7 @@ pub(super) struct Served {
     metrics: Arc<Metrics>,
     acceptor: Acceptor,
     connections: [Option<Connection>; CLIENTS],
-    /// Connections whose clients have gone, or have another one.
+    /// Connections that their clients have closed or replaced.
     left: Vec<Connection>,
 }
 
@@ -187,7 +187,7 @@ impl Served {
         }
     }
 
-    /// Lets the node do all that it can, first without noticing connections that clients have left.
+    /// Runs the node until idle: first with the closed connections hidden from it, then with them visible.
     pub(super) fn settle(&mut self) {
         self.turn();
         self.left.drain(..).for_each(|connection| connection.ear.open());
@@ -211,7 +211,7 @@ impl Served {
         std::iter::from_fn(|| text::take(received, connection.version)).map(|(line, _)| line).collect()
     }
 
-    /// Every copy that ever came is delivered, dropped, given to somebody else, or still there.
+    /// Asserts that the ledger balances: every copy is delivered, dropped, handed over or still queued.
     pub(super) fn check_ledger(&self, at: &str) {
         let ledger = &self.metrics.ledger;
         assert_eq!(ledger.difference(), 0, "{at}: {:#?}", ledger.report());

@@ -1,4 +1,4 @@
-//! One client's session in the reference: what it wants, what waits for it, what is on its way.
+//! One client's session in the reference model: subscriptions, queue and in-flight messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -7,7 +7,7 @@ use super::history::{SubscribeOp, WillOp};
 use super::message::{Copy, Message, normal, packet_id};
 use crate::packets::Version;
 
-/// How long a session outlives its connection.
+/// The time for which a session outlives its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiry {
     AtClose,
@@ -21,14 +21,15 @@ pub(super) struct Connection {
     pub(super) version: Version,
     pub(super) window: usize,
     pub(super) is_stalled: bool,
-    /// What must come, in this order.
+    /// Packets that the client must receive, in order.
     pub(super) expected: VecDeque<Expected>,
 }
 
 #[derive(Debug)]
 pub(super) enum Expected {
     Line(String),
-    /// A QoS 0 message, sent at that time: what waits for a socket does not age.
+    /// A QoS 0 message. Its expiry interval is fixed at `sent_at`, even if the bytes then wait for the
+    /// socket.
     Once {
         copy: Copy,
         sent_at: u64,
@@ -41,11 +42,11 @@ pub(super) enum Expected {
     },
 }
 
-/// A QoS 1 or 2 message on its way.
+/// A QoS 1 or 2 message in flight.
 #[derive(Debug)]
 pub(super) struct Flight {
     key: u64,
-    /// Known once the client has seen it.
+    /// The Packet Identifier, known once the client has received the message.
     pub(super) id: Option<u16>,
     copy: Copy,
     /// PUBREC came.
@@ -59,9 +60,9 @@ pub(super) struct Flight {
 pub(super) struct Replay {
     pub(super) filter: &'static str,
     pub(super) copy: Copy,
-    /// The topic had a message when the replay began, so the replay comes to it.
+    /// The topic had a retained message when the replay began, so the replay will visit the topic.
     pub(super) is_original: bool,
-    /// It was delivered when it was published: it comes again only if something else was lost.
+    /// The message was already delivered live, so the replay may skip it.
     pub(super) is_optional: bool,
 }
 
@@ -78,7 +79,7 @@ impl Replay {
 pub(super) struct Session {
     pub(super) expiry: Expiry,
     pub(super) connection: Option<Connection>,
-    /// Counts connections and ends of connections: what was planned for another one is void.
+    /// Changes on every connect and close. Timers set in an earlier epoch are ignored.
     pub(super) epoch: u64,
     pub(super) will: Option<WillOp>,
     pub(super) pending_will: Option<WillOp>,
@@ -123,7 +124,7 @@ impl Session {
         self.connection.as_ref().is_some_and(|connection| sent < connection.window)
     }
 
-    /// Takes one copy.
+    /// Sends or queues one copy.
     pub(super) fn deliver(&mut self, copy: Copy, now: u64) {
         if copy.qos == 0 {
             self.expect(Expected::Once { copy, sent_at: now });
@@ -133,7 +134,7 @@ impl Session {
         }
     }
 
-    /// Sends what there is room for: first what the last connection left, in order, then the queue.
+    /// Fills the in-flight window: first retransmissions, in order, then queued messages.
     pub(super) fn pump(&mut self, now: u64) {
         while self.has_room() {
             if let Some(flight) = self.inflight.iter_mut().find(|flight| !flight.is_sent) {
@@ -162,7 +163,7 @@ impl Session {
         key
     }
 
-    /// A new connection begins: nothing was sent on it.
+    /// Marks all in-flight messages as unsent, for a new connection.
     pub(super) fn forget_sent(&mut self) {
         self.inflight.iter_mut().for_each(|flight| flight.is_sent = false);
     }
@@ -173,7 +174,8 @@ impl Session {
         (0..self.inflight.len()).filter(|at| is_seen(&self.inflight[*at])).collect()
     }
 
-    /// The client acknowledges: the first byte of its packet, and the identifier.
+    /// Acknowledges the in-flight message at index `at`. Returns the packet's first byte and Packet
+    /// Identifier.
     pub(super) fn acknowledge(&mut self, at: usize, is_refused: bool, now: u64) -> (u8, u16) {
         let flight = &mut self.inflight[at];
         let id = flight.id.expect("only what was seen is acknowledged");
@@ -192,7 +194,7 @@ impl Session {
         (first_byte, id)
     }
 
-    /// Takes what the broker sent. An error says what was expected instead.
+    /// Checks a line that the broker sent. The error describes the expected line.
     pub(super) fn observe(&mut self, line: &str, now: u64) -> Result<(), String> {
         let line = normal(line);
         let id = packet_id(&line);
@@ -235,8 +237,8 @@ impl Session {
             replay.copy.line(id, false, version, now) == line && is_free
         };
         let is_due = |replay: &Replay| !replay.is_optional && fits(replay);
-        // Where the line says too little to tell them apart, before version 5, it is the first by its filter: a session
-        // gets its replays in that order.
+        // Before MQTT 5, several replays can produce the same line. Choose the one with the lowest filter,
+        // because a session replays in filter order.
         let first = |is_one: &dyn Fn(&Replay) -> bool| {
             let candidates = self.replays.iter().enumerate().filter(|(_, replay)| is_one(replay));
             candidates.min_by_key(|(_, replay)| replay.filter).map(|(at, _)| at)
@@ -253,7 +255,7 @@ impl Session {
         Some(())
     }
 
-    /// A retained message is published: it takes the place of the one that is to be replayed.
+    /// Replaces the message in pending replays with a newly published retained message.
     pub(super) fn on_retained(&mut self, message: &Rc<Message>, client: usize) {
         if self.must_have_replayed() {
             return; // Nothing waits.
@@ -267,7 +269,7 @@ impl Session {
             self.replays.retain(|replay| !is_same(replay));
             if !message.payload.is_empty() {
                 let mut replay = Replay::new(filter, message, options);
-                // After a copy that came as it was published, the replay may pass the topic at any time.
+                // After a live delivery, the replay may skip the topic.
                 replay.is_original = is_original && is_lost;
                 replay.is_optional = !replay.is_original;
                 self.replays.push(replay);
@@ -275,13 +277,13 @@ impl Session {
         }
     }
 
-    /// A newer message of the topic comes first: what is left of its replays may come or not.
+    /// Makes pending replays of `topic` optional, because a newer message is delivered first.
     pub(super) fn replay_no_more(&mut self, topic: &str) {
         let of_topic = self.replays.iter_mut().filter(|replay| replay.copy.message.topic == topic);
         of_topic.for_each(|replay| replay.is_optional = true);
     }
 
-    /// The messages of a new subscription, or what is left of them for one with other options.
+    /// Starts a replay of `retained`. With `None`, applies the new options to the filter's pending replays.
     pub(super) fn on_subscribed(
         &mut self,
         filter: &'static str,
@@ -302,7 +304,7 @@ impl Session {
         }
     }
 
-    /// Whether the replays must be over: there is room for them.
+    /// Whether replays must have finished: the window has room and the queue is empty.
     pub(super) fn must_have_replayed(&self) -> bool {
         self.has_room() && self.queue.is_empty()
     }
@@ -331,7 +333,7 @@ fn is_plain_connack(line: &str) -> bool {
     line.starts_with("CONNACK 0x00") && !line.contains(" present")
 }
 
-/// Section 4.7, level by level.
+/// Topic matching as in section 4.7, level by level.
 pub(super) fn matches(filter: &str, topic: &str) -> bool {
     let mut topic = topic.split('/');
     for level in filter.split('/') {

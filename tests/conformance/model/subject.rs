@@ -18,7 +18,7 @@ use super::CLIENTS;
 use crate::packets::{V5, V31, V311, Version};
 use crate::text;
 
-/// What the broker is given.
+/// An input for the broker.
 pub(super) enum Input {
     Connect { client: usize, version: Version, aliases_max: u16, bytes: Vec<u8> },
     Bytes { client: usize, bytes: Vec<u8> },
@@ -33,7 +33,7 @@ pub(super) fn id_of(client: usize) -> String {
     format!("client-{client}")
 }
 
-/// A socket that takes everything, or nothing.
+/// A mock socket that accepts either all bytes or none.
 #[derive(Default)]
 struct Cable {
     bytes: Mutex<Vec<u8>>,
@@ -49,7 +49,7 @@ impl Wire for Cable {
         Ok(bytes.len())
     }
 
-    /// Whoever drives the connection looks at it after each step anyway.
+    /// Does nothing: the test polls every connection after each step.
     fn wake(&self) {}
 }
 
@@ -59,7 +59,7 @@ struct Connection {
     version: Version,
     /// Topic Alias Maximum of the client.
     aliases_max: u16,
-    /// What the aliases stand for.
+    /// The topic of each Topic Alias.
     aliases: BTreeMap<u16, String>,
 }
 
@@ -75,7 +75,7 @@ impl Connection {
         lines.into_iter().map(|line| self.without_alias(&line)).collect()
     }
 
-    /// The line of a PUBLISH with the topic that its alias stands for [MQTT5-3.3.2-11].
+    /// Replaces the Topic Alias in a PUBLISH line with its topic [MQTT5-3.3.2-11].
     fn without_alias(&mut self, line: &str) -> String {
         let Some(alias) = line.split(' ').find_map(|word| word.strip_prefix("alias=")) else {
             return line.to_owned();
@@ -138,13 +138,13 @@ impl Subject {
         }
     }
 
-    /// Every copy that ever came is delivered, dropped, given to somebody else, or still there.
+    /// Asserts that the ledger balances: every copy is delivered, dropped, handed over or still queued.
     pub(super) fn check_ledger(&self, at: &str) {
         let ledger = &self.metrics.ledger;
         assert_eq!(ledger.difference(), 0, "{at}: {:#?}", ledger.report());
     }
 
-    /// Does what the owner of the connection does when it is woken.
+    /// Writes pending output, as the connection's task does when woken.
     fn attend(&self, client: usize) {
         let Some(Connection { attached, cable, .. }) = &self.connections[client] else { return };
         let (client, generation) = (&attached.client, attached.generation);
@@ -156,7 +156,7 @@ impl Subject {
         }
     }
 
-    /// What came on the client's connection since the last call.
+    /// Lines received on the client's connection since the last call.
     pub(super) fn lines(&mut self, client: usize) -> Vec<String> {
         self.attend(client);
         let Some(connection) = &mut self.connections[client] else { return Vec::new() };
@@ -167,7 +167,7 @@ impl Subject {
         lines
     }
 
-    /// What came last on the connection that another one has displaced.
+    /// The final lines on the connection that was taken over.
     pub(super) fn lines_before_takeover(&mut self, client: usize) -> Vec<String> {
         let Some(mut old) = self.taken_over[client].take() else { return Vec::new() };
         assert_eq!(old.attached.client.duty(old.attached.generation), Duty::Close);

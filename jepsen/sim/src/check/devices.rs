@@ -1,4 +1,4 @@
-//! Promises to devices, clients that do not wait, and to those who follow them.
+//! Guarantees for devices (clients that pipeline their packets) and their subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,15 +6,17 @@ use std::time::Duration;
 use crate::device::{FOLLOWED, is_retained};
 use crate::history::{Close, Connection, History, Life};
 
-/// A CONNECT that took so long was let in although some node had not got, or not told, what the device had said before.
+/// A CONNECT that takes this long was accepted on timeout, before every node had confirmed the device's
+/// earlier messages.
 const SLOW: Duration = Duration::from_millis(1_400);
-/// Time between two looks at the links and sessions of all nodes. A session that a connection alone keeps may last a millisecond.
+/// Interval for sampling the links and sessions of all nodes. A clean session may last only a millisecond.
 const LOOK_PAUSE: Duration = Duration::from_millis(1);
 
-/// No message and no Will of a device's connection comes to a follower after something of a later connection.
+/// Checks that no message or Will of a device's connection reaches a subscriber after one from a later
+/// connection.
 ///
-/// Excused are messages of a node that had no link with some other one meanwhile, or that has ended, those around a CONNECT that took
-/// long, and those of a device whose sessions from such a time have not become one (docs/guarantees.md).
+/// Exceptions (docs/guarantees.md): the connection's node lost a link or stopped, a CONNECT was slow, or the
+/// device still had unmerged sessions at several nodes.
 pub fn in_order(history: &History) -> Result<(), String> {
     let mut last: BTreeMap<(Life, u32, usize, u8), usize> = BTreeMap::new();
     for delivery in &history.deliveries {
@@ -31,7 +33,8 @@ pub fn in_order(history: &History) -> Result<(), String> {
             later.device == connection.device
                 && later.accepted.is_none_or(|accepted| SLOW <= accepted - later.began)
         };
-        // The Will of a connection is before its messages when its node was cut off, and others have published it meanwhile.
+        // A Will can overtake the messages of its own connection if the node was partitioned and other nodes
+        // published the Will.
         let let_in = history.connections[later].accepted.filter(|_| later != place).unwrap_or(delivery.at);
         let is_excused = was_apart(history, connection, let_in)
             || history.connections[place..=later].iter().any(was_slow)
@@ -45,9 +48,9 @@ pub fn in_order(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// The Will of a connection comes to a subscriber once, and never after a DISCONNECT.
+/// Checks that a Will reaches a subscriber at most once, and never after a DISCONNECT.
 ///
-/// Excused are Wills of a node that had no link with some other one meanwhile, or that has ended: others may publish them, too.
+/// Exception: the connection's node lost a link or stopped, so that other nodes may publish the Will too.
 pub fn wills(history: &History) -> Result<(), String> {
     let mut came = BTreeSet::new();
     for delivery in &history.deliveries {
@@ -66,22 +69,23 @@ pub fn wills(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether several nodes had a session of the device at some time from the beginning of the connection until then: each lets the device
-/// in without asking the others.
+/// Whether several nodes had a session of the device between the start of the connection and `until`. Each of
+/// them accepts the device without asking the others.
 fn was_split(history: &History, connection: &Connection, until: Duration) -> bool {
     let mut split = history.split.iter().filter(|(device, _)| *device == connection.device);
     split.any(|(_, at)| (connection.began.saturating_sub(LOOK_PAUSE)..=until).contains(at))
 }
 
-/// Whether the node of a connection has ended, or some link of it was down, from the beginning of the connection until then.
+/// Whether the connection's node has stopped, or had a link down between the start of the connection and
+/// `until`.
 fn was_apart(history: &History, connection: &Connection, until: Duration) -> bool {
     let mut apart = history.apart.iter().filter(|(node, _)| *node == connection.life.node);
     history.ends.contains_key(&connection.life)
         || apart.any(|(_, at)| (connection.began.saturating_sub(LOOK_PAUSE)..=until).contains(at))
 }
 
-/// Without faults, from this connection on: every CONNECT is accepted.
-/// Each message comes once to all who follow all devices, and so does the Will of a connection that has ended without DISCONNECT.
+/// Checks the fault-free phase, from connection `first` on. Every CONNECT is accepted. Each message reaches
+/// all device subscribers exactly once, and so does the Will of a connection that ended without DISCONNECT.
 pub fn calm(history: &History, first: usize) -> Result<(), String> {
     let mut came: BTreeMap<(Life, u32), BTreeMap<usize, usize>> = BTreeMap::new();
     let lives: BTreeSet<Life> =
@@ -121,7 +125,8 @@ pub fn calm(history: &History, first: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// New subscribers at so many nodes, whose states begin there, get of each device what it has said last, if it is retained.
+/// Checks that new subscribers at `nodes` nodes received each device's latest retained message. Their replays
+/// start at index `first`.
 pub fn newest(history: &History, first: usize, nodes: usize) -> Result<(), String> {
     let mut last: BTreeMap<usize, usize> = BTreeMap::new();
     for connection in history.connections.iter().filter(|connection| is_retained(connection.device)) {

@@ -1,4 +1,4 @@
-//! What must hold of retained messages.
+//! Invariants of retained messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use flockmq::cluster::Stamp;
 use crate::history::{History, Life, Write};
 use crate::host::Slot;
 
-/// Every node has the same retained messages for these topics.
+/// Checks that all nodes have the same retained messages for these topics.
 ///
-/// They are compared themselves: what a node says of another one is as old as its last digest.
+/// Compares the stores directly, because a node's view of a peer is only as fresh as the last digest.
 pub fn same(slots: &[Arc<Slot>], topics: &[&str]) -> Result<(), String> {
     for topic in topics {
         let mut first: Option<(usize, Option<Stamp>)> = None;
@@ -32,7 +32,7 @@ pub fn same(slots: &[Arc<Slot>], topics: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-/// What all nodes have is what was written last, but for what went with a node's memory.
+/// Checks that every node has the latest write, except for writes lost in a crash.
 pub fn newest(slots: &[Arc<Slot>], history: &History, topics: &[&str]) -> Result<(), String> {
     for topic in topics {
         let writes: Vec<&Write> = history.writes.iter().filter(|write| write.topic == *topic).collect();
@@ -55,8 +55,8 @@ pub fn newest(slots: &[Arc<Slot>], history: &History, topics: &[&str]) -> Result
     Ok(())
 }
 
-/// The replays from `first` on are the same at each of `nodes` nodes, each topic once; when `last` is given they are that
-/// many messages, all from that number on.
+/// Checks that the replays from `first` on are identical at `nodes` nodes, with each topic once. `last` gives
+/// the lowest allowed message number and the expected count.
 pub fn replays(
     history: &History,
     first: usize,

@@ -1,4 +1,4 @@
-//! What must hold of sessions that move: where they are, and what becomes of their messages.
+//! Invariants of session takeover: the location of sessions and the delivery of their messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
@@ -11,12 +11,12 @@ use crate::history::{History, Life, Message};
 use crate::host::Slot;
 use crate::roamer::{FIRST, Place, Roamers};
 
-/// A session knows the messages again that its client has acknowledged last, so many at least. Older ones may come twice where a
-/// connection between nodes has stood still for so long (docs/guarantees.md).
+/// Minimum number of acknowledged messages in a session's dedup window. Older messages may be duplicated if a
+/// link between nodes stalls that long (docs/guarantees.md).
 const REMEMBERED_MIN: usize = 300;
 
-/// Every roamer has one session at most, and where it believes that it is connected it is: of two connections the one
-/// that was made last is left.
+/// Checks that each roamer has at most one session, at the node where it believes it is connected. The newer
+/// of two connections wins.
 pub fn single(slots: &[Arc<Slot>], roamers: &Roamers) -> Result<(), String> {
     let lives: BTreeSet<Life> = slots.iter().filter_map(|slot| Some(slot.running()?.life)).collect();
     for number in 0..roamers.len() {
@@ -34,7 +34,7 @@ pub fn single(slots: &[Arc<Slot>], roamers: &Roamers) -> Result<(), String> {
     Ok(())
 }
 
-/// In every part of a divided network a roamer is connected once at most.
+/// Checks that a roamer has at most one connection in each network partition.
 pub fn single_in(parts: &[Vec<usize>], roamers: &Roamers) -> Result<(), String> {
     for number in 0..roamers.len() {
         let connected: Vec<Life> = roamers
@@ -52,7 +52,7 @@ pub fn single_in(parts: &[Vec<usize>], roamers: &Roamers) -> Result<(), String> 
     Ok(())
 }
 
-/// Nobody took a connection away from its client, which had none but this one.
+/// Checks that no roamer was told of a takeover on its only connection.
 fn evictions(history: &History) -> Result<(), String> {
     match history.evicted.first() {
         Some((number, place, at)) => {
@@ -62,7 +62,7 @@ fn evictions(history: &History) -> Result<(), String> {
     }
 }
 
-/// From `first` on no session began: each roamer was told that it has one.
+/// Checks that no new session started from index `first` on: every CONNACK had Session Present.
 pub fn present(history: &History, first: usize) -> Result<(), String> {
     match history.sessions.get(first) {
         Some(start) => Err(format!("a session began at {:?} that was not to: {start:?}", start.life)),
@@ -70,7 +70,7 @@ pub fn present(history: &History, first: usize) -> Result<(), String> {
     }
 }
 
-/// What must have held while there were faults.
+/// Checks the invariants that must hold during faults.
 pub fn moves(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
     evictions(history)?;
     vanished(history)?;
@@ -79,7 +79,7 @@ pub fn moves(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
     repetitions(history, 0, went_in_time(slots, history))
 }
 
-/// No session is gone but with the memory of a node.
+/// Checks that a session is lost only when a node stops or crashes.
 fn vanished(history: &History) -> Result<(), String> {
     for start in &history.sessions {
         if let Some(before) = start.before
@@ -95,13 +95,13 @@ fn vanished(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// What was put into a session has come to its client.
+/// Checks that every message queued in a session reached its client.
 fn kept(history: &History) -> Result<(), String> {
     let came: BTreeSet<(usize, usize)> =
         history.copies.iter().map(|copy| (copy.message, copy.roamer)).collect();
     let is_lost = |(number, roamer): &&(usize, usize)| {
         let message = &history.messages[*number];
-        // Of two sessions that become one, what the one has sent at QoS 2 is given up.
+        // A session merge drops the in-flight QoS 2 messages of one of the two sessions.
         let is_excused = history.doubled.contains(roamer) && message.qos == Qos::ExactlyOnce;
         let may_be_missing = is_excused
             || may_be_lost(history, *roamer, message.sent..)
@@ -118,17 +118,18 @@ fn kept(history: &History) -> Result<(), String> {
     ))
 }
 
-/// Whether no session moved without hearing of another node in time.
+/// Whether every takeover completed without a timeout or peer failure.
 fn went_in_time(slots: &[Arc<Slot>], history: &History) -> bool {
     let running = slots.iter().filter_map(|slot| Some(slot.running()?.counted()));
     let mut counted = history.ends.values().map(|end| end.counted).chain(running);
     counted.all(|counted| counted.takeovers_failed == 0)
 }
 
-/// Messages from `first` on: those of QoS 2 come once, and those of a publisher, if `is_ordered`, in their order.
+/// Checks messages from `first` on: QoS 2 arrives once, and with `is_ordered` each publisher's messages are
+/// in order.
 ///
-/// A client whose session moves does not wait for the rest of it when that does not come in time; the rest comes behind
-/// what came meanwhile. So the order counts where every move went as it should.
+/// If a takeover times out, the client does not wait for the rest of its session, which then arrives after
+/// newer messages. So order is checked only if all takeovers succeeded.
 fn repetitions(history: &History, first: usize, is_ordered: bool) -> Result<(), String> {
     let mut came = BTreeMap::new();
     let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
@@ -144,13 +145,13 @@ fn repetitions(history: &History, first: usize, is_ordered: bool) -> Result<(), 
         let count = counts.entry(copy.roamer).or_default();
         *count += 1;
         let earlier = came.insert((copy.roamer, copy.session, copy.message), (copy.at, *count));
-        // Here is where sessions that two nodes had are excused: what came for both may come twice, and out of order.
+        // Exception: messages for a session that existed at two nodes may be duplicated and reordered.
         let is_excused = copy.is_doubled || was_published_twice(history, message);
         if is_excused {
             continue;
         }
         if let Some((earlier, place)) = earlier {
-            // With a node that dies goes what it knew of acknowledgements.
+            // A crashed node loses its record of acknowledgements.
             let is_explained = copy.is_again && copy.qos != Qos::ExactlyOnce
                 || place + REMEMBERED_MIN <= *count
                 || may_be_lost(history, copy.roamer, earlier..=copy.at);
@@ -159,8 +160,8 @@ fn repetitions(history: &History, first: usize, is_ordered: bool) -> Result<(), 
             }
             continue;
         }
-        // What was published before it subscribed is not owed to it. Where a connection between nodes had stood still, it may
-        // find the client at the node to which that has gone meanwhile, behind newer messages (docs/guarantees.md).
+        // Messages published before the SUBACK have no guarantee. After a stalled link they may reach the
+        // client at its new node, behind newer messages (docs/guarantees.md).
         let subscribed = history.sessions.get(copy.session).and_then(|session| session.subscribed);
         let is_owed = subscribed.is_some_and(|subscribed| subscribed < message.sent);
         if !is_ordered || !is_owed {
@@ -195,14 +196,14 @@ pub fn strict(history: &History, roamers: &Roamers, first: usize) -> Result<(), 
     repetitions(history, first, true)
 }
 
-/// A node has ended in this time that may have had the roamer's session, and with it what it had.
+/// Whether a node that may have held the roamer's session stopped during `time`, losing its state.
 fn may_be_lost(history: &History, roamer: usize, time: impl RangeBounds<Duration>) -> bool {
     let lives = history.visits.iter().filter(|(visitor, _)| *visitor == roamer);
     lives.filter_map(|(_, life)| history.ends.get(life)).any(|end| time.contains(&end.at))
 }
 
-/// The session that the roamer had then was lost with a node, perhaps before the others knew: they went on collecting its
-/// messages.
+/// Whether the roamer's session at time `then` was lost with a node. Other nodes may have kept collecting
+/// messages for it until they noticed.
 fn went_with_its_session(history: &History, roamer: usize, then: Duration) -> bool {
     let next = history.sessions.iter().find(|start| start.roamer == roamer && then < start.at);
     next.is_some_and(|next| {
@@ -211,7 +212,7 @@ fn went_with_its_session(history: &History, roamer: usize, then: Duration) -> bo
     })
 }
 
-/// Its publisher has sent it again at QoS 1, or as if it had never sent it.
+/// Whether a retransmission counts as a new publish: at QoS 1, or if the publisher had two sessions.
 fn was_published_twice(history: &History, message: &Message) -> bool {
     let publisher = message.client.checked_sub(FIRST).map(|number| number as usize);
     message.is_repeated

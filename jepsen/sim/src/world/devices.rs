@@ -16,7 +16,7 @@ use crate::host::{Act, Command, Running};
 const FOLLOWER: u32 = 9;
 
 impl World {
-    /// Lets devices go on, with a subscriber at every node that follows them.
+    /// Advances the devices, and keeps a subscriber to their topics at every node.
     pub(super) fn step_devices(&mut self) {
         let Some(devices) = &mut self.devices else { return };
         for slot in &self.slots {
@@ -32,7 +32,8 @@ impl World {
         self.look_at_nodes(now);
     }
 
-    /// Notes every node that runs and has no link with some other one that runs, and devices with sessions at several nodes.
+    /// Records running nodes that lack a link to another running node, and devices with sessions at several
+    /// nodes.
     fn look_at_nodes(&self, now: Duration) {
         let running: Vec<Running> = self.slots.iter().filter_map(|slot| slot.running()).collect();
         let mut apart: BTreeSet<NodeAt> = BTreeSet::new();
@@ -65,7 +66,7 @@ impl World {
         }
     }
 
-    /// Judges the connections of devices without faults, from this one on.
+    /// Checks the device connections of the fault-free phase, from index `first` on.
     pub(super) fn judge_devices(&self, first: usize) -> Result<(), String> {
         let history = self.history.lock();
         check::devices::in_order(&history)?;

@@ -1,4 +1,4 @@
-//! What goes wrong in a run, and what ends it.
+//! Injection and healing of faults.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{World, name};
 use crate::history::{Life, NodeAt};
 use crate::host::Command;
 
-/// The shortest pause, and the least time that a node has for its goodbye.
+/// The shortest pause, and the minimum time that a node gets to leave.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,15 +24,15 @@ pub(super) enum Fault {
     Isolate,
     /// One node reaches nobody and hears everybody, or the other way round.
     IsolateOneWay,
-    /// Two halves.
+    /// The network is partitioned into two groups.
     Halves,
-    /// What two nodes send each other waits, and comes all at once.
+    /// Traffic between two nodes is held and then released at once.
     Hold,
-    /// A cut of a few milliseconds: connections lose what was under way.
+    /// A partition of a few milliseconds, which loses the data in flight.
     Flap,
-    /// Everything takes longer.
+    /// Latency rises on all links.
     Slow,
-    /// Streams between two nodes get nothing through, datagrams do.
+    /// TCP between two nodes is blocked; UDP is not.
     CutStreams,
     /// Datagrams between one node and others are lost, streams are not.
     CutDatagrams,
@@ -40,11 +40,11 @@ pub(super) enum Fault {
     RoughAir,
     /// A node's power fails; it comes back later.
     Crash,
-    /// A node does nothing for a while, and then goes on where it was.
+    /// A node is paused and later resumed.
     Pause,
-    /// A node leaves in order, and comes back later.
+    /// A node leaves gracefully and restarts later.
     Leave,
-    /// An operator has a node forgotten that is down, or that another node cannot hear; or one that lives, by force.
+    /// An operator forgets a node that is down or unreachable, or a live node by force.
     Forget,
 }
 
@@ -66,7 +66,7 @@ pub(super) const FAULTS: [(Fault, &str); 15] = [
     (Fault::Forget, "forget"),
 ];
 
-/// What happens later: mostly the end of a fault.
+/// A scheduled event, usually the end of a fault.
 #[derive(Debug)]
 pub(super) enum Later {
     Repair(Vec<(NodeAt, NodeAt)>),
@@ -77,9 +77,9 @@ pub(super) enum Later {
     Fast,
     Resume(NodeAt),
     Restart(NodeAt),
-    /// Somebody who has not heard of the node for long has it forgotten.
+    /// A peer that considers the node down or left is told to forget it.
     Forget(NodeAt),
-    /// The operator starts a node anew that was forgotten in this life.
+    /// The operator restarts this forgotten incarnation.
     Replace(Life),
 }
 
@@ -90,7 +90,7 @@ impl World {
         let count = self.slots.len();
         let node = self.rng.random_range(0..count);
         let other = (node + self.rng.random_range(1..count)) % count;
-        // Shorter and longer than a node waits for a silent peer.
+        // Durations lie on both sides of the failure detection timeout.
         let lasts = Duration::from_millis(self.rng.random_range(20..=6_000));
         debug!(at = ?self.sim.elapsed(), ?fault, node, other, ?lasts, "fault");
         let others = || (0..count).filter(move |it| *it != node);
@@ -175,7 +175,7 @@ impl World {
                 }
                 self.down.insert(node);
                 self.slots[node].command(Command::Leave);
-                // At the latest then, whoever it still wanted to reach.
+                // Restart at that time even if the leave has not finished.
                 self.plan(lasts.max(PAUSE_MIN), Later::Restart(node));
             }
             Fault::Forget => return self.forget_somebody(node),
@@ -183,7 +183,8 @@ impl World {
         self.note(fault);
     }
 
-    /// Who seems to be gone is forgotten. When nobody does, somebody is forgotten by force, or fails first.
+    /// Forgets a node that some peer considers gone. If there is none, forgets `node` by force, or crashes it
+    /// first.
     fn forget_somebody(&mut self, node: NodeAt) {
         let gone: Vec<NodeAt> = (0..self.slots.len()).filter(|it| !self.missing_it(*it).is_empty()).collect();
         if let Some(gone) = gone.choose(&mut self.rng) {
@@ -203,7 +204,7 @@ impl World {
         }
     }
 
-    /// Nodes that take this one for gone.
+    /// The nodes that consider `node` down or left.
     fn missing_it(&self, node: NodeAt) -> Vec<NodeAt> {
         let is_missing = |view: &crate::history::View| {
             view.get(&node).is_some_and(|(_, state)| matches!(*state, "down" | "left"))
@@ -217,7 +218,7 @@ impl World {
         *self.history.lock().faults.entry(name.to_owned()).or_default() += 1;
     }
 
-    /// Whether somebody stays when this node goes.
+    /// Whether `node` is up and is not the last running node.
     fn may_go(&self, node: NodeAt) -> bool {
         self.down.len() + 1 < self.slots.len() && !self.down.contains(&node)
     }
@@ -226,7 +227,7 @@ impl World {
         self.planned.push((self.sim.elapsed() + after, later));
     }
 
-    /// What is due happens.
+    /// Executes the scheduled events that are due.
     pub(super) fn act_in_time(&mut self) {
         let now = self.sim.elapsed();
         let (due, later) = std::mem::take(&mut self.planned).into_iter().partition(|(at, _)| *at <= now);
@@ -286,7 +287,7 @@ impl World {
         (one.min(other), one.max(other))
     }
 
-    /// Where streams are cut everything waits, and datagrams are taken out of the queue one by one.
+    /// Releases datagrams one by one on links where TCP is blocked, because those links hold all traffic.
     pub(super) fn let_datagrams_through(&mut self) {
         if self.streams_cut.is_empty() {
             return;
@@ -310,7 +311,7 @@ impl World {
         }
     }
 
-    /// The process is no more.
+    /// Crashes the node's process.
     fn stop(&mut self, node: NodeAt) {
         self.sim.crash(name(node));
         self.slots[node].end(self.sim.elapsed());
@@ -323,7 +324,7 @@ impl World {
         }
     }
 
-    /// The process of a node that has said goodbye ends.
+    /// Stops the process of every node that has left.
     pub(super) fn end_those_who_left(&mut self) {
         for node in 0..self.slots.len() {
             if self.slots[node].has_left() {
@@ -332,7 +333,7 @@ impl World {
         }
     }
 
-    /// Lives that know that they were forgotten, and are to be started anew.
+    /// Incarnations that know that they were forgotten, and need a restart.
     pub(super) fn forgotten_lives(&self) -> Vec<Life> {
         let up = self.slots.iter().filter(|slot| !self.down.contains(&slot.node));
         let running = up.filter_map(|slot| slot.running());
@@ -342,7 +343,7 @@ impl World {
             .collect()
     }
 
-    /// The operator starts such a life anew at once. True when there was one.
+    /// Restarts all forgotten incarnations immediately. Returns true if there were any.
     pub(super) fn replace_forgotten(&mut self) -> bool {
         let lives = self.forgotten_lives();
         let are_any = !lives.is_empty();
@@ -360,7 +361,7 @@ impl World {
         let count = self.slots.len();
         for node in 0..count {
             for other in 0..node {
-                // What was held comes, what was cut is open again.
+                // Release held traffic and repair partitions.
                 self.sim.release(name(node), name(other));
                 self.sim.repair(name(node), name(other));
             }

@@ -15,17 +15,17 @@ use crate::host::{Act, Command, Slot};
 use crate::roamer::Place;
 use crate::visit::Visit;
 
-/// How long a client waits for its CONNACK before it goes elsewhere.
+/// Time that a client waits for its CONNACK before it tries another node.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// How long sessions may take to become one without faults, and their clients to get what waits.
+/// Time limit, without faults, for sessions to merge and queues to drain.
 const AT_REST_WITHIN: Duration = Duration::from_secs(12);
-/// How long roamers go around in a network in two parts. Longer than a node waits for a silent peer.
+/// Duration of roaming in a partitioned network. Longer than the failure detection timeout.
 const DIVIDED_BUSY: Duration = Duration::from_secs(5);
-/// How long roamers are watched without faults.
+/// Duration of roaming without faults.
 const STROLL: Duration = Duration::from_secs(3);
 
 impl World {
-    /// One roamer does something.
+    /// Makes a random roamer perform a random action.
     pub(super) fn roam(&mut self) {
         let number = self.rng.random_range(0..self.roamers.len());
         let topic = TOPICS[self.rng.random_range(0..TOPICS.len())];
@@ -35,7 +35,8 @@ impl World {
             (Place::Coming(_, since), _) if self.sim.elapsed() < since + PATIENCE => {}
             (Place::There(_), 0) => self.roamers.with(number, |roamer| roamer.let_go()),
             (Place::There(_), 1..3) => self.roamers.with(number, |roamer| roamer.is_deaf = true),
-            // Which of its sessions would know of what it sends nobody can tell.
+            // A roamer with two sessions does not publish: either session might end up with the state of the
+            // flow.
             (Place::There(_), 3..6) if is_doubled => {}
             (Place::There(_), 3..6) => self.roamers.with(number, |roamer| {
                 if !roamer.is_deaf {
@@ -72,8 +73,8 @@ impl World {
         self.slots[life.node].command(Command::Visit(Visit { number, attempt, is_clean }));
     }
 
-    /// The network falls into two parts that serve on, until all know that; then each roamer is connected once at most
-    /// in each.
+    /// Partitions the network in two until all nodes have noticed. Then checks that each roamer has at most
+    /// one connection per side.
     pub(super) fn divide(&mut self) -> Result<(), String> {
         self.heal();
         self.converge("before the network was divided")?;
@@ -97,7 +98,7 @@ impl World {
         self.await_rest(|world| check::sessions::single_in(&parts, &world.roamers))
     }
 
-    /// Without faults: sessions of one client become one, and its newest connection is left.
+    /// Waits, without faults, until each client's sessions are merged and only its newest connection remains.
     pub(super) fn await_single(&mut self) -> Result<(), String> {
         self.await_rest(|world| check::sessions::single(&world.slots, &world.roamers))
     }
@@ -116,8 +117,8 @@ impl World {
         Ok(())
     }
 
-    /// Every roamer connects, hears again, and gets everything that waits for it. `is_clean`: those with more than one
-    /// session begin anew.
+    /// Reconnects every roamer and waits until its queue is empty. With `is_clean`, roamers that had several
+    /// sessions use Clean Start.
     pub(super) fn gather(&mut self, is_clean: bool) -> Result<(), String> {
         for number in 0..self.roamers.len() {
             let begins_anew = is_clean && self.roamers.with(number, |roamer| roamer.is_doubled);
@@ -144,7 +145,7 @@ impl World {
             if let Some(number) = (0..world.roamers.len()).find(waiting) {
                 return Err(format!("roamer{number} has not got everything"));
             }
-            // What was collected for a session that has left may still follow it.
+            // Late messages may still be on their way to a moved session.
             let is_moving = |slot: &&Arc<Slot>| {
                 slot.running().is_some_and(|it| it.cluster.takeover().is_moving_sessions())
             };

@@ -1,4 +1,4 @@
-//! What would become of each copy, in the order in which copies are made: a client may get several.
+//! Predicts the outcome of each copy, in delivery order, since one client may get several.
 
 use std::sync::Arc;
 
@@ -48,12 +48,12 @@ pub(super) fn predict(
 struct Recorder<'a> {
     subscriptions: &'a Subscriptions,
     publication: &'a Publication<'a>,
-    /// The same, as a queue holds it.
+    /// The publication in its queued form.
     message: Arc<Message>,
     found: &'a Found,
     /// Plain subscriptions whose copy is not recorded yet.
     unreported: Vec<&'a FoundPlain>,
-    /// By client.
+    /// The copies predicted so far, by client.
     ahead: HashMap<usize, Ahead>,
     copies: Vec<CopyReport>,
 }
@@ -184,7 +184,7 @@ fn members(count: usize) -> String {
     if count == 1 { "1 member".to_owned() } else { format!("{count} members") }
 }
 
-/// What becomes of a copy: for people and, in one word, for programs.
+/// The outcome of a copy, as a sentence and as a machine-readable reason.
 struct Prediction {
     outcome: Outcome,
     reason: &'static str,

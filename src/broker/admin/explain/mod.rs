@@ -1,9 +1,9 @@
-//! Who would get a message, and why the others would not: for people who ask, so nothing changes.
+//! Explains which clients would receive a message and why the others would not. Read-only.
 //!
-//! It goes the way of a PUBLISH with an empty payload: rewriting, the rules for `$` topics, the index of
-//! subscriptions, the members of groups, each client's session. What only a real message has is not known: its size
-//! (so neither whether it is too large for a client nor whether it fits what is left of a queue's bytes), its
-//! properties and its expiry.
+//! The dry run follows the path of a PUBLISH with an empty payload: rewriting, the rules for `$` topics, the
+//! subscription index, group members and each client's session. The size, properties and expiry of a real
+//! message are unknown, so the result cannot show that it exceeds a client's Maximum Packet Size or a queue's
+//! byte limit.
 
 mod copies;
 mod report;
@@ -30,10 +30,10 @@ pub use report::{
     RetainedReport, SessionReport,
 };
 
-/// Matching subscriptions that are looked at one by one, and subscriptions of one client that do not match.
+/// Maximum number of matching subscriptions listed, and of one client's non-matching subscriptions.
 const LISTED_MAX: usize = 1_000;
 
-/// What is asked: a message to this topic.
+/// An explain query: a hypothetical message to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     topic: TopicName,
@@ -43,31 +43,32 @@ pub struct Question {
     is_forwarded: bool,
 }
 
-/// Why there is no such question. The text says what to ask instead.
+/// The reason why a query is invalid. The error text suggests a valid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuestionError {
     /// The text is a Topic Filter.
     #[error("{0}; ask about one topic that a message could be published to, such as sensors/1/temperature")]
     Wildcard(NameError),
-    /// The text is no Topic Name.
+    /// The text is not a valid Topic Name.
     #[error("{0}")]
     Topic(NameError),
     /// There is no such QoS.
     #[error("a QoS is 0, 1 or 2")]
     Qos,
-    /// No client has it.
+    /// The text is not a valid Client Identifier.
     #[error("a Client Identifier has at least one character and at most {CLIENT_ID_BYTES_MAX} bytes")]
     ClientId,
 }
 
-/// No string of MQTT is longer.
+/// Maximum length of an MQTT string.
 pub(in crate::broker) const CLIENT_ID_BYTES_MAX: usize = 65_535;
 
 impl Question {
-    /// A message to `topic`, published at this node with QoS 1 by a client that has no name, and whoever gets it.
+    /// Asks for all recipients of a QoS 1 message to `topic`, published on this node by an unspecified
+    /// client.
     ///
     /// # Errors
-    /// Nobody can publish to `topic`, whatever the node.
+    /// `topic` is not a valid Topic Name.
     pub fn new(topic: &str) -> Result<Self, QuestionError> {
         let topic = TopicName::parse(topic).map_err(|error| match error {
             NameError::Wildcard => QuestionError::Wildcard(error),
@@ -76,28 +77,28 @@ impl Question {
         Ok(Self { topic, qos: Qos::AtLeastOnce, client: None, publisher: None, is_forwarded: false })
     }
 
-    /// Asks whether one client gets it, and about its other subscriptions.
+    /// Restricts the query to one client and includes its non-matching subscriptions.
     ///
     /// # Errors
-    /// No client can have that name.
+    /// The Client Identifier is invalid.
     pub fn for_client(self, client: &str) -> Result<Self, QuestionError> {
         let client = ClientId::parse(client, CLIENT_ID_BYTES_MAX).map_err(|_| QuestionError::ClientId)?;
         Ok(Self { client: Some(client), ..self })
     }
 
-    /// Says who publishes: No Local, groups and rewriting may depend on it.
+    /// Sets the publisher, which can affect No Local, shared subscriptions and rewriting.
     ///
     /// # Errors
-    /// No client can have that name.
+    /// The Client Identifier is invalid.
     pub fn by_publisher(self, publisher: &str) -> Result<Self, QuestionError> {
         ClientId::parse(publisher, CLIENT_ID_BYTES_MAX).map_err(|_| QuestionError::ClientId)?;
         Ok(Self { publisher: Some(publisher.to_owned()), ..self })
     }
 
-    /// Says at which QoS it is published, by its number.
+    /// Sets the QoS.
     ///
     /// # Errors
-    /// There is no such QoS.
+    /// The number is not 0, 1 or 2.
     pub fn at_qos(self, qos: u8) -> Result<Self, QuestionError> {
         Ok(Self { qos: Qos::from_u8(qos).ok_or(QuestionError::Qos)?, ..self })
     }
@@ -109,7 +110,7 @@ impl Question {
     }
 }
 
-/// What becomes of a topic before anybody's subscription is looked at.
+/// A topic after rewriting, delay parsing and authorization, before subscriptions are matched.
 struct Way {
     topic: TopicName,
     delay_seconds: Option<u64>,
@@ -167,7 +168,7 @@ impl Explainer {
             publisher: question.publisher.as_deref(),
         };
         let asked = question.client.as_ref().map(|id| (id, self.clients.get(id.as_str())));
-        // What nobody can publish has subscribers only when the node itself does.
+        // A topic refused to clients has recipients only if the node itself publishes to it.
         let is_published = way.refused.is_none() || topic.as_str().starts_with(SYS_PREFIX);
         let found = match &asked {
             _ if !is_published => Found::default(),
@@ -207,7 +208,7 @@ impl Explainer {
                 session: client.map(|client| session(&client)),
             }),
             retained: self.retained.get(topic).and_then(|message| {
-                // What has expired is collected a moment later.
+                // Skip a message that has expired but has not been removed yet.
                 let expires_in_seconds = message.remaining_expiry(now).transpose().ok()?;
                 let (qos, payload_bytes) = (message.qos() as u8, message.payload_len());
                 Some(RetainedReport { qos, payload_bytes, expires_in_seconds })
@@ -222,7 +223,8 @@ impl Explainer {
         explanation.with_verdict()
     }
 
-    /// The way of a message up to the index: as [`Broker::on_packet`](crate::broker::Broker::on_packet) goes it.
+    /// Resolves the topic with the steps that [`Broker::on_packet`](crate::broker::Broker::on_packet) takes
+    /// before the index lookup.
     fn way(&self, question: &Question) -> Way {
         let asked = question.topic.clone();
         if question.is_forwarded {
@@ -252,7 +254,7 @@ impl Explainer {
         }
     }
 
-    /// Why the rules of `[auth]` keep the publisher from it, if one is named.
+    /// Returns the reason why the rules of `[auth]` refuse the publisher, if the query names one.
     fn forbidden(&self, question: &Question, topic: TopicRef<'_>) -> Option<String> {
         let publisher = question.publisher.as_deref()?;
         let (rights, doubt) = self.access.look_up_rights(publisher)?;
@@ -260,7 +262,7 @@ impl Explainer {
         (!verdict.is_allowed).then(|| format!("{publisher} may not publish to it, by {verdict}{doubt}"))
     }
 
-    /// What else there is to say of a client that gets nothing.
+    /// Collects reasons, other than subscriptions, why a client receives nothing.
     fn notes(
         &self,
         now: Instant,
@@ -293,7 +295,7 @@ impl Explainer {
         notes
     }
 
-    /// Tells of the groups with members at several nodes, and of the nodes that they choose.
+    /// Reports the groups with remote members and the node that each would choose.
     fn groups(&self, foreseen: &[Foreseen], hops: &mut [Hop]) -> Vec<GroupReport> {
         let me = self.context.cluster.as_ref().map(|cluster| cluster.identity());
         let strategy = self.subscriptions.strategy_name();
@@ -332,7 +334,7 @@ fn session(client: &Client) -> SessionReport {
     }
 }
 
-/// The client's subscriptions that do not match, each with the level at which it parts from the topic.
+/// Lists the client's non-matching subscriptions, each with the level at which it differs from the topic.
 fn not_matching(client: &Client, topic: TopicRef<'_>) -> Vec<NotMatching> {
     let part = |session: &Session| {
         let subscriptions = session.subscriptions();

@@ -4,20 +4,21 @@ use serde::Serialize;
 
 use crate::cluster::{Hop, NodeId};
 
-/// Who would get a message, by which subscription, and why the others would not.
+/// The recipients of a message with their subscriptions, and the reasons why other clients would not receive
+/// it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Explanation {
     /// The answer in one line, as this node sees it.
     pub verdict: String,
     /// The Topic Name that was asked about.
     pub topic: String,
-    /// The one under which subscribers would get it; none when it would not be published.
+    /// The topic that subscribers would see; none if the message would be refused.
     pub published_as: Option<String>,
     /// Whether `[[rewrite]]` gives it another topic.
     pub rewritten: bool,
-    /// Why it would not be published.
+    /// The reason why the message would be refused.
     pub refused: Option<String>,
-    /// After how many seconds it would be.
+    /// The delay before publishing, in seconds.
     pub delay_seconds: Option<u64>,
     /// The QoS of the PUBLISH.
     pub qos: u8,
@@ -25,13 +26,13 @@ pub struct Explanation {
     pub publisher: Option<String>,
     /// The client that was asked about.
     pub client: Option<ClientReport>,
-    /// What is retained for the topic on this node.
+    /// The topic's retained message on this node.
     pub retained: Option<RetainedReport>,
     /// Matching subscriptions of this node's clients.
     pub copies: Vec<CopyReport>,
-    /// How many matching subscriptions are not listed.
+    /// Number of matching subscriptions that are not listed.
     pub unlisted: usize,
-    /// Whether that is any.
+    /// Whether any matching subscriptions are unlisted.
     pub truncated: bool,
     /// The asked client's other subscriptions.
     pub not_matching: Vec<NotMatching>,
@@ -48,13 +49,13 @@ pub struct GroupReport {
     pub share: String,
     /// The chosen node.
     pub node: NodeId,
-    /// Its label.
+    /// The name of the chosen node.
     pub name: String,
-    /// Whether that is the asked one.
+    /// Whether the chosen node is the one that answered the query.
     pub here: bool,
-    /// By what it is chosen.
+    /// The dispatch strategy.
     pub strategy: &'static str,
-    /// How the members of each node stand, as far as is known here.
+    /// The load of each node's members, as known to this node.
     pub nodes: Vec<GroupNode>,
 }
 
@@ -67,7 +68,7 @@ pub struct GroupNode {
     pub ready: u32,
     /// Members that are connected and busy.
     pub busy: u32,
-    /// Members that are away and have room in their queue.
+    /// Offline members with room in their queue.
     pub away: u32,
     /// Members without room.
     pub full: u32,
@@ -80,7 +81,7 @@ pub struct ClientReport {
     pub id: String,
     /// Its session on this node; none when it has none.
     pub session: Option<SessionReport>,
-    /// What else keeps messages of the topic from it.
+    /// Other reasons why the client misses messages on the topic.
     pub notes: Vec<NoteReport>,
 }
 
@@ -93,22 +94,22 @@ pub struct NoteReport {
     pub why: String,
 }
 
-/// A session and what it has to get through.
+/// A session and its backlog.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct SessionReport {
     /// Whether the client is connected.
     pub connected: bool,
     /// Whether the session outlives the connection.
     pub persistent: bool,
-    /// How many subscriptions it has.
+    /// Number of subscriptions.
     pub subscriptions: usize,
     /// Messages in its queue.
     pub queued: usize,
-    /// Most of them.
+    /// The limit on queued messages.
     pub queued_max: usize,
     /// QoS 1 and 2 messages without an acknowledgement.
     pub unacknowledged: usize,
-    /// Most of them.
+    /// The limit on in-flight messages.
     pub unacknowledged_max: u16,
 }
 
@@ -134,25 +135,25 @@ pub struct CopyReport {
     pub connected: bool,
     /// The QoS of the copy.
     pub qos: u8,
-    /// What would become of it.
+    /// The predicted outcome.
     pub outcome: Outcome,
-    /// The same in one word, for programs; the reason of `flockmq_messages_dropped_total` when it is dropped.
+    /// A machine-readable reason; for a dropped copy, the label in `flockmq_messages_dropped_total`.
     pub reason: &'static str,
-    /// How many older messages would be dropped out of the client's queue to make room for it.
+    /// Number of older messages that would be dropped from the client's queue to make room.
     pub displaced: usize,
-    /// What becomes of it in a sentence.
+    /// The outcome as a sentence.
     pub why: String,
 }
 
-/// What would become of a copy.
+/// The predicted outcome of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It goes to the client at once.
+    /// Sent to the client at once.
     Sent,
-    /// It waits for a client that is connected.
+    /// Queued for a connected client.
     Waits,
-    /// It is kept for a client that is away.
+    /// Queued for an offline client.
     Kept,
     /// The client does not get it, although its subscription matches.
     Dropped,
@@ -173,14 +174,14 @@ impl Outcome {
 /// A subscription of the asked client that does not match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NotMatching {
-    /// The Topic Filter, with what stands in front.
+    /// The Topic Filter, including any prefix.
     pub filter: String,
-    /// Where the topic parts from it.
+    /// The point at which the topic differs from the filter.
     pub why: String,
 }
 
 impl Explanation {
-    /// Puts the verdict on top of what is known.
+    /// Fills in the verdict from the other fields.
     pub(super) fn with_verdict(mut self) -> Self {
         self.verdict = self.judge();
         self

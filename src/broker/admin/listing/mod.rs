@@ -1,8 +1,8 @@
-//! Clients, sessions, subscriptions and retained messages for people who ask, page by page.
+//! Paginated listings of clients, sessions, subscriptions and retained messages.
 //!
-//! Nothing stops meanwhile: the table of clients is passed through shard by shard and only their names are compared
-//! there, then each client is looked at for itself. So a page is no picture of one moment. Pages are in the order of
-//! their keys, so whoever is there all the time comes exactly once, whoever else comes and goes.
+//! A listing does not stop the broker: it scans the client map shard by shard, comparing only identifiers,
+//! and then locks each client separately. A page is therefore not a consistent snapshot. Pages are sorted by
+//! key, so an entry that exists throughout appears exactly once.
 
 mod page;
 mod pattern;
@@ -20,7 +20,7 @@ pub use retained::{PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery
 pub use sessions::{ConnectionListing, SessionListing, SessionQuery};
 pub use subscriptions::{SubscriptionListing, SubscriptionQuery};
 
-/// How many clients are put in order at once: the first page of many should not sort them all.
+/// Number of clients sorted at a time, so that the first page does not sort them all.
 const CHUNK: usize = 16_384;
 
 /// Lists sessions and subscriptions.
@@ -34,16 +34,16 @@ impl Listings {
         Self { context: context.clone(), clients: Arc::clone(clients) }
     }
 
-    /// The clients whose names are wanted, in the order of their bytes.
+    /// Iterates over the clients that match `wanted`, in byte order of their identifiers.
     fn in_order(&self, wanted: impl Fn(&str) -> bool) -> InOrder {
         InOrder { rest: self.clients.select(|id, _| wanted(id.as_str())), ready: Vec::new() }
     }
 }
 
-/// Clients that are put in order as far as they are asked for.
+/// An iterator that sorts clients lazily.
 struct InOrder {
     rest: Vec<Arc<Client>>,
-    /// The first ones, the very first last.
+    /// The next chunk, in reverse order.
     ready: Vec<Arc<Client>>,
 }
 

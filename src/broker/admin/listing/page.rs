@@ -1,12 +1,12 @@
 //! One page of a listing: where it begins, and when it is full.
 
-/// Rows of a page.
+/// Maximum rows per page.
 const ROWS_MAX: usize = 10_000;
 
-/// Text in the rows of a page, in bytes: names and filters may have 64 KiB each.
+/// Maximum bytes of text per page; identifiers and filters can be 64 KiB each.
 const TEXT_BYTES_MAX: usize = 4 << 20;
 
-/// What is looked at for one page, so that a search for little among much comes back now and then.
+/// Maximum entries scanned per page, so that a search with few matches still returns promptly.
 const LOOKS_MAX: usize = 200_000;
 
 /// Which page is asked for.
@@ -16,7 +16,7 @@ pub struct Page {
     limit: usize,
 }
 
-/// There is no such page.
+/// The page size is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a page has 1 to {ROWS_MAX} rows")]
 pub struct PageError;
@@ -26,15 +26,15 @@ pub struct PageError;
 pub struct Listed<T> {
     /// May be fewer than asked for, even none, while there are more.
     pub rows: Vec<T>,
-    /// What the next page begins after; `None` when this is the last one.
+    /// The cursor for the next page; `None` on the last page.
     pub next: Option<String>,
 }
 
 impl Page {
-    /// The first rows, at most `limit`.
+    /// Requests the first page, with at most `limit` rows.
     ///
     /// # Errors
-    /// No page has so many rows, or none.
+    /// `limit` is zero or too large.
     pub fn first(limit: usize) -> Result<Self, PageError> {
         if limit == 0 || ROWS_MAX < limit {
             return Err(PageError);
@@ -42,13 +42,13 @@ impl Page {
         Ok(Self { after: None, limit })
     }
 
-    /// The rows behind this key, the `next` of another page.
+    /// Requests the rows after this key, the `next` of the previous page.
     #[must_use]
     pub fn after(self, key: &str) -> Self {
         Self { after: Some(key.to_owned()), ..self }
     }
 
-    /// Rows that are wanted at most.
+    /// Returns the maximum number of rows.
     #[must_use]
     pub fn limit(&self) -> usize {
         self.limit
@@ -73,7 +73,7 @@ impl<T> Sheet<T> {
         self.limit <= self.rows.len() || TEXT_BYTES_MAX <= self.bytes || LOOKS_MAX <= self.looks
     }
 
-    /// So many entries are looked at.
+    /// Counts scanned entries.
     pub(super) fn look(&mut self, entries: usize) {
         self.looks += entries;
     }

@@ -1,6 +1,6 @@
-//! What people write to find names: a part of them, or a pattern with `*` and `?`.
+//! Search patterns for names: a substring, or a glob with `*` and `?`.
 
-/// Bytes of a pattern.
+/// Maximum length of a pattern.
 pub(in crate::broker) const PATTERN_BYTES_MAX: usize = 256;
 
 /// A pattern for names.
@@ -9,25 +9,25 @@ pub struct Pattern(Form);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Form {
-    /// The name has this text somewhere.
+    /// Matches a substring.
     Part(String),
-    /// The whole name is like this.
+    /// A glob that must match the whole name.
     Whole(Vec<char>),
 }
 
-/// Why a text is no pattern.
+/// The reason why a pattern is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// Nothing to look for.
     #[error("a pattern has at least one character")]
     Empty,
-    /// Each byte costs a look at every name.
+    /// The pattern is too long; the cost of matching grows with its length.
     #[error("a pattern has at most {PATTERN_BYTES_MAX} bytes")]
     TooLong,
 }
 
 impl Pattern {
-    /// With a `*` (any text) or a `?` (any one character) it stands for whole names, else for a part of them.
+    /// Parses a glob if the text contains `*` (any text) or `?` (any one character), otherwise a substring.
     ///
     /// # Errors
     /// The text is empty or too long.
@@ -50,7 +50,7 @@ impl Pattern {
     }
 }
 
-/// Goes back to the last `*` only: what an earlier one took can stay.
+/// Matches a glob. Backtracks only to the last `*`, since earlier matches never need to change.
 fn is_like(pattern: &[char], name: &str) -> bool {
     let (mut at, mut rest) = (0, name.chars());
     let mut retry = None;
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_finds_what_it_says() {
+    fn pattern_matches_substrings_and_globs() {
         let check = |pattern: &str, name: &str, expected: bool| {
             let found = Pattern::parse(pattern).unwrap().matches(name);
             assert_eq!(found, expected, "{pattern:?} and {name:?}");

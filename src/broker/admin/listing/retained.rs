@@ -12,12 +12,12 @@ use crate::broker::retained::Retained;
 use crate::message::{Publication, StoredMessage};
 use crate::topic::{FilterError, NameError, Step, TopicFilter, TopicName};
 
-/// Topics that are looked at while the store is locked.
+/// Maximum topics scanned per acquisition of the store's lock.
 const LOOKS_PER_LOCK: usize = 1_000;
 
 const _: () = assert!(1 < LOOKS_PER_LOCK, "the first one was looked at before");
 
-/// Text of a row beside its topic, about.
+/// Approximate size of a row, excluding its topic.
 const ROW_BYTES: usize = 150;
 
 /// Lists and removes retained messages for operators.
@@ -29,14 +29,14 @@ pub struct RetainedAdmin {
 #[derive(Clone, Debug)]
 pub struct RetainedQuery {
     filter: TopicFilter,
-    /// So many bytes of each payload are wanted; `None` for none of it.
+    /// Maximum payload bytes to include per message; `None` omits the payload.
     pub payload_bytes_max: Option<usize>,
 }
 
 /// One retained message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RetainedListing {
-    /// What it was published to.
+    /// The Topic Name.
     pub topic: String,
     /// Its QoS.
     pub qos: u8,
@@ -44,9 +44,9 @@ pub struct RetainedListing {
     pub payload_bytes: usize,
     /// When it expires; `None`: never.
     pub expires_in_seconds: Option<u32>,
-    /// Who published it.
+    /// The Client Identifier of the publisher.
     pub publisher: Option<String>,
-    /// What it says, if that was asked for and the disk gives it back.
+    /// The payload, if requested and readable.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub payload: Option<PayloadListing>,
 }
@@ -60,7 +60,7 @@ pub struct PayloadListing {
     /// In base64, when it is not.
     #[serde(rename = "payload_base64", skip_serializing_if = "Option::is_none")]
     pub base64: Option<String>,
-    /// Whether there is more of it.
+    /// Whether the payload is truncated.
     #[serde(rename = "payload_truncated")]
     pub is_truncated: bool,
 }
@@ -70,10 +70,10 @@ impl RetainedAdmin {
         Self { retained: Arc::clone(retained) }
     }
 
-    /// One page of what this node retains.
+    /// Returns one page of this node's retained messages.
     ///
     /// # Errors
-    /// The page is to begin behind something that is no topic.
+    /// The page's cursor is not a valid Topic Name.
     pub fn list_retained(
         &self,
         now: Instant,
@@ -105,8 +105,8 @@ impl RetainedAdmin {
         }
     }
 
-    /// Some of the messages that the filter matches from a topic on, and the last topic that was looked at when there
-    /// may be more.
+    /// Returns a batch of matching messages starting at `from`, and the last topic scanned if there may be
+    /// more.
     fn retained_from(
         &self,
         filter: &TopicFilter,
@@ -124,7 +124,7 @@ impl RetainedAdmin {
                 Step::Match(topic, entry) => found.push((topic.clone(), entry.message.clone())),
                 Step::End => return (found, None),
                 Step::Cut(name) => {
-                    // It counts as looked at, so that whoever goes on behind it misses nothing.
+                    // Include the topic at the cut, since the next batch continues after it.
                     if filter.matches(name.as_ref())
                         && let Some(entry) = store.messages.get(name.as_str())
                     {
@@ -136,14 +136,15 @@ impl RetainedAdmin {
         }
     }
 
-    /// Removes what is retained for a topic, here. False when there is nothing.
+    /// Removes a topic's retained message on this node. Returns false if there is none.
     ///
     /// # Errors
-    /// It is no Topic Name.
+    /// The Topic Name is invalid.
     pub fn remove_retained(&self, now: Instant, topic: &str) -> Result<bool, NameError> {
         let topic = TopicName::parse(topic)?;
         let Some(old) = self.retained.get(topic.as_ref()) else { return Ok(false) };
-        // As a publisher does it [MQTT5-3.3.1-6], but no subscriber is told. Peers learn it when they compare.
+        // Retain an empty payload [MQTT5-3.3.1-6], but do not deliver it. Peers learn of the removal through
+        // anti-entropy.
         let removal = Publication {
             topic: topic.as_ref(),
             payload: &[],
@@ -180,7 +181,7 @@ impl RetainedAdmin {
         })
     }
 
-    /// Whether this node keeps the retained messages of all, so that no other one has more.
+    /// Whether this node holds a full replica of the cluster's retained messages.
     #[must_use]
     pub fn mirrors_retained(&self) -> bool {
         !self.retained.is_fetched()
@@ -188,10 +189,10 @@ impl RetainedAdmin {
 }
 
 impl RetainedQuery {
-    /// Those whose topics this Topic Filter matches, without their payloads.
+    /// Selects the messages that match a Topic Filter, without their payloads.
     ///
     /// # Errors
-    /// It is no Topic Filter.
+    /// The Topic Filter is invalid.
     pub fn new(filter: &str) -> Result<Self, FilterError> {
         Ok(Self { filter: TopicFilter::parse(filter)?, payload_bytes_max: None })
     }

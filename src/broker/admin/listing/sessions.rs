@@ -10,7 +10,7 @@ use super::pattern::Pattern;
 use crate::broker::clients::{Client, Survey};
 use crate::session::{Expiry, Overview};
 
-/// Text of a row beside its names, about.
+/// Approximate size of a row, excluding its names.
 const ROW_BYTES: usize = 400;
 
 /// Which sessions are wanted; by default all.
@@ -18,7 +18,7 @@ const ROW_BYTES: usize = 400;
 pub struct SessionQuery {
     /// By Client Identifier.
     pub client: Option<Pattern>,
-    /// By the user that the client proved to be.
+    /// By authenticated user name.
     pub user: Option<Pattern>,
     /// Those with a connection only, or those without.
     pub connected: Option<bool>,
@@ -29,24 +29,25 @@ pub struct SessionQuery {
 pub struct SessionListing {
     /// The Client Identifier.
     pub client: String,
-    /// Who the client proved to be; `None` for an anonymous one.
+    /// The authenticated user name; `None` for an anonymous client.
     pub user: Option<String>,
-    /// When and at which node of a flock its client connected last: of two sessions of a client, at two nodes, the one
-    /// whose epoch is the higher text goes on. `None` at a node that has no peers.
+    /// Time and node of the client's latest CONNECT. If two nodes have a session for one client, the epoch
+    /// that sorts higher as text wins. `None` on a standalone node.
     pub epoch: Option<String>,
     /// Whether it has a connection.
     pub connected: bool,
-    /// How long the session outlives its connection, in seconds: 0 when it ends with it, `None` when it never ends.
+    /// Session Expiry Interval in seconds: 0 if the session ends with its connection, `None` if it never
+    /// expires.
     pub expiry_seconds: Option<u32>,
-    /// How long the client has been away.
+    /// Seconds since the client went offline.
     pub away_seconds: Option<u64>,
-    /// When the session of a client that is away ends.
+    /// Seconds until an offline client's session expires.
     pub expires_in_seconds: Option<u64>,
     /// Subscriptions.
     pub subscriptions: usize,
     /// Messages that wait for the client.
     pub queued: usize,
-    /// Most of them.
+    /// The limit on queued messages.
     pub queued_max: usize,
     /// Memory of the waiting messages, in bytes.
     pub queued_bytes: usize,
@@ -63,15 +64,15 @@ pub struct SessionListing {
 pub struct ConnectionListing {
     /// `3.1`, `3.1.1` or `5.0`.
     pub version: String,
-    /// Where the client is; behind a balancer, as that says.
+    /// The client's address; behind a load balancer, the one that the balancer reports.
     pub address: Option<String>,
-    /// How long it has been connected.
+    /// Seconds since the client connected.
     pub connected_seconds: Option<u64>,
     /// Seconds of the keep alive in force; 0 is off.
     pub keep_alive: Option<u16>,
     /// Clean Start of its CONNECT.
     pub clean_start: Option<bool>,
-    /// QoS 1 and 2 messages that are sent unacknowledged at most: the client's Receive Maximum, or this node's limit.
+    /// Maximum QoS 1 and 2 messages in flight: the client's Receive Maximum, or this node's limit.
     pub in_flight_max: u16,
     /// Bytes that wait for the client's socket.
     pub outbox_bytes: usize,

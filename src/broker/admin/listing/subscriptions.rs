@@ -1,4 +1,4 @@
-//! Subscriptions, in the order of the Client Identifiers and below each of the filters' text.
+//! Lists subscriptions, sorted by Client Identifier and then by filter.
 
 use serde::Serialize;
 
@@ -9,13 +9,13 @@ use crate::broker::clients::Client;
 use crate::session::Subscription;
 use crate::topic::{NameError, ShareName, SubscriptionFilter, SubscriptionKind, TopicName};
 
-/// Between the parts of a key: the one character that neither part has. It is less than any other.
+/// Separates the parts of a key. Neither part can contain it, and it sorts before every other character.
 const BETWEEN: char = '\0';
 
-/// Behind the name in a key that is behind all those of the client.
+/// Appended to a Client Identifier to form a key that sorts after all of the client's keys.
 const BEHIND: char = '\u{1}';
 
-/// Text of a row beside its names, about.
+/// Approximate size of a row, excluding its names.
 const ROW_BYTES: usize = 200;
 
 /// Which subscriptions are wanted; by default all.
@@ -25,9 +25,9 @@ pub struct SubscriptionQuery {
     pub client: Option<Pattern>,
     /// By the filter as the client writes it.
     pub filter: Option<Pattern>,
-    /// By the group of a shared subscription, whole.
+    /// By exact Share Name.
     pub share: Option<String>,
-    /// Those to which a message to this topic belongs; see [`SubscriptionQuery::matching`].
+    /// By a topic that the filter must match; see [`SubscriptionQuery::matching`].
     pub topic: Option<TopicName>,
 }
 
@@ -36,7 +36,7 @@ pub struct SubscriptionQuery {
 pub struct SubscriptionListing {
     /// The Client Identifier.
     pub client: String,
-    /// The filter, with what stands in front of it.
+    /// The filter, including any prefix.
     pub filter: String,
     /// The greatest QoS to deliver with.
     pub qos: u8,
@@ -50,15 +50,15 @@ pub struct SubscriptionListing {
     pub id: Option<u32>,
     /// The group of a shared subscription.
     pub share: Option<String>,
-    /// Whether nobody else may have it.
+    /// Whether the subscription is exclusive.
     pub exclusive: bool,
 }
 
 impl SubscriptionQuery {
-    /// Only those to which a message published to `topic` belongs.
+    /// Selects only the subscriptions that match `topic`.
     ///
     /// # Errors
-    /// It is no Topic Name.
+    /// The Topic Name is invalid.
     pub fn matching(self, topic: &str) -> Result<Self, NameError> {
         Ok(Self { topic: Some(TopicName::parse(topic)?), ..self })
     }
@@ -104,7 +104,7 @@ impl Listings {
     }
 }
 
-/// What the client has of those that are wanted, in the order of their text.
+/// Returns the client's subscriptions that match the query, sorted by filter.
 fn wanted(
     client: &Client,
     query: &SubscriptionQuery,

@@ -1,8 +1,8 @@
-//! Whether another node may have a session that is here, too.
+//! Widens the deduplication window of sessions that may also exist on another node.
 //!
-//! While some node does not answer, or is expected back with its sessions, one that begins here may be a client's second. It
-//! remembers more of its messages then, so that none comes twice when the two become one. That memory is given back when all
-//! nodes have been there for a while.
+//! While a peer is unreachable or expected back with its sessions, a session started here may be a duplicate.
+//! Such a session remembers more message ids, so that no message is delivered twice when the two are merged.
+//! The windows are narrowed again once all nodes have been reachable for a while.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,18 +12,19 @@ use parking_lot::Mutex;
 use crate::broker::clients::Clients;
 use crate::broker::context::Context;
 
-/// How long all nodes have to be there: by then sessions that two had have become one, with what still followed them.
+/// Time for which all nodes must be reachable. By then duplicate sessions have been merged and their late
+/// messages have arrived.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 
-/// Since when there is no doubt.
+/// Whether sessions on this node need a wide deduplication window.
 #[derive(Debug, Default)]
 enum DedupPhase {
-    /// No session is in doubt.
+    /// No session has a wide window.
     #[default]
     None,
-    /// Some node is not there.
+    /// Some node is unreachable.
     Present,
-    /// All have been there since then, and sessions still remember more.
+    /// All nodes have been reachable since this time; the windows are still wide.
     OverSince(Instant),
 }
 
@@ -39,7 +40,7 @@ impl DedupWindow {
         Self { context: context.clone(), clients: Arc::clone(clients), phase: Mutex::default() }
     }
 
-    /// Whether some node is out of reach, so that copies of messages may come after a session has gone on.
+    /// Whether some node is unreachable, so that duplicates may arrive after a session has resumed.
     pub(in crate::broker) fn must_widen(&self, now: Instant) -> bool {
         let must_widen =
             self.context.cluster.as_ref().is_some_and(|cluster| !cluster.takeover().hears_everybody(now));
@@ -49,7 +50,7 @@ impl DedupWindow {
         must_widen
     }
 
-    /// Some session remembers more.
+    /// Records that some session has widened its window.
     pub(in crate::broker) fn on_widened(&self) {
         let mut phase = self.phase.lock();
         if matches!(*phase, DedupPhase::None) {
@@ -57,7 +58,7 @@ impl DedupWindow {
         }
     }
 
-    /// To be called now and then.
+    /// Narrows all windows once the cluster has been stable for long enough. Call periodically.
     pub(in crate::broker) fn narrow_when_settled(&self, now: Instant) {
         let is_over = match *self.phase.lock() {
             DedupPhase::None => return,

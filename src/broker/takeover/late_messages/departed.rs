@@ -1,5 +1,5 @@
-//! Sessions that have gone to other nodes while a peer was missing. What that one had kept for them comes here later: it is held
-//! against notes of what they wanted, and follows them.
+//! Late messages for sessions that moved away while a peer was unreachable. The peer's spooled messages still
+//! arrive at this node, which matches them against the sessions' recorded subscriptions and forwards them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,37 +12,37 @@ use crate::message::{MessageId, Publication, Qos};
 use crate::session::{ClientId, Queued, Subscription};
 use crate::topic::FilterIndex;
 
-/// Sessions that are noted at the same time.
+/// Maximum number of recorded sessions.
 const NOTES_MAX: usize = 1 << 17;
 
-/// All notes.
+/// The records of all sessions that await late messages.
 #[derive(Default)]
 pub(super) struct Departed {
     notes: Mutex<Notes>,
-    /// How many there are, for those who only want to know whether there is one.
+    /// Number of records, for a lock-free emptiness check.
     count: AtomicUsize,
 }
 
 #[derive(Default)]
 struct Notes {
     by_client: BTreeMap<ClientId, Note>,
-    /// Who wants what, with the place among the subscriptions of the note.
+    /// Subscribers by filter: the client, and the subscription's index in its record.
     wanted: FilterIndex<BTreeSet<(ClientId, usize)>>,
-    /// Whose messages are awaited, and for whom.
+    /// For each awaited peer, the clients that it may have messages for.
     missing: BTreeMap<NodeId, BTreeSet<ClientId>>,
 }
 
 struct Note {
     epoch: Stamp,
-    /// To whom the session belongs.
+    /// The user who owns the session.
     user: Option<Arc<str>>,
     subscriptions: Vec<Subscription>,
     missing: BTreeSet<NodeId>,
-    /// How many messages may still follow: as many as a session has room for.
+    /// Number of messages that may still be forwarded; starts at a session's queue limit.
     room: usize,
 }
 
-/// Messages by the client that they are for, with the epoch that its session had here, and to whom it belongs.
+/// Late messages by client, with the session's last epoch on this node and its owner.
 pub(in crate::broker) type LateQueues = BTreeMap<ClientId, LateQueue>;
 
 pub(in crate::broker) type LateQueue = (Stamp, Option<Arc<str>>, Vec<Queued>);
@@ -61,7 +61,7 @@ impl Departed {
         mut missing: BTreeSet<NodeId>,
         room: usize,
     ) {
-        // What is for a group goes to another member.
+        // Shared subscription messages go to another member instead.
         let subscriptions: Vec<_> =
             subscriptions.into_iter().filter(|it| it.filter.share().is_none()).collect();
         let mut notes = self.notes.lock();
@@ -79,7 +79,8 @@ impl Departed {
         self.count.store(notes.by_client.len(), Ordering::Release);
     }
 
-    /// Adds copies of a message that has come from a peer for those who had left before. Returns for how many there was no room.
+    /// Adds a copy of a peer's message for each matching session that has moved away. Returns the number of
+    /// copies that did not fit.
     pub(super) fn follow(
         &self,
         from: NodeId,
@@ -156,7 +157,7 @@ impl Departed {
 }
 
 impl Notes {
-    /// Returns who was missing.
+    /// Removes a client's record and returns the peers that it awaited.
     fn remove(&mut self, client: &ClientId) -> BTreeSet<NodeId> {
         let Some(note) = self.by_client.remove(client) else { return BTreeSet::new() };
         for (place, subscription) in note.subscriptions.iter().enumerate() {
@@ -197,7 +198,7 @@ mod tests {
         Subscription { filter, options: SubscribeOptions::with_qos(qos), id: Some(id) }
     }
 
-    /// Who gets a message of a peer, with which QoS and by which subscriptions.
+    /// Returns the recipients of a peer's message, with QoS and Subscription Identifiers.
     fn queues(departed: &Departed, from: NodeId, topic: &str) -> Vec<(String, Qos, Vec<u32>)> {
         let publication = Publication {
             topic: TopicRef::parse(topic).unwrap(),
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_missing_peer_had_follows_whoever_wanted_it() {
+    fn late_messages_of_a_missing_peer_follow_moved_sessions() {
         let (departed, epoch) = (Departed::default(), Stamp { time: 1, node: Q });
         let note = |name: &str, subscriptions: &[Subscription], missing: &[NodeId]| {
             departed.note(
@@ -248,7 +249,7 @@ mod tests {
         departed.notes.lock().by_client.get_mut(&client("full")).unwrap().room = 0;
         assert_eq!(queues(&departed, P, "full"), []);
 
-        // It has been here again, with another subscription.
+        // The session came back and left again, with another subscription.
         note("a", &[subscription("c", Qos::ExactlyOnce, 5)], &[Q]);
         assert_eq!(queues(&departed, P, "a/1"), []);
         assert_eq!(queues(&departed, P, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);

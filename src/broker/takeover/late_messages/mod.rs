@@ -32,7 +32,7 @@ pub(in crate::broker) struct LateMessages {
     context: Context,
     clients: Arc<Clients>,
     subscribe: Arc<SubscribeHandler>,
-    /// Sessions that are at other nodes by now, while messages for them may still come here.
+    /// Sessions that have moved to other nodes but still collect messages here.
     withdrawn: Mutex<BTreeMap<MoveId, Arc<Client>>>,
     /// Sessions that are at other nodes, and for which peers may still have messages.
     departed: Departed,
@@ -99,7 +99,8 @@ impl LateMessages {
         if let Some(client) = client {
             let (subscriptions, user) = client
                 .with_state(|state| (state.session.subscriptions().collect(), state.session.user().cloned()));
-            // First, so that nothing falls between the two; what comes both ways is known by its id.
+            // Record the session before collecting ends, so that no message is missed; duplicates are
+            // detected by id.
             let room = self.clients.away_limits().queue_len_max;
             self.departed.note(client.id(), (epoch, user), subscriptions, missing, room);
         }
@@ -133,7 +134,7 @@ impl LateMessages {
     /// Sends the collected messages after their sessions.
     pub(in crate::broker) fn send_on(&self, queues: LateQueues) {
         for (client, (epoch, user, queue)) in queues {
-            // Who has come back here has got them.
+            // A session that has moved back to this node has already received these messages.
             if let Some(cluster) =
                 self.context.cluster.as_ref().filter(|_| !self.clients.has_session(&client))
             {

@@ -11,10 +11,11 @@ thread_local! {
 }
 
 const HOUR_MS: i64 = 3_600_000;
-/// The time between two looks at what is due.
+/// The tick interval.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Looks at the wall clock, as the node does before each tick; test and wall clock were the same at `start`.
+/// Checks the wall clock and runs one tick, as the node does. `start` pairs the test clock with the wall
+/// clock.
 fn tick(keeper: &Keeper, start: (Instant, u64)) {
     let now = keeper.node.clock.now();
     let unix_ms = start.1 + now.saturating_duration_since(start.0).as_millis() as u64;
@@ -22,8 +23,8 @@ fn tick(keeper: &Keeper, start: (Instant, u64)) {
     keeper.node.advance(TICK);
 }
 
-/// Everything that has a time: a delayed message after 12 s, a Will after 14 s, a retained message until 16 s, a session until
-/// 18 s and a ban until 20 s.
+/// Stores one of each kind of deadline: a delayed message at 12 s, a Will at 14 s, and the expiry of a
+/// retained message at 16 s, a session at 18 s and a ban at 20 s.
 fn fill(keeper: &mut Keeper) {
     let properties = WillProperties { delay: Some(14), ..WillProperties::default() };
     let will = Will { topic: "will", payload: b"gone", qos: Qos::AtLeastOnce, retain: false, properties };
@@ -50,7 +51,7 @@ fn fill(keeper: &mut Keeper) {
     keeper.writer.write();
 }
 
-/// After how many tenths of a second each of it has come or gone, once the clock was set right at `right_at`.
+/// Returns when each deadline fires, in tenths of a second, if the clock is corrected at `right_at`.
 fn times(keeper: &Keeper, start: (Instant, u64), right_at: usize) -> [usize; 5] {
     let watcher = keeper.node.client("watcher");
     ["will", "later"].into_iter().for_each(|topic| _ = watcher.subscribe(topic, Qos::AtMostOnce));
@@ -86,9 +87,9 @@ fn check_in_time(times: [usize; 5], what: &str) {
 
 /// Machines without a battery clock are behind, and those whose clock has the local time are ahead.
 #[test]
-fn what_waits_on_the_disk_comes_and_ends_in_time_when_the_clock_was_wrong_at_the_start() {
+fn recovered_deadlines_fire_on_time_despite_a_wrong_clock_at_startup() {
     for wrong_by_ms in [0, -HOUR_MS, HOUR_MS, -7_000, 7_000, 24 * 365 * HOUR_MS] {
-        // By a clock that is a little ahead the first of it would be due before 9 s.
+        // With a slightly fast clock, the first deadline would fire before 9 s.
         let right_at_max = if wrong_by_ms == 7_000 { 40 } else { 90 };
         for right_at in [1, 20, right_at_max] {
             let memory = Memory::default();
@@ -106,7 +107,7 @@ fn what_waits_on_the_disk_comes_and_ends_in_time_when_the_clock_was_wrong_at_the
 
 /// The node is killed again when its clock is right.
 #[test]
-fn what_was_written_by_a_wrong_clock_is_right_for_the_next_life() {
+fn deadlines_stored_with_a_wrong_clock_are_correct_after_a_restart() {
     for wrong_by_ms in [-HOUR_MS, HOUR_MS] {
         let memory = Memory::default();
         WRONG_BY_MS.set(wrong_by_ms);
@@ -123,7 +124,7 @@ fn what_was_written_by_a_wrong_clock_is_right_for_the_next_life() {
 
 /// A message that waits for a session has its expiry in the record of that copy.
 #[test]
-fn a_message_that_waits_expires_in_time_when_it_was_written_by_a_wrong_clock() {
+fn message_expiry_stored_with_a_wrong_clock_is_correct_after_a_restart() {
     for wrong_by_ms in [-HOUR_MS, HOUR_MS] {
         let memory = Memory::default();
         WRONG_BY_MS.set(wrong_by_ms);
@@ -149,9 +150,10 @@ fn a_message_that_waits_expires_in_time_when_it_was_written_by_a_wrong_clock() {
     }
 }
 
-/// A session that is over by a clock that is ahead goes on when its client comes back before the clock is right.
+/// A session that seems expired by a fast clock is resumed if its client reconnects before the clock is
+/// corrected.
 #[test]
-fn a_clock_that_is_ahead_ends_no_session_at_the_start() {
+fn session_expiry_tolerates_a_fast_clock_at_startup() {
     let memory = Memory::default();
     let mut keeper = Keeper::start(memory.clone());
     keeper.connect("away").lose_connection();

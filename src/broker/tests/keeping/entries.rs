@@ -1,8 +1,8 @@
-//! How many entries of the store a message costs.
+//! The number of store entries per message.
 
 use super::*;
 
-/// Counts the changes of entries that messages have.
+/// Counts the writes and deletions of message entries.
 struct Counting(Memory, Arc<AtomicUsize>);
 
 impl Engine for Counting {
@@ -18,7 +18,7 @@ impl Engine for Counting {
     }
 }
 
-/// Publishes ten messages for sessions whose clients are away, and lets these take them.
+/// Publishes ten messages to offline sessions, then lets their clients consume them.
 #[track_caller]
 fn check(payload: &str, sessions: usize, expected: [usize; 2]) {
     let (memory, count) = (Memory::default(), Arc::new(AtomicUsize::new(0)));
@@ -47,7 +47,7 @@ fn check(payload: &str, sessions: usize, expected: [usize; 2]) {
 #[test]
 fn a_message_for_one_session_is_written_once_and_removed_once() {
     check("short", 1, [10, 10]);
-    // With more readers, or when it is long, it has an entry of its own.
+    // A message that is long or has several recipients gets a separate entry for its body.
     check("short", 2, [30, 30]);
     check(&"long".repeat(1_000), 1, [20, 20]);
 }

@@ -1,4 +1,4 @@
-//! Stores that earlier releases have written: a node goes on with them.
+//! Compatibility with stores written by earlier releases.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// An export of each format. The next one brings one of its own, and these stay.
+/// One export per format. Add one for each new format and keep the old ones.
 const FORMAT_2: &str = include_str!("../../../storage/tests/format-2.jsonl");
 const FORMAT_3: &str = include_str!("../../../storage/tests/format-3.jsonl");
 const FORMAT_4: &str = include_str!("../../../storage/tests/format-4.jsonl");
@@ -27,7 +27,7 @@ fn in_format_1() -> String {
     lines.collect()
 }
 
-/// It is some 12 years, and less each time.
+/// Removes the Message Expiry Interval, which is about 12 years and shrinks with every run.
 fn without_expiry(line: &str) -> String {
     line.split(' ').filter(|word| !word.starts_with("expiry=")).collect::<Vec<_>>().join(" ")
 }
@@ -71,9 +71,9 @@ fn a_store_of_format_3_is_brought_up_to_date() {
     check_goes_on(FORMAT_3);
 }
 
-/// As an earlier release does with a store of this one.
+/// Models a downgrade: an earlier release opening this release's store.
 #[test]
-fn a_store_of_a_newer_release_is_left_alone_and_said_to_be_one() {
+fn store_of_a_newer_format_is_refused_with_a_clear_error() {
     let directory = tempfile::tempdir().unwrap();
     let moment = Moment { now: clock::now(), unix_ms: clock::unix_ms() };
     let newer = FORMAT_4.replace(r#""value":"BA==","kind":"format""#, r#""value":"BQ==","kind":"format""#);

@@ -11,7 +11,7 @@ fn device(name: &str) -> Connect<'_> {
     Connect { will: Some(will), ..Connect::new(V311, name) }
 }
 
-/// The next life of a node with this disk, and somebody who sees the status of all devices.
+/// Restarts the node on this disk, with a subscriber to the status of all devices.
 fn next_life(memory: &Memory) -> (Keeper, Peer) {
     let keeper = Keeper::start(memory.clone());
     let watcher = keeper.node.client("watcher");
@@ -36,7 +36,7 @@ fn the_will_of_a_clean_session_is_published_after_a_restart() {
     drop((connected, anew, keeper));
 
     let (mut keeper, watcher) = next_life(&memory);
-    // Those that the node itself has published are only retained.
+    // Wills published before the crash arrive only as retained messages.
     assert_eq!(watcher.received(), ["PUBLISH lost:offline q0 retain", "PUBLISH replaced:offline q0 retain"]);
     keeper.node.advance(secs(9));
     let back = keeper.node.connect(&Connect::new(V311, "back"));
@@ -59,7 +59,7 @@ fn the_will_of_a_clean_session_is_published_after_a_restart() {
     assert_eq!(memory.len(), empty + 3, "but for what is retained");
 }
 
-/// The node is killed again before they were due.
+/// The node is killed again before the recovered Will is due.
 #[test]
 fn the_will_of_a_clean_session_outlives_several_restarts() {
     let memory = Memory::default();
@@ -77,9 +77,9 @@ fn the_will_of_a_clean_session_outlives_several_restarts() {
     assert_eq!(watcher.received(), ["PUBLISH gone:offline q0"]);
 }
 
-/// A node that stops publishes what waits: it may not come back.
+/// Shutdown publishes the recovered Wills, since the node may never return.
 #[test]
-fn a_node_that_stops_publishes_the_wills_of_its_earlier_life() {
+fn shutdown_publishes_the_wills_of_an_earlier_incarnation() {
     let memory = Memory::default();
     let mut keeper = Keeper::start(memory.clone());
     let peer = keeper.node.connect(&device("gone"));
@@ -128,8 +128,8 @@ fn a_clean_session_costs_the_disk_nothing_without_a_will_and_one_record_with_one
     );
 }
 
-/// FAULTS.md P1: whatever the commit at which the node is killed, written or not. A client that has its CONNACK and is
-/// connected leaves its Will, and one that has said goodbye before the commit leaves none.
+/// FAULTS.md P1: holds for a kill at any commit, whether or not it reaches the disk. A connected client that
+/// got its CONNACK has its Will published; one whose DISCONNECT was committed does not.
 #[test]
 fn no_will_is_lost_whenever_the_node_is_killed() {
     let names: Vec<String> = (0..12).map(|number| format!("d{number}")).collect();
@@ -176,9 +176,10 @@ fn no_will_is_lost_whenever_the_node_is_killed() {
     }
 }
 
-/// What was taken from a client before the rules changed: Wills of both kinds of sessions, and a message for later.
+/// Covers messages accepted before the rules changed: Wills of clean and persistent sessions, and a delayed
+/// message.
 #[test]
-fn what_a_client_said_before_new_rules_is_published_only_if_they_allow_it() {
+fn recovered_wills_and_delayed_messages_are_authorized_by_the_new_rules() {
     let memory = Memory::default();
     let mut keeper = Keeper::start(memory.clone());
     let connected = ["mine", "other"].map(|topic| {

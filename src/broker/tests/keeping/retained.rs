@@ -1,4 +1,4 @@
-//! Retained messages that take more than their memory: for clients nothing is different.
+//! Retained messages beyond the memory limit: clients see no difference.
 
 use super::*;
 use crate::broker::{Page, RetainedQuery, RetainedSettings};
@@ -22,10 +22,10 @@ impl Keeper {
         self.writer.write();
     }
 
-    /// What the client gets while the disk is at work, without what makes it long.
+    /// Runs the store's writer and returns the messages that the client receives, without their padding.
     fn replay(&mut self, to: &Peer) -> Vec<String> {
         let mut got = Vec::new();
-        // What was read is sent in the connection's next turn.
+        // Messages read from disk are sent in the connection's next turn.
         for _ in 0..2 {
             loop {
                 self.writer.write();
@@ -77,10 +77,10 @@ fn retained_messages_beyond_their_memory_come_whole_and_in_order() {
             assert_eq!(keeper.subscribe("viewer", "kept/#", qos), all);
         }
         assert_eq!(keeper.subscribe("viewer", "kept/299", Qos::AtMostOnce), expected([299]));
-        // A start needs no more memory than running did.
+        // Recovery stays within the same memory limit.
         keeper = start(&memory, small());
     }
-    // Under a limit that is lower than what is there everything stays, and nothing more finds room.
+    // Under a lowered limit, stored messages stay and new ones are refused.
     let bytes_max = 1_000_000;
     keeper = start(&memory, RetainedSettings { bytes_max, memory_max: 100_000, ..small() });
     assert!(keeper.in_memory() <= 100_000, "{} bytes", keeper.in_memory());
@@ -96,7 +96,7 @@ fn retained_messages_beyond_their_memory_come_whole_and_in_order() {
 }
 
 #[test]
-fn a_retained_message_that_changes_while_it_is_read_comes_as_it_is_then() {
+fn retained_message_replaced_during_a_disk_read_is_not_sent_stale() {
     let mut keeper = start(&Memory::default(), small());
     let from = keeper.node.client("camera");
     for number in 0..100 {
@@ -106,7 +106,7 @@ fn a_retained_message_that_changes_while_it_is_read_comes_as_it_is_then() {
     to.send_subscribe("kept/+", SubscribeOptions::with_qos(Qos::AtMostOnce), None);
     let mut got = to.consume();
     assert!((1..98).contains(&got.len()), "the others are on the disk: {}", got.len());
-    // The disk is asked for the last ones and has not answered when they change.
+    // The last messages change while their read is pending.
     from.publish_with(Publish { retain: true, ..Publish::new("kept/098", b"") });
     from.publish_with(Publish { retain: true, ..Publish::new("kept/099", b"new") });
     got.extend(keeper.replay(&to));
@@ -116,7 +116,7 @@ fn a_retained_message_that_changes_while_it_is_read_comes_as_it_is_then() {
 }
 
 #[test]
-fn what_is_on_the_disk_only_is_listed_expires_and_is_removed_like_the_rest() {
+fn retained_messages_on_disk_are_listed_expired_and_removed() {
     let mut keeper = start(&Memory::default(), RetainedSettings { memory_max: 0, ..small() });
     let from = keeper.node.client("camera");
     for (topic, expiry) in [("a", None), ("b", Some(10)), ("c", None)] {
@@ -149,7 +149,7 @@ fn what_is_on_the_disk_only_is_listed_expires_and_is_removed_like_the_rest() {
     assert_eq!(keeper.subscribe("viewer", "#", Qos::AtMostOnce), ["a:1"]);
 }
 
-/// Many who ask for different messages at the same time have the memory for reading one after the other.
+/// Concurrent readers of different messages take turns using the read budget.
 #[test]
 fn subscribers_that_read_from_the_disk_share_a_bounded_memory() {
     let mut keeper = start(&Memory::default(), RetainedSettings { memory_max: 64 << 10, ..small() });
@@ -165,7 +165,7 @@ fn subscribers_that_read_from_the_disk_share_a_bounded_memory() {
             to
         })
         .collect();
-    // One goes away while it waits, one stops to read: nobody waits for them.
+    // One client disconnects while waiting and one stops reading; neither blocks the others.
     viewers[0].lose_connection();
     viewers[1].stop_reading();
     let mut got: Vec<String> = Vec::new();

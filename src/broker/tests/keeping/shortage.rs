@@ -1,4 +1,4 @@
-//! A disk with little room, which is kept for deletions, and one that does not answer.
+//! A nearly full disk, whose remaining space is reserved for deletions, and a stalled disk.
 
 use std::sync::Barrier;
 
@@ -25,7 +25,7 @@ impl Engine for NearlyFull {
 }
 
 #[test]
-fn a_nearly_full_disk_takes_no_messages_and_lets_go_of_those_that_it_has() {
+fn nearly_full_disk_refuses_messages_but_allows_deletions() {
     let (memory, is_short) = (Memory::default(), Arc::new(AtomicBool::new(false)));
     let mut keeper = Keeper::start(NearlyFull(memory.clone(), Arc::clone(&is_short)));
     let to = keeper.connect("receiver");
@@ -83,7 +83,7 @@ impl Engine for Stuck {
 }
 
 #[test]
-fn a_node_whose_disk_does_not_answer_says_so_and_takes_nothing_that_it_must_keep() {
+fn stalled_disk_is_reported_and_persistent_messages_are_refused() {
     let gate = Arc::new(Barrier::new(2));
     let mut keeper = Keeper::start(Stuck(Memory::default(), Arc::clone(&gate)));
     let from = keeper.node.client("sender");
@@ -111,7 +111,7 @@ fn a_node_whose_disk_does_not_answer_says_so_and_takes_nothing_that_it_must_keep
 }
 
 #[test]
-fn publishers_of_what_the_disk_must_take_wait_while_it_is_behind() {
+fn slow_disk_applies_backpressure_only_to_persistent_messages() {
     const MIB: usize = 1 << 20;
     let mut keeper = Keeper::start(Memory::default());
     for name in ["first", "second", "third", "fourth"] {

@@ -1,4 +1,4 @@
-//! Queues that are larger than their memory: for clients nothing is different.
+//! Queues that spill to disk: clients see no difference.
 
 use parking_lot::Mutex;
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::broker::SessionsSettings;
 
-/// A payload that is long enough for a few to be all that is read at once.
+/// A payload size at which a few messages fill one read-ahead.
 const PADDING: usize = 60_000;
 
 /// A node and its limits, which can be started again with the same disk.
@@ -32,7 +32,7 @@ impl Place {
         self.keeper = Keeper::start_as(self.memory.clone(), node, limits(self.queue_memory_max));
     }
 
-    /// What of the queues is in memory.
+    /// Returns the queued bytes that are in memory.
     fn bytes_here(&self) -> i64 {
         self.keeper.node.metrics.queued_memory_bytes.get()
     }
@@ -42,7 +42,7 @@ impl Place {
         [metrics.queued.get(), metrics.queued_bytes.get()]
     }
 
-    /// Everything that the client gets, without what makes it long.
+    /// Returns all messages that the client receives, without their padding.
     fn consume(&mut self, peer: &Peer) -> Vec<String> {
         let mut got = Vec::new();
         loop {
@@ -55,14 +55,14 @@ impl Place {
         }
     }
 
-    /// Publishes while the disk is at work.
+    /// Publishes and runs the store's writer.
     fn publish(&mut self, from: &Peer, id: u16, payload: &str) {
         publish(from, id, payload, Qos::AtLeastOnce, false);
         self.keeper.writer.write();
         assert_eq!(from.received(), [format!("PUBACK #{id} Success")]);
     }
 
-    /// A client that is away, for which these wait.
+    /// Creates an offline session with these messages queued.
     fn sleeper(&mut self, payloads: impl IntoIterator<Item = String>) {
         let to = self.keeper.connect("receiver");
         to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
@@ -91,7 +91,7 @@ fn expected(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
 }
 
 #[test]
-fn a_queue_larger_than_its_memory_comes_whole_and_in_order() {
+fn spilled_queue_is_delivered_completely_and_in_order() {
     let mut place = Place::new(1 << 20, session::Settings::default());
     place.sleeper((0..60).map(long));
     let [messages, bytes] = place.queued();
@@ -120,7 +120,7 @@ fn a_queue_larger_than_its_memory_comes_whole_and_in_order() {
 }
 
 #[test]
-fn a_node_that_dies_in_the_middle_of_a_queue_goes_on_there() {
+fn spilled_queue_resumes_after_a_crash() {
     let mut place = Place::new(0, session::Settings { inflight_max: 2, ..session::Settings::default() });
     place.sleeper((0..30).map(long));
     place.restart();
@@ -141,9 +141,10 @@ fn a_node_that_dies_in_the_middle_of_a_queue_goes_on_there() {
     assert_eq!(place.memory.len(), empty, "nothing is left behind");
 }
 
-/// A client may come for what waits and want no session any more (MQTT 5: Clean Start 0, no expiry).
+/// A client may resume a session to drain it and let it end with the connection (MQTT 5: Clean Start 0, no
+/// expiry).
 #[test]
-fn what_waits_on_the_disk_outlives_the_wish_for_a_session() {
+fn spilled_queue_is_delivered_when_resumed_with_session_expiry_zero() {
     let mut place = Place::new(0, session::Settings::default());
     place.sleeper((0..20).map(long));
     let to = place.keeper.node.connect(&resuming("receiver", 0));
@@ -151,7 +152,7 @@ fn what_waits_on_the_disk_outlives_the_wish_for_a_session() {
 }
 
 #[test]
-fn other_members_get_what_a_member_has_on_the_disk_only() {
+fn shared_subscription_redispatches_spilled_messages() {
     for ends in [false, true] {
         let mut place = Place::new(0, session::Settings::default());
         let [a, b] = ["a", "b"].map(|name| place.keeper.connect(name));
@@ -183,9 +184,9 @@ fn other_members_get_what_a_member_has_on_the_disk_only() {
     }
 }
 
-/// The auditor of the node finds it when a copy is not accounted for.
+/// The node's ledger check fails the test if a copy is unaccounted for.
 #[test]
-fn a_session_may_end_while_one_of_its_groups_gets_what_it_had() {
+fn session_may_end_during_a_shared_subscription_redispatch() {
     let mut place = Place::new(0, session::Settings::default());
     let [a, b] = ["a", "b"].map(|name| place.keeper.connect(name));
     let join = |peer: &Peer, group| {
@@ -209,7 +210,7 @@ fn a_session_may_end_while_one_of_its_groups_gets_what_it_had() {
 }
 
 #[test]
-fn a_queue_is_as_long_after_a_start_as_before_and_ends_as_soon() {
+fn queue_limit_and_session_expiry_survive_a_restart() {
     let mut place = Place::new(0, session::Settings { queue_len_max: 5, ..session::Settings::default() });
     place.sleeper((0..5).map(|number| number.to_string()));
     place.restart();
@@ -226,7 +227,7 @@ fn a_queue_is_as_long_after_a_start_as_before_and_ends_as_soon() {
 }
 
 #[test]
-fn what_has_gone_from_a_queue_on_its_way_elsewhere_is_not_called_unreadable() {
+fn message_removed_during_takeover_is_not_counted_as_unreadable() {
     let mut place = Place::new(0, session::Settings::default());
     place.sleeper((0..3).map(long));
     let read = Arc::new(Mutex::new(None));
@@ -239,11 +240,11 @@ fn what_has_gone_from_a_queue_on_its_way_elsewhere_is_not_called_unreadable() {
     assert_eq!(place.keeper.node.dropped_in_all(), 0);
 }
 
-/// A disk that does not give back what it has: some messages, or any.
+/// A disk on which reads fail, for some messages or for all.
 struct Scratched {
     memory: Memory,
-    /// What cannot be read: how its keys begin, `b` for messages and `s` for what sessions have of them, and the number at their
-    /// end.
+    /// The unreadable keys, by first byte (`b` for message bodies, `s` for sessions' copies) and trailing
+    /// number.
     lost: Vec<(u8, u64)>,
     is_away: Arc<AtomicBool>,
 }
@@ -282,9 +283,9 @@ fn a_message_that_cannot_be_read_is_counted_and_the_others_come() {
     assert_eq!(place.queued(), [0, 0]);
 }
 
-/// What cannot be read cannot be changed either.
+/// An unreadable record cannot be modified either.
 #[test]
-fn damage_in_one_place_does_not_keep_the_disk_from_taking_more() {
+fn corrupt_record_does_not_block_further_writes() {
     let mut place = Place::new(0, session::Settings::default());
     place.sleeper((0..10).map(|number| number.to_string()));
     let lost = vec![(b's', 4)];
@@ -300,7 +301,7 @@ fn damage_in_one_place_does_not_keep_the_disk_from_taking_more() {
 }
 
 #[test]
-fn while_the_whole_disk_is_away_nothing_is_given_up() {
+fn disk_outage_drops_no_spilled_messages() {
     let mut place = Place::new(0, session::Settings::default());
     place.sleeper((0..30).map(long));
     let is_away = Arc::new(AtomicBool::new(false));
@@ -345,7 +346,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// One node, its two clients, and what these know.
+/// One node and its two clients with their protocol state.
 struct Side {
     place: Place,
     restarts: bool,
@@ -403,7 +404,8 @@ impl Side {
                 self.settle();
                 if self.restarts {
                     self.dropped = self.dropped();
-                    // What was sent a moment ago is written now, and not some milliseconds later.
+                    // Force the records of just-sent messages to disk, which would otherwise be written some
+                    // milliseconds later.
                     let Keeper { node, writer } = &mut self.place.keeper;
                     node.broker.context.store.as_ref().unwrap().close();
                     writer.write();
@@ -413,7 +415,7 @@ impl Side {
                 }
                 self.from = self.place.keeper.connect("sender");
                 self.sender.resume(&self.from);
-                // A session that has just been recovered has no limits before its client says by which listener it comes.
+                // A recovered session gets its listener's limits only when its client connects.
                 self.to = Some(self.place.keeper.connect("receiver"));
             }
             Step::Wait => self.place.keeper.node.advance(Duration::from_millis(1_370)),
@@ -434,7 +436,7 @@ impl Side {
         }
     }
 
-    /// Until the disk is idle and everything is sent that can be.
+    /// Runs until the disk is idle and everything possible has been sent.
     fn settle(&mut self) {
         loop {
             self.place.keeper.writer.write();
@@ -462,7 +464,7 @@ impl Side {
         [0, 1].map(|at| self.dropped[at] + now[at])
     }
 
-    /// Everything that the receiver has got in the end, each message once, and how many were dropped.
+    /// Drains the queue and returns the distinct messages received and the drop counts.
     fn end(mut self) -> (Vec<String>, [u64; 2]) {
         self.take(0, &Step::Return);
         while !self.unanswered.is_empty() {
@@ -483,8 +485,8 @@ impl Side {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// Whatever happens to a session, and to its node: with a queue on the disk its client gets the same messages in the same
-    /// order as with one in memory, and the same ones are dropped.
+    /// For any history, including restarts, a spilled queue delivers and drops the same messages, in the same
+    /// order, as one in memory.
     #[test]
     fn a_queue_on_the_disk_is_like_one_in_memory(
         mut steps in prop::collection::vec(step(), 1..60),
@@ -492,7 +494,7 @@ proptest! {
         queue_drops_oldest: bool,
         memory in prop_oneof![Just(0_usize), Just(16 * 100_000)],
     ) {
-        // In a full queue only what is in memory is known to have expired, and makes room.
+        // A full queue can evict expired messages only if they are in memory.
         for step in steps.iter_mut().filter(|_| has_limits) {
             if let Step::Publish { expiry, .. } = step {
                 *expiry = None;

@@ -1,4 +1,4 @@
-//! Drives the questions to peers, and answers theirs.
+//! Drives remote queries to peers and answers theirs.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,9 +16,9 @@ use crate::cluster::node_id::{NodeId, first_number};
 /// Sends queries to peers, and hands theirs to the [`QueryHandler`].
 pub struct QueryDriver {
     context: Arc<Context>,
-    /// Held alone.
+    /// Never held together with another lock.
     queries: Mutex<OpenQueries>,
-    /// Answers those of peers.
+    /// Handles remote queries from peers.
     handler: OnceLock<Arc<dyn QueryHandler>>,
 }
 
@@ -31,7 +31,7 @@ impl QueryDriver {
         })
     }
 
-    /// Questions of peers go here from now on. Only the first call counts.
+    /// Sets the handler for remote queries. Only the first call has an effect.
     pub fn set_handler(&self, handler: Arc<dyn QueryHandler>) {
         let _: Result<(), Arc<dyn QueryHandler>> = self.handler.set(handler);
     }
@@ -42,7 +42,8 @@ impl QueryDriver {
         self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open())
     }
 
-    /// Asks a peer over its link; how long to wait is the caller's to bound. `None` when there will be no answer.
+    /// Sends a remote query to a peer. The caller must apply a timeout. Returns `None` if no answer can
+    /// arrive.
     pub async fn ask(&self, to: NodeId, query: RemoteQuery) -> Option<Answer> {
         let link = self.context.links.get(to)?;
         let (number, answer) = self.queries.lock().open(to)?;
@@ -86,7 +87,7 @@ impl Feature for QueryDriver {
     }
 }
 
-/// Closes a question that nobody waits for any longer.
+/// Guard that closes a query when its caller stops waiting.
 struct Waiting<'a> {
     driver: &'a QueryDriver,
     number: u64,

@@ -1,4 +1,4 @@
-//! Frames of questions: what one node asks another one in place of its HTTP interface, and the answer in pieces.
+//! Remote query frames: an HTTP API request sent over the link, and its answer in chunks.
 
 use super::{Answer, RemoteQuery};
 use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
@@ -9,29 +9,29 @@ use crate::cluster::frame::{
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::control(ASK..=ANSWER, "question").needing(FEATURE_SESSIONS)];
 
-/// Bytes of a question's path: a node takes no longer request line over HTTP either.
+/// Maximum length of a query's path, equal to the limit for an HTTP request line.
 const PATH_BYTES_MAX: usize = 16 << 10;
 
 const ASK: u8 = 0x3c;
 const ANSWER: u8 = 0x3d;
 
-/// What nodes say to each other for people who ask one of them.
+/// A frame of a remote query, which a node makes on behalf of an API user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryFrame {
-    /// The sender wants to know something of the receiver.
+    /// A query for the receiver.
     Ask {
-        /// Of the sender.
+        /// The sender's query number.
         number: u64,
-        /// What.
+        /// The query.
         query: RemoteQuery,
     },
-    /// A piece of the answer; the pieces come in their order.
+    /// A chunk of the answer. Chunks arrive in order.
     Answer {
-        /// Of the receiver.
+        /// The receiver's query number.
         number: u64,
-        /// As in HTTP, the same in each piece.
+        /// The HTTP status code, repeated in each chunk.
         status: u16,
-        /// Nothing follows.
+        /// Whether this is the last chunk.
         is_last: bool,
         /// At most [`PIECE_BYTES_MAX`].
         bytes: Vec<u8>,
@@ -83,7 +83,7 @@ impl ControlFrame for QueryFrame {
 }
 
 impl QueryFrame {
-    /// An answer in frames of bounded length; one at least.
+    /// Splits an answer into one or more frames of bounded length.
     pub fn pieces(number: u64, answer: Answer) -> impl Iterator<Item = Self> {
         let Answer { status, body } = answer;
         let mut begin = Some(0);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_as_many_pieces_as_it_needs() {
+    fn remote_query_answer_is_split_into_chunks() {
         check(0, &[(0, true)]);
         check(1, &[(1, true)]);
         check(PIECE_BYTES_MAX, &[(PIECE_BYTES_MAX, true)]);

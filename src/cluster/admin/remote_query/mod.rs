@@ -1,5 +1,5 @@
-//! Questions of this node to single peers, asked over their links for people who ask this node. Whoever asks over HTTP
-//! reaches one node; the HTTP interfaces of the others may be reachable from their own machines only.
+//! Remote queries: API requests that this node relays to a peer over its link. An HTTP user reaches one node,
+//! and the other nodes' HTTP interfaces may be reachable only from their own machines.
 
 pub mod driver;
 pub mod frame;
@@ -10,38 +10,38 @@ use tokio::sync::oneshot;
 
 use crate::cluster::node_id::NodeId;
 
-/// Questions that are open at the same time.
+/// Maximum number of pending queries.
 const OPEN_MAX: usize = 1_024;
-/// Far above a page with the longest names, escaped.
+/// Size limit of a peer's answer; far above a page with the longest names, escaped.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// What a peer is asked, as over HTTP.
+/// A remote query, equivalent to an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteQuery {
     /// DELETE, not GET.
     pub removes: bool,
-    /// Whoever asks may change something, and see payloads, at the node that asks on.
+    /// Whether the relaying node allows the user to make changes and see payloads.
     pub may_change: bool,
     /// The path, with its query.
     pub path: String,
 }
 
-/// What it answers.
+/// The answer to a remote query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// As in HTTP.
+    /// The HTTP status code.
     pub status: u16,
     /// JSON.
     pub body: Vec<u8>,
 }
 
-/// Answers the questions of peers.
+/// Handles remote queries from peers.
 pub trait QueryHandler: Send + Sync + 'static {
     /// Must not wait; `reply` may be called later.
     fn answer(&self, query: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>);
 }
 
-/// Questions that wait for their answers.
+/// The pending remote queries.
 #[derive(Debug)]
 pub(in crate::cluster) struct OpenQueries {
     last: u64,
@@ -56,7 +56,7 @@ struct Open {
 }
 
 impl OpenQueries {
-    /// Numbers them up from `first`.
+    /// Creates an empty set whose query numbers follow `first`.
     pub(in crate::cluster) fn new(first: u64) -> Self {
         Self { last: first, open: BTreeMap::new() }
     }
@@ -72,17 +72,17 @@ impl OpenQueries {
         Some((self.last, answer))
     }
 
-    /// Nobody waits for it any longer, or it could not be sent.
+    /// Closes a query that was abandoned or could not be sent.
     pub(in crate::cluster) fn close(&mut self, number: u64) {
         self.open.remove(&number);
     }
 
-    /// There is no way to the peer, and none for its answers.
+    /// Fails all queries to a peer whose link is lost.
     pub(in crate::cluster) fn on_gone(&mut self, peer: NodeId) {
         self.open.retain(|_, open| open.to != peer);
     }
 
-    /// A piece of an answer; of a question that is not open, or that another node was asked, it is passed over.
+    /// Handles a chunk of an answer. Ignores it unless the query is pending and was sent to this peer.
     pub(in crate::cluster) fn on_piece(
         &mut self,
         from: NodeId,
@@ -98,7 +98,7 @@ impl OpenQueries {
         }
         open.body.extend_from_slice(bytes);
         if is_last && let Some(Open { body, done, .. }) = self.open.remove(&number) {
-            // Whoever asked may have given up.
+            // The caller may have stopped waiting.
             let _: Result<(), Answer> = done.send(Answer { status, body });
         }
     }
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_taken_from_whom_was_asked_and_whole() {
+    fn remote_query_accepts_only_a_complete_answer_from_its_peer() {
         let (asked, other) = (NodeId::new(1), NodeId::new(2));
         let mut queries = OpenQueries::new(100);
         let (number, mut answer) = queries.open(asked).unwrap();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_will_not_be_answered_is_told_and_takes_no_memory() {
+    fn remote_query_fails_on_link_loss_and_at_its_limits() {
         let asked = NodeId::new(1);
         let mut queries = OpenQueries::new(0);
         let (_, mut answer) = queries.open(asked).unwrap();

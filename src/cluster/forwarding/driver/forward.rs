@@ -23,31 +23,31 @@ use crate::topic::TopicRef;
 /// Topics of this level belong to one node and are never forwarded.
 pub(in crate::cluster) const SYS_PREFIX: &str = "$SYS/";
 
-/// The links that got something since the last flush, and memory that forwarding uses again and again.
+/// The links with frames queued since the last flush, and reusable buffers for forwarding.
 #[derive(Default)]
 pub struct Touched {
     links: SmallVec<[Arc<Link>; 4]>,
-    /// Copies since then.
+    /// Number of copies forwarded since the last flush.
     copies: u64,
-    /// The groups with members elsewhere that the last forwarded message matches.
+    /// The remote groups that match the last forwarded message.
     groups: Vec<RemoteGroup>,
     nodes: NodeSet,
-    /// Those where persistent sessions want it, live or not.
+    /// The nodes, live or not, with a matching persistent session.
     durable: NodeSet,
-    /// Those that have left, and want it for persistent sessions when they are back.
+    /// The nodes that have left and have matching offline interest.
     offline: SmallVec<[NodeId; 2]>,
-    /// What has to be safe elsewhere before the message is acknowledged.
+    /// The durability wait that must complete before the message is acknowledged.
     durability_wait: DurabilityWait,
     /// Every live node, whatever its routes.
     live: NodeSet,
-    /// How much room there is for its messages.
+    /// Determines how much queue capacity this publisher's messages may use.
     pub(in crate::cluster) claim: Claim,
     frame: Vec<u8>,
     retain_frame: Vec<u8>,
     moved_frame: Vec<u8>,
 }
 
-/// A frame buffer that grew beyond this for one large message is given back.
+/// A frame buffer that grew beyond this size for a large message is freed.
 const FRAME_BYTES_KEPT_MAX: usize = 64 * 1_024;
 
 impl Touched {
@@ -73,13 +73,13 @@ impl Touched {
         }
     }
 
-    /// From now on room is made for each message: its publisher has waited while a link was too full, or it takes this node's
-    /// memory already.
+    /// Guarantees queue space for the following messages. For publishers that are subject to backpressure,
+    /// and for messages that already occupy this node's memory.
     pub fn promise_room(&mut self) {
         self.claim = Claim::Promised;
     }
 
-    /// What has to be safe before the message that was forwarded last is acknowledged.
+    /// The durability wait that must complete before the last forwarded message is acknowledged.
     pub(in crate::cluster) fn durability_wait(&mut self) -> &mut DurabilityWait {
         &mut self.durability_wait
     }
@@ -92,14 +92,14 @@ impl Touched {
         }
     }
 
-    /// The groups that match the message that was forwarded last and have members at other nodes. They were not given
-    /// anything.
+    /// Takes the remote groups that match the last forwarded message. The message has not been dispatched to
+    /// them.
     #[must_use]
     pub fn take_groups(&mut self) -> Vec<RemoteGroup> {
         std::mem::take(&mut self.groups)
     }
 
-    /// What has to be safe at other nodes before the message that was forwarded last is acknowledged.
+    /// Takes the durability wait that must complete before the last forwarded message is acknowledged.
     #[must_use]
     pub fn take_durability_wait(&mut self) -> DurabilityWait {
         std::mem::take(&mut self.durability_wait)
@@ -113,8 +113,8 @@ impl Touched {
 }
 
 impl ForwardingDriver {
-    /// Buffers one copy for each live peer with a matching route and remembers whom it touched. Returns the
-    /// number of copies. `$SYS` is never forwarded.
+    /// Queues one copy for each live peer with a matching route and records the links in `touched`. Returns
+    /// the number of copies. `$SYS` is never forwarded.
     pub fn forward(&self, id: MessageId, publication: &Publication<'_>, touched: &mut Touched) -> usize {
         if publication.topic.as_str().starts_with(SYS_PREFIX) {
             return 0;
@@ -124,7 +124,7 @@ impl ForwardingDriver {
         if touched.nodes.is_empty() && touched.durable.is_empty() && touched.offline.is_empty() {
             return 0;
         }
-        // An expired message is not forwarded, and nobody misses it [MQTT5-3.3.2-5].
+        // An expired message is not forwarded and does not count as dropped [MQTT5-3.3.2-5].
         let Ok(frame) = Publish::new(id.seq, publication, now) else { return 0 };
         touched.frame.clear();
         let links = self.context.links.by_index();
@@ -134,7 +134,8 @@ impl ForwardingDriver {
         for node in nodes.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
             if touched.frame.is_empty() {
-                // What cannot be encoded stays empty, and counts as too long for every link.
+                // If encoding fails, the buffer stays empty and the message counts as too long for every
+                // link.
                 let _: Result<(), FrameError> = frame.encode(&mut touched.frame);
             }
             if touched.frame.is_empty() || link.outbox.push(&touched.frame, touched.claim).is_err() {
@@ -151,8 +152,8 @@ impl ForwardingDriver {
         copies
     }
 
-    /// Finds the nodes that want a message, and those among them where persistent sessions do, even if they are away. What
-    /// has QoS 0 is kept for nobody.
+    /// Finds the live nodes with a matching route, and the nodes, live or offline, with a matching persistent
+    /// session. QoS 0 messages are not spooled for offline nodes.
     fn look_up(&self, publication: &Publication<'_>, touched: &mut Touched) {
         touched.nodes.clear();
         touched.durable.clear();
@@ -174,7 +175,7 @@ impl ForwardingDriver {
             return;
         }
         for peer in offline.peers(publication.topic) {
-            // It may be just back, with a part of its routes.
+            // The peer may have just returned, with only some of its routes known.
             match self.routing.table().index(peer) {
                 Some(node) if touched.nodes.contains(node) => _ = touched.durable.insert(node),
                 Some(node) if touched.durable.contains(node) => {}
@@ -183,8 +184,9 @@ impl ForwardingDriver {
         }
     }
 
-    /// Sees to the nodes that have to keep the message, and takes them out of those that are to be sent it: those that want it,
-    /// and the live ones, which keep what is retained. Returns how many copies were made, and how many of them are wanted.
+    /// Spools the message for the nodes that must store it, and removes them from the direct recipients.
+    /// Covers nodes with a matching route and, for a retained message, the live nodes. Returns the number of
+    /// copies, and how many of them are for subscribers.
     fn spool_all(
         &self,
         id: MessageId,
@@ -193,10 +195,10 @@ impl ForwardingDriver {
         links: &[Option<Arc<Link>>],
         touched: &mut Touched,
     ) -> (usize, usize) {
-        // Where each node keeps its own, the others only hear of it.
+        // In retained fetch mode, nodes without a route get only an invalidation.
         let keeping = touched.live.iter().filter(|_| !self.context.settings.retained_fetch);
         for node in touched.nodes.iter().chain(keeping) {
-            // What follows messages that wait has to stay behind them, whoever wants it, and whatever its QoS.
+            // A message must not overtake unsent spooled messages, regardless of its subscribers and QoS.
             let link = links.get(node.index()).and_then(Option::as_ref);
             if link.is_some_and(|link| link.queue.is_behind()) {
                 touched.durable.insert(node);
@@ -217,7 +219,8 @@ impl ForwardingDriver {
                 wanted += usize::from(is_wanted || !is_live);
                 touched.touch(link);
             } else if is_wanted && !link.queue.is_behind() {
-                // The peer has all of them and cannot keep them, perhaps because of its disk: its clients get this one, too.
+                // The peer has received the whole spool but cannot store it, perhaps due to a disk fault.
+                // Send this message directly so its clients still get it.
                 touched.nodes.insert(node);
             } else {
                 link.queue.congestion.on_dropped();
@@ -238,8 +241,8 @@ impl ForwardingDriver {
         (copies, wanted)
     }
 
-    /// Whether this node's disk has to keep a message of this topic for persistent sessions at peers: because they are away, or at
-    /// QoS 2 in any case.
+    /// Whether such a message must be persisted here for peers' persistent sessions: when the peer is
+    /// offline, and always at QoS 2.
     #[must_use]
     pub fn needs_disk(&self, topic: TopicRef<'_>, qos: Qos) -> bool {
         let (mut live, mut durable) = (NodeSet::new(), NodeSet::new());
@@ -293,13 +296,14 @@ impl ForwardingDriver {
             let is_wanted = nodes.contains(node);
             let keeps_own = self.context.settings.retained_fetch && link.keeps_own_retained();
             if keeps_own && !is_wanted && !publication.payload.is_empty() {
-                // Nobody misses it: an older message there counts less wherever it is asked for.
+                // Losing the invalidation is harmless: the peer's older message loses to the newer one in any
+                // fetch.
                 if link.outbox.push_filler(&touched.moved_frame, Claim::Rest).is_ok() {
                     touched.touch(link);
                 }
                 continue;
             }
-            // What cannot be encoded stays empty, and counts as too long for every link.
+            // If encoding fails, the buffer stays empty and the message counts as too long for every link.
             let frame = match link.knows_retained() {
                 true => {
                     if kept.is_empty() {
@@ -350,7 +354,7 @@ impl ForwardingDriver {
         let seq = self.context.next_message_seq();
         let Some(link) = self.context.links.get(to) else { return false };
         let mut frame = Vec::new();
-        // An expired message needs nobody.
+        // An expired message needs no handover.
         let Ok(publish) = Publish::new(seq, publication, now) else { return true };
         let is_sent = publish.encode(&mut frame).is_ok() && link.outbox.push(&frame, Claim::Rest).is_ok();
         link.outbox.wake();

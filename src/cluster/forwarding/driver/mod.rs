@@ -28,8 +28,8 @@ use crate::message::Qos;
 use crate::net::clock::now;
 use crate::topic::TopicRef;
 
-/// A peer that says nothing while a long frame is on its way to it is given the time that this takes at so many bytes per
-/// second. Newer releases say something.
+/// Minimum assumed throughput. A peer's timeout is extended by the time that a long frame takes at this rate,
+/// because older releases send no sign of life while receiving one.
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 
 /// Puts messages into the outboxes and spools of peers.
@@ -37,7 +37,7 @@ pub struct ForwardingDriver {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     routing: Arc<RoutingDriver>,
-    /// Numbers the messages that peers have to keep.
+    /// Sequence counter for spooled messages.
     spooled_seq: AtomicU64,
 }
 
@@ -55,7 +55,7 @@ impl ForwardingDriver {
         })
     }
 
-    /// Whether publishers wait for any of this node's queues to peers: a quick look before [`Self::congested`].
+    /// Whether any queue to a peer is congested. A cheap check before [`Self::congested`].
     #[must_use]
     pub fn is_congested(&self) -> bool {
         0 < self.context.queues.congested().load(Ordering::SeqCst)
@@ -108,19 +108,19 @@ impl ForwardingDriver {
         self.context.links.get(peer).is_some_and(|link| link.is_congested())
     }
 
-    /// Waits until such a message makes no queue fuller that is too full.
+    /// Waits until such a message would enter no congested queue.
     pub async fn decongested(&self, topic: TopicRef<'_>, qos: Qos, retain: bool) {
         come_true(|| !self.is_congested() || self.congested(topic, qos, retain).is_none()).await;
     }
 
-    /// Lets publishers go on that have waited for a queue to this peer, as far as there is room. To be called without a lock,
-    /// when something has left it.
+    /// Resumes publishers that wait for a queue to this peer, as far as there is room. Call without any lock
+    /// after removing entries from a queue.
     pub(in crate::cluster) fn relieve(&self, link: &Link) {
         self.relieve_from(&link.outbox.congestion, link.peer);
         self.relieve_queue(&link.queue);
     }
 
-    /// The same for the messages that the peer has to keep.
+    /// Resumes publishers that wait for the peer's spool.
     fn relieve_queue(&self, queue: &PeerQueue) {
         self.relieve_from(&queue.congestion, queue.peer);
     }
@@ -133,7 +133,8 @@ impl ForwardingDriver {
         }
     }
 
-    /// To be called at even intervals of `pause`. Nobody waits longer than `cluster.dead_after` for a peer that takes nothing.
+    /// Checks the outbox for a stall and logs drops. Call every `pause`. Publishers wait at most
+    /// `cluster.dead_after` for a peer that accepts nothing.
     fn look_at_congestion(&self, now: Instant, link: &Link, pause: Duration) {
         let looks_max = self.looks_max(link, pause);
         link.outbox.with(|_| link.outbox.congestion.look(looks_max));
@@ -144,7 +145,7 @@ impl ForwardingDriver {
         }
     }
 
-    /// The same for the messages that a peer has to keep, whether there is a link to it or not.
+    /// Checks a peer's spool for a stall and logs drops, whether or not the peer has a link.
     fn look_at_queue_congestion(&self, now: Instant, queue: &PeerQueue, pause: Duration) {
         let looks_max = self.context.links.get(queue.peer).map_or(1, |link| self.looks_max(&link, pause));
         {
@@ -158,13 +159,13 @@ impl ForwardingDriver {
         }
     }
 
-    /// For how many looks a peer may take nothing.
+    /// Number of checks without progress after which a queue counts as stalled.
     fn looks_max(&self, link: &Link, pause: Duration) -> u32 {
         let patience = self.patience(link.outbox.with(|buffer| buffer.first_bytes()));
         u32::try_from(patience.as_millis() / pause.as_millis().max(1)).unwrap_or(u32::MAX).max(1)
     }
 
-    /// How long a peer may say nothing to a frame of so many bytes.
+    /// The acknowledgement timeout for a frame of this length.
     pub(in crate::cluster) fn patience(&self, frame_len: usize) -> Duration {
         self.context.settings.dead_after + Duration::from_secs((frame_len / BYTES_PER_SECOND_MIN) as u64)
     }
@@ -188,7 +189,7 @@ impl ForwardingDriver {
         links.iter().map(unacked).sum()
     }
 
-    /// Whether a message with so many bytes of topic, and no more, finds no room on its way to a peer.
+    /// Whether the peer's outbox lacks room even for a message of only `topic_len` bytes.
     pub(in crate::cluster) fn is_outbox_full(&self, peer: NodeId, topic_len: usize) -> bool {
         self.context
             .links

@@ -1,5 +1,5 @@
-//! Drives the messages that peers have to keep for persistent sessions: into the row of each peer, onto its link as there is
-//! room, and onto this node's disk when the peer does not keep them in time.
+//! Drives spooled messages for peers' persistent sessions: appends them to each peer's spool, sends them as
+//! the link has room, and persists them locally if the peer does not store them in time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,25 +20,27 @@ use crate::message::{DurabilityWait, Keep, Message, MessageId, Qos};
 use crate::metrics::{Arrival, Departure, DropReason, PeerLabel};
 use crate::net::clock::now;
 
-/// Such messages have their own share of a link's buffer: others do not wait long behind them, nor they for a pause between those.
+/// Spooled messages have a reserved share of the link's buffer, so they neither delay other frames much nor
+/// are starved by them.
 const LASTING: Claim = Claim::Share(Share::Lasting);
-/// How many looks a message that is not kept in time has within that time.
+/// Number of checks per forward timeout.
 const LOOKS_PER_TIMEOUT: u32 = 5;
-/// The shortest pause between two looks.
+/// Minimum interval between checks.
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
-/// How long a part of a table waits for the connection with the rest.
+/// Time for which an interrupted route snapshot is kept for resumption.
 const PART_KEPT: Duration = Duration::from_secs(60);
-/// How often it is looked for messages that are too old.
+/// Interval for removing messages that are too old.
 const SWEEP_PAUSE: Duration = Duration::from_secs(5);
 
 impl ForwardingDriver {
-    /// Whether what is acknowledged has to outlive this node.
+    /// Whether messages must be durable before they are acknowledged.
     pub(in crate::cluster) fn awaits_disk(&self) -> bool {
         self.context.spool_store().is_some_and(|spool_store| spool_store.is_waited_for())
     }
 
-    /// Puts a message into a peer's row. With a disk, what the acknowledgement to the publisher has to wait for is either
-    /// written in this turn, or added to `durability_wait`. `claim` is `None` for a peer that is away. False when there is no room.
+    /// Appends a message to a peer's spool. With a disk, the message is either persisted in this transaction
+    /// or added to the durability wait `durability_wait`, as the publisher's acknowledgement requires.
+    /// `claim` is `None` for an offline peer. Returns false if the spool is full.
     pub(in crate::cluster) fn spool(
         &self,
         link: &Link,
@@ -53,7 +55,7 @@ impl ForwardingDriver {
         let is_promised = claim == Some(Claim::Promised) && keeps_any && !queue.congestion.is_stuck();
         let gone = {
             let mut spool = queue.spool();
-            // With the lock held, so that times and numbers are in the order of the row.
+            // Take the time and number under the lock, so both increase along the spool.
             let (now, number) = (now(), self.spooled_seq.fetch_add(1, Ordering::Relaxed) + 1);
             let mark = LogPosition { incarnation: id.incarnation, seq: number };
             let until = now.checked_add(self.context.settings.spool_age_max).unwrap_or(now);
@@ -82,7 +84,7 @@ impl ForwardingDriver {
         true
     }
 
-    /// Puts what comes next onto the link, as far as there is room. True when there was something.
+    /// Moves spooled messages into the outbox as far as there is room. Returns true on progress.
     fn send_spooled(&self, link: &Link, spool: &mut Spool, now: Instant) -> bool {
         let mut frame = Vec::new();
         let mut has_sent = false;
@@ -97,7 +99,7 @@ impl ForwardingDriver {
                 break;
             }
             let publication = message.publication();
-            // It has not expired, or it would not come next.
+            // Cannot fail: the spool skips expired messages.
             let Ok(publish) = Publish::new(*seq, &publication, || now) else { break };
             let mark = *mark;
             if !link.outbox.with(|buffer| buffer.has_room(publish.encoded_len(), LASTING)) {
@@ -118,7 +120,7 @@ impl ForwardingDriver {
             match is_encoded && link.outbox.push_filler(&frame, LASTING).is_ok() {
                 true => spool.on_sent(),
                 false if is_encoded => break,
-                // It is nothing that the peer understands.
+                // The message cannot be encoded in a frame that the peer understands.
                 false => {
                     spool.skip();
                     link.queue.on_removed(spool, Departure::Dropped, 1);
@@ -131,7 +133,7 @@ impl ForwardingDriver {
         has_sent
     }
 
-    /// Goes on with what waits for a peer, and answers its fences when nothing does. True when there was something.
+    /// Sends more of a peer's spool and answers the flush markers that are due. Returns true on progress.
     pub(super) fn resume_spool(&self, link: &Link) -> bool {
         if !link.queue.is_behind() {
             self.context.links.answer_flush_markers(link);
@@ -147,7 +149,7 @@ impl ForwardingDriver {
         has_sent
     }
 
-    /// The peer says how far it has got; `is_first` on a new connection.
+    /// Handles the peer's watermarks. `is_first` marks the first report on a connection.
     pub(in crate::cluster) fn on_kept(&self, link: &Link, kept: Kept, is_first: bool) {
         let gone = {
             let mut spool = link.queue.spool();
@@ -172,16 +174,17 @@ impl ForwardingDriver {
         link.queue.note_standing(&spool);
     }
 
-    /// What was on its way to the peer is lost.
+    /// Handles the loss of the frames in flight to the peer.
     pub(in crate::cluster) fn on_spooled_lost(&self, link: &Link) {
         let mut spool = link.queue.spool();
         spool.on_lost();
         link.queue.note_standing(&spool);
     }
 
-    /// Writes down what came until `since` and is not written yet. What waits for that is sent then.
+    /// Persists the messages spooled up to `since` that are not stored yet. Messages that wait for the commit
+    /// are sent afterwards.
     fn store(&self, spool_store: &dyn SpoolStore, queue: &Arc<PeerQueue>, spool: &mut Spool, since: Instant) {
-        // With the lock held, so that nothing is let go before it is written.
+        // Write under the spool's lock, so a message's deletion cannot precede its write.
         let lasting = spool.store(since).filter(|spooled| spooled.message.qos() != Qos::AtMostOnce);
         let ticket = lasting.map(|spooled| spool_store.keep(queue.peer, spooled)).max();
         let (Some(ticket), Some(inbound)) = (ticket, self.context.inbound()) else { return };
@@ -194,7 +197,7 @@ impl ForwardingDriver {
         inbound.when_written(ticket, Box::new(written));
     }
 
-    /// The end of every change of a row, before its lock is let go.
+    /// Updates the accounting. Call after every change to a spool, before releasing its lock.
     pub(in crate::cluster) fn settle(&self, queue: &PeerQueue, spool: &mut Spool) -> (Gone, u64) {
         let gone = spool.take_gone();
         queue.on_removed(spool, Departure::Dropped, (gone.expired + gone.too_old) as usize);
@@ -220,14 +223,14 @@ impl ForwardingDriver {
         queue.durable.reach(through);
     }
 
-    /// Nobody waits for this peer any more.
+    /// Drops the spool of a peer that is no longer expected.
     pub(in crate::cluster) fn forget_queue(&self, peer: NodeId) {
         let queue = self.context.queues.retire(peer);
         queue.inspect(|queue| self.empty_queue(queue, DropReason::PeerForgotten));
     }
 
-    /// The persistent sessions of a peer are gone with its life, unless it has a disk: then they want what is here. What an
-    /// earlier life of this node has left for a peer that was not met yet is for such sessions.
+    /// Drops the spool when a peer without a disk stops, since its persistent sessions are gone. A spool
+    /// recovered for a peer not met yet is kept, as its sessions may return.
     pub(in crate::cluster) fn on_life_over(&self, link: &Link) {
         let may_return = link.version().is_none() && self.context.spool_store().is_some();
         if !link.keeps_sessions() && !may_return {
@@ -247,14 +250,15 @@ impl ForwardingDriver {
         self.context.metrics.dropped(DropReason::PeerDown).inc_by(dropped);
     }
 
-    /// This life of this node is over for the others. Its next one sends what is on the disk.
+    /// Handles this incarnation being forgotten by the cluster. The next incarnation sends the persisted
+    /// spool; without a disk the spool is dropped.
     pub(in crate::cluster) fn on_parted(&self, peer: NodeId) {
         if self.context.spool_store().is_none() {
             self.empty_queue(&self.context.queues.get_or_create(peer), DropReason::PeerDown);
         }
     }
 
-    /// Drops what waits for a peer, which will not take it.
+    /// Drops all messages spooled for a peer.
     fn empty_queue(&self, queue: &PeerQueue, reason: DropReason) {
         let (dropped, gone) = {
             let mut spool = queue.spool();
@@ -275,7 +279,7 @@ impl ForwardingDriver {
     pub(in crate::cluster) async fn run_queues(&self, give_up: impl Fn(NodeId)) {
         let timeout = self.context.settings.forward_timeout;
         let pause = (timeout / LOOKS_PER_TIMEOUT).max(LOOK_PAUSE_MIN);
-        // What comes just after a look is seen by the next one.
+        // Subtract one check, since a frame queued just after a check is first seen by the next.
         let looks_max = (timeout.as_millis() / pause.as_millis()).saturating_sub(1) as usize;
         let looks_per_part = (PART_KEPT.as_millis() / pause.as_millis()) as u32;
         let mut swept_at = now();
@@ -291,7 +295,7 @@ impl ForwardingDriver {
                 self.routing.give_up_offline_peers(&give_up);
             }
             self.look_after_queues(now, now.checked_sub(timeout), is_time);
-            // Also of peers that this node has no link to.
+            // Includes peers without a link.
             let queues: Vec<Arc<PeerQueue>> = self.context.queues.all();
             queues.iter().for_each(|queue| self.look_at_queue_congestion(now, queue, pause));
             let links: Vec<Arc<Link>> = self.context.links.all();
@@ -317,7 +321,7 @@ impl ForwardingDriver {
                 self.settle(&queue, &mut spool)
             };
             self.see_off(&queue, gone);
-            // What it waited for may be over without a word, as when the disk refuses.
+            // The awaited commit may end without a notification, for example when the disk fails.
             if queue.is_behind()
                 && let Some(link) = self.context.links.get(queue.peer)
             {
@@ -326,7 +330,7 @@ impl ForwardingDriver {
         }
     }
 
-    /// The node stops: what peers do not keep yet is left on the disk, or lost.
+    /// At shutdown, persists the messages that peers have not stored yet. Without a disk they are lost.
     pub(in crate::cluster) fn leave_queues(&self) {
         let now = now();
         self.look_after_queues(now, Some(now), true);
@@ -341,7 +345,8 @@ impl ForwardingDriver {
         }
     }
 
-    /// Messages of an earlier life that wait for peers, in their order. To be called before [`crate::cluster::Cluster::start`].
+    /// Restores the spooled messages of an earlier incarnation, in order. Call before
+    /// [`crate::cluster::Cluster::start`].
     pub fn recover_spool(&self, messages: Vec<(NodeId, SpooledMessage)>) {
         let now = now();
         if !messages.is_empty() {
@@ -356,8 +361,7 @@ impl ForwardingDriver {
         }
     }
 
-    /// The wall clock has jumped, by which an earlier life has said for how long its messages wait for peers: each time is another
-    /// one now, and each message expires at another.
+    /// Recomputes the deadlines and expiry times of recovered spooled messages after a wall clock jump.
     pub fn plan_spool_anew(
         &self,
         plan: &dyn Fn(Instant) -> Instant,
@@ -367,24 +371,25 @@ impl ForwardingDriver {
         queues.iter().for_each(|queue| queue.spool().plan_anew(plan, redate));
     }
 
-    /// How far an earlier life has got with what a peer has entrusted to it. To be called before [`crate::cluster::Cluster::start`].
+    /// Restores the position up to which a peer's spooled messages had been received. Call before
+    /// [`crate::cluster::Cluster::start`].
     pub fn recover_taken(&self, peer: NodeId, taken: LogPosition) {
         self.context.queues.get_or_create(peer).recover(taken);
     }
 
-    /// Messages for a peer that wait on this node.
+    /// Number of unsent messages in a peer's spool.
     pub(super) fn unsent(&self, peer: NodeId) -> u64 {
         let queue = self.context.queues.get(peer);
         queue.map_or(0, |queue| queue.spool().unsent() as u64)
     }
 
-    /// Messages that wait for a peer to keep them, and their memory.
+    /// The number of messages in a peer's spool, and their size in bytes.
     pub(in crate::cluster) fn spool_size(&self, peer: NodeId) -> (usize, usize) {
         let queue = self.context.queues.get(peer);
         queue.map_or((0, 0), |queue| queue.spool().size())
     }
 
-    /// Whether one more message with so many bytes of topic finds no room among those that wait for a peer.
+    /// Whether a peer's spool lacks room for a message with a topic of this length.
     pub(in crate::cluster) fn is_spool_full(&self, peer: NodeId, topic_len: usize) -> bool {
         let queue = self.context.queues.get(peer);
         queue.is_some_and(|queue| queue.spool().is_full_for(topic_len))
@@ -405,9 +410,10 @@ impl ForwardingDriver {
     }
 }
 
-/// What this node has taken at QoS 2 it takes no second time, once that is on its disk. So the message has to be there with
-/// it; and it must not have gone anywhere before, for it comes anew if this node dies too early. While the disk refuses,
-/// nothing is held up for it.
+/// Whether the message must be on this node's disk before it is forwarded. Once a QoS 2 Packet Identifier is
+/// persisted, retransmissions are ignored, so the message must be persisted with it. The message must not be
+/// forwarded earlier, because a crash before the commit makes the client publish it again. Nothing is held
+/// back while the disk is failing.
 fn is_for_own_disk(spool_store: &dyn SpoolStore, message: &Message) -> bool {
     message.qos() == Qos::ExactlyOnce && spool_store.is_waited_for() && !spool_store.is_failing()
 }

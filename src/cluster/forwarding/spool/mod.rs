@@ -1,8 +1,9 @@
-//! The messages that one peer has to keep for persistent sessions, until it says that it does. Sans-io.
+//! The spool: messages for one peer's persistent sessions, kept until the peer confirms that it has stored
+//! them. Sans-io.
 //!
-//! They stand in one row, whether the peer is there or not, and are sent in its order. The peer remembers how far it has
-//! got, in one commit with what it has made of the messages: so it takes each once, whichever of the two nodes stops in
-//! between. What it does not acknowledge in time, or at all, is written to this node's own disk.
+//! The messages form one queue, whether the peer is online or not, and are sent in order. The peer persists
+//! its receive position in the same commit as the messages' effects, so it processes each message once even
+//! if either node restarts. Messages that it does not acknowledge in time are written to this node's disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,19 +14,19 @@ use crate::log_position::LogPosition;
 use crate::message::{Message, Qos};
 use crate::topic::SubscriptionFilter;
 
-/// What a peer does with a message that it has to keep.
+/// The action that the peer takes on a spooled message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Whoever wants it there gets it.
+    /// Deliver to the matching subscribers.
     Deliver,
-    /// The same, and it is retained with this stamp.
+    /// Deliver, and retain with this timestamp.
     Retain(Stamp),
-    /// One member of this shared subscription gets it.
+    /// Deliver to one member of this shared subscription.
     Share(Arc<SubscriptionFilter>),
 }
 
 impl Purpose {
-    /// With which the message was retained, if it was.
+    /// The timestamp, if the message is retained.
     #[must_use]
     pub fn stamp(&self) -> Option<Stamp> {
         match self {
@@ -44,16 +45,17 @@ impl Purpose {
     }
 }
 
-/// A message that a peer has to keep.
+/// A spooled message, which a peer must store.
 #[derive(Clone, Debug)]
 pub struct SpooledMessage {
-    /// Its place.
+    /// The message's position in the spool.
     pub mark: LogPosition,
-    /// The last part of its message id; the node is this one, and the incarnation that of the mark.
+    /// The last part of the message id. The other parts are this node's id and the incarnation of the
+    /// position.
     pub seq: u64,
-    /// What it is for.
+    /// The action that the peer takes.
     pub purpose: Purpose,
-    /// When it is too old to be kept any longer.
+    /// The time at which the message is dropped as too old.
     pub until: Instant,
     /// The message.
     pub message: Arc<Message>,
@@ -66,50 +68,52 @@ impl SpooledMessage {
     }
 }
 
-/// What a peer is to be sent.
+/// The next message to send to a peer.
 #[derive(Debug)]
 pub(in crate::cluster) struct Next<'a> {
     pub(in crate::cluster) message: &'a SpooledMessage,
-    /// The place of the one before it that the peer does not keep yet: it must not take the one without the other.
+    /// The position of the preceding message that the peer has not stored yet. The peer must not accept this
+    /// message without that one.
     pub(in crate::cluster) before: LogPosition,
-    /// It is for persistent sessions only: the others of the peer were not there, or were not owed it.
+    /// Whether the message is for persistent sessions only. The peer's other sessions did not exist when it
+    /// was published, or are not owed it.
     pub(in crate::cluster) is_late: bool,
 }
 
-/// What is offered to others at a time takes so much at most, but for the first message.
+/// Maximum bytes reserved for redispatch at a time. The first message may exceed it.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 
-/// There is no room for one more.
+/// The spool is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct NoRoom;
 
-/// What has left the row since it was asked last.
+/// The removals from the spool since they were last taken.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct Gone {
-    /// Messages whose own time was up.
+    /// Number of messages whose Message Expiry Interval ended.
     pub(in crate::cluster) expired: u64,
-    /// Messages that waited for too long.
+    /// Number of messages that exceeded the spool's maximum age.
     pub(in crate::cluster) too_old: u64,
-    /// Those that are on this node's disk and are not needed there any more.
+    /// Positions of persisted messages that can be deleted from the disk.
     pub(in crate::cluster) stored: Vec<LogPosition>,
 }
 
-/// The row of one peer.
+/// The spool for one peer.
 #[derive(Debug)]
 pub(in crate::cluster) struct Spool {
     incarnation: u64,
     bytes_max: usize,
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// The first so many were sent on the present connection.
+    /// Number of leading entries sent on the current connection.
     sent: usize,
-    /// The first so many were written to this node's disk.
+    /// Number of leading entries written to this node's disk.
     stored: usize,
-    /// How many there are for each shared subscription that somebody else may get.
+    /// Number of entries per shared subscription that may be redispatched.
     shared: BTreeMap<Arc<SubscriptionFilter>, usize>,
-    /// The number that came last in this life.
+    /// The number of the last message appended in this incarnation.
     last: u64,
-    /// The peer has said how far it has got, and takes more.
+    /// Whether the peer has reported its position on the current connection, so sending is allowed.
     is_open: bool,
     gone: Gone,
 }
@@ -117,18 +121,18 @@ pub(in crate::cluster) struct Spool {
 #[derive(Debug)]
 struct Entry {
     message: SpooledMessage,
-    /// When it came.
+    /// The time at which the entry was appended.
     since: Instant,
-    /// It came while the peer was away, or for an earlier life of it.
+    /// Whether the message was spooled while the peer was offline, or for an earlier incarnation of the peer.
     is_late: bool,
-    /// The peer may have it.
+    /// Whether the peer may have received the message.
     was_sent: bool,
-    /// Somebody else may get it in this moment.
+    /// Whether the message is being redispatched right now.
     is_reserved: bool,
 }
 
 impl Spool {
-    /// An empty one of a node in its life `incarnation`, for at most `bytes_max` bytes.
+    /// Creates an empty spool for this node's `incarnation`, limited to `bytes_max` bytes.
     pub(in crate::cluster) fn new(incarnation: u64, bytes_max: usize) -> Self {
         Self {
             incarnation,
@@ -144,17 +148,18 @@ impl Spool {
         }
     }
 
-    /// A message of an earlier life that is on the disk. They come in their order, before all others.
+    /// Restores a persisted message of an earlier incarnation. Call in order, before appending any new
+    /// message.
     pub(in crate::cluster) fn recover(&mut self, now: Instant, message: SpooledMessage) {
         self.bytes += message.cost();
-        // The life before may have sent it.
+        // The earlier incarnation may have sent it.
         self.add(Entry { message, since: now, is_late: true, was_sent: true, is_reserved: false });
         self.stored = self.entries.len();
     }
 
-    /// Puts a message of this life behind the others. Its mark is above theirs. `is_late`: the peer is away. What has QoS 0
-    /// is here only to stay behind them, and finds room in a half of it. A message of any size is taken when less than half of
-    /// that is in use.
+    /// Appends a message, whose position must exceed all others. `is_late` means that the peer is offline.
+    /// QoS 0 messages are spooled only to preserve order, and get half the limit. A message of any size is
+    /// accepted while at most half of its limit is in use.
     pub(in crate::cluster) fn append(
         &mut self,
         now: Instant,
@@ -171,7 +176,7 @@ impl Spool {
         Ok(())
     }
 
-    /// The same for a message that was promised room.
+    /// Appends a message regardless of the limit.
     pub(in crate::cluster) fn append_promised(
         &mut self,
         now: Instant,
@@ -190,23 +195,24 @@ impl Spool {
         self.entries.push_back(entry);
     }
 
-    /// Whether there are messages for shared subscriptions that somebody else may get.
+    /// Whether any messages for shared subscriptions may be redispatched.
     pub(in crate::cluster) fn has_shared(&self) -> bool {
         !self.shared.is_empty()
     }
 
-    /// How many there are for this one.
+    /// Number of messages for this shared subscription that may be redispatched.
     pub(in crate::cluster) fn count_shared(&self, share: &SubscriptionFilter) -> usize {
         self.shared.get(share).copied().unwrap_or_default()
     }
 
-    /// For which these are.
+    /// The shared subscriptions with messages that may be redispatched.
     pub(in crate::cluster) fn shared(&self) -> Vec<Arc<SubscriptionFilter>> {
         self.shared.keys().map(Arc::clone).collect()
     }
 
-    /// The first messages for this one, while the peer is away: so many, or one and what fits into a MiB. They and what follows
-    /// them are not sent until [`Spool::end_reservation`].
+    /// Reserves a shared subscription's first messages for redispatch while the peer is offline: at most
+    /// `max` and 1 MiB, but at least one. Neither they nor later messages are sent until
+    /// [`Spool::end_reservation`].
     pub(in crate::cluster) fn reserve_shared(
         &mut self,
         share: &SubscriptionFilter,
@@ -233,7 +239,8 @@ impl Spool {
             .collect()
     }
 
-    /// Those that were reserved up to this place are elsewhere now. Returns how many of them were here still.
+    /// Ends the reservation and removes the reserved messages up to `through`, which were redispatched.
+    /// Returns the number removed.
     pub(in crate::cluster) fn end_reservation(&mut self, through: Option<LogPosition>) -> usize {
         let before = self.entries.len();
         if let Some(through) = through {
@@ -243,7 +250,7 @@ impl Spool {
         before - self.entries.len()
     }
 
-    /// The peer takes messages on a new connection, and has got as far as `taken`.
+    /// Starts sending on a new connection, after the peer's receive position `taken`.
     pub(in crate::cluster) fn open(&mut self, taken: LogPosition) {
         self.sent = self.entries.partition_point(|entry| entry.message.mark <= taken);
         self.is_open = true;
@@ -254,24 +261,24 @@ impl Spool {
         self.is_open = false;
     }
 
-    /// What was on its way to the peer is lost.
+    /// Handles the loss of the messages in flight to the peer.
     pub(in crate::cluster) fn on_lost(&mut self) {
         (self.is_open, self.sent) = (false, 0);
     }
 
-    /// The peer lives anew: what is here was published for its life before.
+    /// Handles a restart of the peer: all entries were published for its previous incarnation.
     pub(in crate::cluster) fn on_restarted(&mut self) {
         self.entries.iter_mut().for_each(|entry| entry.is_late = true);
     }
 
-    /// The peer is down, and nothing of QoS 0 is kept for it. Returns how many messages that were.
+    /// Drops the QoS 0 messages because the peer is down. Returns their number.
     pub(in crate::cluster) fn on_down(&mut self) -> u64 {
         let before = self.entries.len();
         self.retain(|entry| entry.message.message.qos() != Qos::AtMostOnce);
         (before - self.entries.len()) as u64
     }
 
-    /// What is to be sent next. Gives the same again until [`Spool::on_sent`].
+    /// The next message to send. Returns the same one until [`Spool::on_sent`].
     pub(in crate::cluster) fn next(&mut self, now: Instant) -> Option<Next<'_>> {
         if !self.is_open {
             return None;
@@ -299,12 +306,12 @@ impl Spool {
         self.sent += 1;
     }
 
-    /// What was to be sent next cannot be.
+    /// Drops the next message because it cannot be sent.
     pub(in crate::cluster) fn skip(&mut self) {
         self.remove(self.sent);
     }
 
-    /// The peer keeps everything up to here, as far as it was sent. Returns how many messages that were.
+    /// Removes the sent messages up to the peer's durable position. Returns their number.
     pub(in crate::cluster) fn on_kept(&mut self, kept: LogPosition) -> usize {
         let before = self.entries.len();
         while 0 < self.sent && self.entries.front().is_some_and(|entry| entry.message.mark <= kept) {
@@ -313,7 +320,7 @@ impl Spool {
         before - self.entries.len()
     }
 
-    /// What is to be written to this node's disk: what came before `since`. It counts as written from now on.
+    /// Returns the unpersisted messages appended up to `since`, and marks them as persisted.
     pub(in crate::cluster) fn store(&mut self, since: Instant) -> impl Iterator<Item = &SpooledMessage> {
         let from = self.stored;
         let fresh = self.entries.iter().skip(from).take_while(|entry| entry.since <= since);
@@ -321,7 +328,7 @@ impl Spool {
         self.entries.range(from..self.stored).map(|entry| &entry.message)
     }
 
-    /// Plans anew when messages that an earlier life has left are too old, and when they expire.
+    /// Recomputes the age limits and expiry times of messages recovered from an earlier incarnation.
     pub(in crate::cluster) fn plan_anew(
         &mut self,
         plan: &dyn Fn(Instant) -> Instant,
@@ -348,7 +355,7 @@ impl Spool {
         self.gone.too_old += too_old;
     }
 
-    /// In one go, however many leave.
+    /// Removes all entries that fail the predicate, in a single pass.
     fn retain(&mut self, mut stays: impl FnMut(&Entry) -> bool) {
         let (sent, stored) = (std::mem::take(&mut self.sent), std::mem::take(&mut self.stored));
         let mut at = 0;
@@ -369,7 +376,7 @@ impl Spool {
         });
     }
 
-    /// Drops everything and says how many messages that were.
+    /// Drops all messages and returns their number.
     pub(in crate::cluster) fn clear(&mut self) -> u64 {
         let dropped = self.entries.len() as u64;
         while !self.entries.is_empty() {
@@ -392,12 +399,12 @@ impl Spool {
         self.sent -= usize::from(at < self.sent);
     }
 
-    /// What has left since the last call.
+    /// Takes the removals since the last call.
     pub(in crate::cluster) fn take_gone(&mut self) -> Gone {
         std::mem::take(&mut self.gone)
     }
 
-    /// Up to this number of this life nothing is here any more.
+    /// The number up to which all of this incarnation's messages have left the spool.
     pub(in crate::cluster) fn gone_through(&self) -> u64 {
         match self.entries.front().map(|entry| entry.message.mark) {
             None => self.last,
@@ -406,44 +413,44 @@ impl Spool {
         }
     }
 
-    /// The number of the newest message that was written to the disk; 0 when none of this life was.
+    /// The number of the newest persisted message; 0 if it is not from this incarnation or there is none.
     pub(in crate::cluster) fn stored_through(&self) -> u64 {
         let newest = self.stored.checked_sub(1).map(|at| self.entries[at].message.mark);
         newest.filter(|mark| mark.incarnation == self.incarnation).map_or(0, |mark| mark.seq)
     }
 
-    /// The place of the message that came last, if it is here.
+    /// The position of the newest message in the spool; zero if it is empty.
     pub(in crate::cluster) fn newest(&self) -> LogPosition {
         self.entries.back().map_or(LogPosition::default(), |entry| entry.message.mark)
     }
 
-    /// The place of the first one that the peer may not have been sent on the present connection.
+    /// The position of the first message not known to be sent on the current connection.
     pub(in crate::cluster) fn first_unsent(&self) -> Option<LogPosition> {
         let sent = if self.is_open { self.sent } else { 0 };
         self.entries.get(sent).map(|entry| entry.message.mark)
     }
 
-    /// Whether something waits to be sent, or nothing can be.
+    /// Whether there are unsent messages or the spool is closed.
     pub(in crate::cluster) fn is_behind(&self) -> bool {
         !self.is_open || self.sent < self.entries.len()
     }
 
-    /// Whether some of it is on the disk: the peer does not keep up, or is not there.
+    /// Whether any message is persisted, as when the peer is slow or offline.
     pub(in crate::cluster) fn has_stored(&self) -> bool {
         0 < self.stored
     }
 
-    /// Messages that are neither on their way to the peer nor there.
+    /// Number of messages that are neither in flight nor received.
     pub(in crate::cluster) fn unsent(&self) -> usize {
         self.entries.len() - self.sent
     }
 
-    /// Messages, and the memory that they take.
+    /// The number of messages and their size in bytes.
     pub(in crate::cluster) fn size(&self) -> (usize, usize) {
         (self.entries.len(), self.bytes)
     }
 
-    /// Whether one more message, of which nothing is known but its topic, finds no room.
+    /// Whether the spool lacks room even for an empty message with a topic of this length.
     pub(in crate::cluster) fn is_full_for(&self, topic_len: usize) -> bool {
         let bytes = self.bytes + size_of::<SpooledMessage>() + size_of::<Message>() + topic_len;
         self.bytes_max < bytes && (self.bytes_max / 2 < self.bytes || self.bytes_max == 0)
@@ -462,7 +469,7 @@ fn uncount(shared: &mut BTreeMap<Arc<SubscriptionFilter>, usize>, message: &Spoo
 }
 
 impl Entry {
-    /// Whether somebody else may get it: at QoS 2 not if the peer may have it.
+    /// Whether the message may be redispatched. A QoS 2 message may not once the peer may have it.
     fn is_free(&self) -> bool {
         !self.was_sent || self.message.message.qos() != Qos::ExactlyOnce
     }
@@ -472,20 +479,21 @@ impl Entry {
     }
 }
 
-/// How far a node has got in the row that another one has for it.
+/// The receiver's position in another node's spool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct Progress {
     taken: LogPosition,
 }
 
 impl Progress {
-    /// As it is on the disk.
+    /// Restores the persisted position.
     pub(in crate::cluster) fn recovered(taken: LogPosition) -> Self {
         Self { taken }
     }
 
-    /// Whether a message is to be taken that stands behind `before` in what the sender still has. Not when it was taken already,
-    /// nor when that one was not: then the sender begins again further up.
+    /// Whether to accept the message at `mark`, whose predecessor in the sender's spool is `before`. Refuses
+    /// a duplicate, and a message whose predecessor is missing; the sender then resends from an earlier
+    /// position.
     pub(in crate::cluster) fn take(&mut self, mark: LogPosition, before: LogPosition) -> bool {
         let is_next = self.taken < mark && before <= self.taken;
         if is_next {

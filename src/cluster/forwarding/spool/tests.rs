@@ -1,4 +1,4 @@
-//! The row by itself, and both ends of it with everything between them going wrong.
+//! Tests of the spool alone, and of sender and receiver under faults.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ fn mark(number: u64) -> LogPosition {
 }
 
 #[test]
-fn each_connection_begins_where_the_peer_is() {
+fn spool_resumes_at_the_peers_position_on_each_connection() {
     let now = clock::now();
     let mut spool = filled(now, 1..=4);
     assert_eq!(sent(&mut spool, now), [], "nobody has said where to begin");
@@ -71,9 +71,9 @@ fn each_connection_begins_where_the_peer_is() {
     assert_eq!((spool.size(), spool.gone_through()), ((0, 0), 4));
 }
 
-/// Else a session would wait for its messages as long as others come.
+/// Otherwise a flush marker, and the session waiting for it, would never complete under steady traffic.
 #[test]
-fn what_was_there_at_a_time_is_sent_though_more_has_come_since() {
+fn spool_flush_is_not_delayed_by_later_messages() {
     let now = clock::now();
     let mut spool = filled(now, 1..=2);
     let newest = spool.newest();
@@ -90,7 +90,7 @@ fn what_was_there_at_a_time_is_sent_though_more_has_come_since() {
 }
 
 #[test]
-fn a_peer_cannot_keep_what_it_was_not_sent() {
+fn watermark_does_not_remove_unsent_messages() {
     let now = clock::now();
     let mut spool = filled(now, 1..=2);
     spool.open(LogPosition::default());
@@ -99,7 +99,7 @@ fn a_peer_cannot_keep_what_it_was_not_sent() {
 }
 
 #[test]
-fn what_is_too_old_or_has_expired_leaves_and_says_why() {
+fn spool_drops_and_counts_messages_by_age_and_message_expiry() {
     let now = clock::now();
     let mut spool = Spool::new(1, usize::MAX);
     let second = Duration::from_secs(1);
@@ -119,7 +119,7 @@ fn what_is_too_old_or_has_expired_leaves_and_says_why() {
 }
 
 #[test]
-fn only_what_comes_while_the_peer_is_away_is_late() {
+fn only_messages_spooled_for_an_offline_or_restarted_peer_are_late() {
     let now = clock::now();
     let late = |spool: &mut Spool| {
         spool.open(LogPosition::default());
@@ -139,7 +139,7 @@ fn only_what_comes_while_the_peer_is_away_is_late() {
 }
 
 #[test]
-fn what_waits_for_a_group_goes_to_others_while_the_peer_is_away() {
+fn shared_subscription_messages_are_redispatched_while_the_peer_is_offline() {
     let now = clock::now();
     let [one, other] =
         ["$share/g/a", "$share/h/a"].map(|text| Arc::new(SubscriptionFilter::parse(text).unwrap()));
@@ -180,7 +180,7 @@ fn what_waits_for_a_group_goes_to_others_while_the_peer_is_away() {
 }
 
 #[test]
-fn what_has_qos_0_waits_behind_the_others_and_for_nobody_who_is_down() {
+fn qos_0_is_spooled_in_order_and_dropped_when_the_peer_is_down() {
     let now = clock::now();
     let fleeting = |number| {
         let kept = message(now, number, None);
@@ -198,7 +198,7 @@ fn what_has_qos_0_waits_behind_the_others_and_for_nobody_who_is_down() {
 }
 
 #[test]
-fn only_what_waits_long_enough_is_stored_and_once() {
+fn only_overdue_spooled_messages_are_persisted_and_only_once() {
     let now = clock::now();
     let later = now + Duration::from_millis(500);
     let mut spool = filled(now, 1..=2);
@@ -210,7 +210,7 @@ fn only_what_waits_long_enough_is_stored_and_once() {
 }
 
 #[test]
-fn there_is_room_for_so_many_bytes() {
+fn spool_is_limited_in_bytes() {
     let now = clock::now();
     let cost = message(now, 1, None).cost();
     let mut spool = Spool::new(1, 2 * cost);
@@ -231,9 +231,9 @@ fn there_is_room_for_so_many_bytes() {
     );
 }
 
-/// No limit of the row decides how large a message may be.
+/// The spool's size does not limit the size of a message.
 #[test]
-fn a_message_of_any_size_is_taken_when_the_row_is_less_than_half_full() {
+fn spool_accepts_any_message_size_while_at_most_half_full() {
     let now = clock::now();
     let cost = message(now, 1, None).cost();
     for (bytes_max, taken) in [(cost / 2, 1), (2 * cost - 1, 1), (2 * cost, 2), (3 * cost, 3)] {
@@ -243,18 +243,18 @@ fn a_message_of_any_size_is_taken_when_the_row_is_less_than_half_full() {
     }
 }
 
-/// One end with a disk, and its present life.
+/// A receiver with its in-memory and persisted state.
 #[derive(Default)]
 struct Receiver {
     progress: Progress,
     taken: Vec<u64>,
-    /// What a new life finds.
+    /// The state that survives a restart.
     disk: (Progress, Vec<u64>),
 }
 
-/// Whoever stops when, and whatever is lost on the way: each message is taken once, in order.
+/// Each message is accepted once and in order, despite restarts of either end and lost frames.
 #[test]
-fn every_message_is_taken_once_whatever_happens_to_either_end() {
+fn spool_delivers_exactly_once_across_restarts_of_either_end() {
     for seed in 0..300 {
         let (mut random, now) = (StdRng::seed_from_u64(seed), clock::now());
         let (mut incarnation, mut number, mut published) = (1, 0, 0);
@@ -270,7 +270,7 @@ fn every_message_is_taken_once_whatever_happens_to_either_end() {
                     let mark = LogPosition { incarnation, seq: number };
                     let spooled = SpooledMessage { mark, ..message(now, published, None) };
                     spool.append(now, spooled, false).unwrap();
-                    // Its publisher hears of it when it is on a disk; this one waits for the sender's.
+                    // The publisher is acknowledged once the message is on a disk, here the sender's.
                     disk.extend(spool.store(now).cloned());
                 }
                 0..40 => {

@@ -1,7 +1,7 @@
-//! The opening of a mesh connection: preambles, then Noise with the cluster's key, then one proof record.
+//! The handshake of a mesh connection: preambles, then Noise with the cluster's key, then one proof record.
 //!
-//! `docs/internals/protocol.md`, "Link handshake", has it byte by byte. Whoever does not hold the secret gets at
-//! most a version range for an answer, and learns from it neither names nor ids nor routes.
+//! `docs/internals/protocol.md`, "Link handshake", specifies every byte. A party without the secret learns at
+//! most a version range, and no names, ids or routes.
 
 mod versions;
 
@@ -30,10 +30,10 @@ const NOISE: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
 const MESSAGE_BYTES_MAX: usize = 512;
 /// The longest opening that the dialer's first record may carry.
 const OPENING_BYTES_MAX: usize = 64;
-/// What the record around it adds: length and tag.
+/// Overhead of a record: length and tag.
 const RECORD_OVERHEAD_BYTES: usize = 18;
 
-/// What a connection carries.
+/// The kind of stream that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum StreamKind {
     /// Route changes, pings, pulls, and their answers.
@@ -42,7 +42,7 @@ pub(in crate::cluster) enum StreamKind {
     Data = 2,
 }
 
-/// Who is at one end of a link.
+/// The identity and features of one end of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct Hello {
     pub(in crate::cluster) node: NodeId,
@@ -50,10 +50,11 @@ pub(in crate::cluster) struct Hello {
     pub(in crate::cluster) name: String,
     /// Optional abilities, one bit each; see [`super::release`].
     pub(in crate::cluster) features: u64,
-    /// The life that had written the data directory with which this one began; 0 when there was none, and in earlier releases.
+    /// The incarnation that last wrote the data directory from which this one started; 0 if there was none,
+    /// and in earlier releases.
     pub(in crate::cluster) data_of: u64,
-    /// The ports of the connection as this end sees them, when it would do without a cipher there; 0 when it would not, and
-    /// in earlier releases. See [`Credentials::on`].
+    /// The connection's two ports as this end sees them, if it offers to skip encryption; otherwise 0, as in
+    /// earlier releases. See [`Credentials::on`].
     pub(in crate::cluster) plain_ports: u32,
 }
 
@@ -66,7 +67,7 @@ struct WireHello<'a> {
     features: u64,
 }
 
-/// What both ends of a handshake bring.
+/// One end's inputs to the handshake.
 #[derive(Clone)]
 pub(in crate::cluster) struct Credentials {
     pub(in crate::cluster) cluster_hash: [u8; 8],
@@ -78,9 +79,9 @@ pub(in crate::cluster) struct Credentials {
 }
 
 impl Credentials {
-    /// The same for one connection. Without a secret, one between two addresses of loopback may do without a cipher: who could
-    /// listen there can read the memory of both processes as well. Something that passes a connection on makes two of one, which
-    /// may lead to another machine. Then the two ends see different ports.
+    /// Returns the credentials for one connection. Without a secret, a loopback connection may skip
+    /// encryption: anyone able to capture it can also read both processes' memory. A local proxy could relay
+    /// the traffic to another machine, but then the two ends see different ports and keep encrypting.
     pub(in crate::cluster) fn on(&self, dialer: SocketAddr, acceptor: SocketAddr) -> Self {
         let is_local = [dialer, acceptor].iter().all(|end| end.ip().to_canonical().is_loopback());
         let mut own = self.clone();
@@ -91,13 +92,13 @@ impl Credentials {
     }
 }
 
-/// A connection whose ends have proven themselves to each other.
+/// A mutually authenticated connection.
 pub(in crate::cluster) struct Opened {
     pub(in crate::cluster) kind: StreamKind,
     /// The protocol version that both ends speak on it.
     pub(in crate::cluster) version: u8,
     pub(in crate::cluster) peer: Hello,
-    /// What the dialer said first; its meaning is the stream's.
+    /// The payload of the dialer's first record. Its meaning depends on the stream kind.
     pub(in crate::cluster) opening: Vec<u8>,
     pub(in crate::cluster) sealer: Sealer,
     pub(in crate::cluster) opener: Opener,
@@ -115,7 +116,7 @@ pub(in crate::cluster) enum HandshakeError {
     /// The peer closed instead of answering the first Noise message.
     #[error("the peer closed the connection on our proof: probably another secret")]
     ProofRefused,
-    /// What arrived is not this protocol.
+    /// The received bytes are not the mesh protocol.
     #[error("not a FlockMQ mesh connection")]
     Preamble,
     /// No protocol version is common to both.
@@ -123,9 +124,9 @@ pub(in crate::cluster) enum HandshakeError {
         "no common protocol version: this node speaks {ours}, the other end {theirs}; update whichever is older"
     )]
     Version {
-        /// What this node speaks.
+        /// This node's versions.
         ours: Versions,
-        /// What the peer speaks.
+        /// The peer's versions.
         theirs: Versions,
     },
     /// The peer belongs to a cluster of another name.
@@ -134,19 +135,19 @@ pub(in crate::cluster) enum HandshakeError {
     /// The peer does not hold the same secret, or somebody altered bytes on the way.
     #[error("the peer did not prove the cluster secret")]
     Proof,
-    /// The proof is good, but the hello is not one.
+    /// Authentication succeeded, but the hello is malformed.
     #[error("the peer's hello is malformed")]
     Hello,
     /// The connection leads back to this node.
     #[error("the address leads back to this node")]
     OwnNode,
-    /// Somebody else of the cluster has the address now.
+    /// A different node of the cluster now has the address.
     #[error("another node answers there")]
     OtherNode,
 }
 
 impl HandshakeError {
-    /// The word under which the failure is counted; `None` for an ordinary broken connection.
+    /// The metric label of the failure; `None` for an ordinary broken connection.
     pub(in crate::cluster) fn reason(&self) -> Option<&'static str> {
         match self {
             Self::Io(_) | Self::Refused | Self::ProofRefused | Self::OtherNode => None,
@@ -160,7 +161,8 @@ impl HandshakeError {
     }
 }
 
-/// What stands in the preamble for the cluster's name: enough for a helpful error, no name for a listener.
+/// Hashes the cluster name for the preamble. The hash allows a helpful error without showing the name to an
+/// eavesdropper.
 pub(in crate::cluster) fn cluster_hash(name: &str) -> [u8; 8] {
     let mut hasher = Sha256::new();
     hasher.update(b"flockmq mesh cluster name\0");
@@ -170,11 +172,11 @@ pub(in crate::cluster) fn cluster_hash(name: &str) -> [u8; 8] {
     hash
 }
 
-/// Opens a connection to `peer` that this node dialed. `opening` is handed to the other end with the proof. Another node gets
-/// none: it would take the connection for a new one, and end the one that it has.
+/// Runs the dialer's handshake with `peer` and sends `opening` in the proof record. If a different node
+/// answers, no proof is sent, because that node would replace its existing connection with this one.
 ///
 /// # Errors
-/// Says what kept the two ends from each other. The caller sets the deadline.
+/// The handshake failed. The caller sets the deadline.
 pub(in crate::cluster) async fn dial(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     kind: StreamKind,
@@ -201,11 +203,11 @@ pub(in crate::cluster) async fn dial(
     Ok(Opened { kind, version, peer: hello, opening: opening.to_vec(), sealer, opener })
 }
 
-/// Finds out who is at the other end and that it holds the secret, without proving the same to it: so it takes no notice. It may be
-/// this node, or another process with its identity.
+/// Identifies and authenticates the other end without sending the proof record, so the other end ignores the
+/// connection. The other end may be this node, or another process with its id.
 ///
 /// # Errors
-/// Says what kept the two ends from each other. The caller sets the deadline.
+/// The handshake failed. The caller sets the deadline.
 pub(in crate::cluster) async fn probe(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
@@ -237,7 +239,7 @@ async fn meet(
     Ok((peer, version, noise))
 }
 
-/// A peer that closed says something by where it did.
+/// Maps a close by the peer to its meaning at this stage of the handshake.
 fn closed_as(error: io::Error, meaning: HandshakeError) -> HandshakeError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => meaning,
@@ -245,13 +247,13 @@ fn closed_as(error: io::Error, meaning: HandshakeError) -> HandshakeError {
     }
 }
 
-/// Opens a connection that this node accepted.
+/// Runs the acceptor's handshake.
 ///
-/// The first Noise message alone proves nothing, since it may be a recording; the record that follows
-/// the answer does, and nothing about the peer is believed before it.
+/// The first Noise message alone proves nothing, since it may be a replay. The peer is trusted only after the
+/// proof record that follows the answer.
 ///
 /// # Errors
-/// Says what kept the two ends from each other. The caller sets the deadline.
+/// The handshake failed. The caller sets the deadline.
 pub(in crate::cluster) async fn accept(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
@@ -261,7 +263,7 @@ pub(in crate::cluster) async fn accept(
     let (kind, version) = match check_preamble(&received, own) {
         Ok(agreed) => agreed,
         Err(error) => {
-            // A node of a neighbouring release may know what it is missing; nobody else gets a byte.
+            // Answer only a version mismatch, so a node of another release can report it.
             if matches!(error, HandshakeError::Version { .. }) {
                 io.write_all(&preamble(StreamKind::Control, own)).await?;
             }
@@ -276,7 +278,7 @@ pub(in crate::cluster) async fn accept(
     write_message(io, &mut noise, &own.hello).await?;
     let (mut sealer, mut opener) = acceptor_channel(&Secrets::of(&mut noise), cipher(&own.hello, &peer));
     if peer.node == own.hello.node {
-        // The dialing side is this node too, or a recording was played back.
+        // This node dialed itself, or its handshake was replayed.
         return Err(HandshakeError::OwnNode);
     }
     let opening = read_proof(io, &mut opener).await?;
@@ -287,7 +289,7 @@ pub(in crate::cluster) async fn accept(
     Ok(Opened { kind, version, peer, opening, sealer, opener })
 }
 
-/// The dialer's first record: that it opens is the proof.
+/// Reads the dialer's first record. Successful decryption authenticates the dialer.
 async fn read_proof(
     io: &mut (impl AsyncRead + Unpin),
     opener: &mut Opener,
@@ -380,7 +382,7 @@ fn encode_hello(hello: &Hello) -> Result<Vec<u8>, HandshakeError> {
     }
 }
 
-/// What follows the fields that are known here is of a newer version.
+/// Decodes a hello, ignoring trailing fields added by newer versions.
 fn decode_hello(payload: &[u8]) -> Result<Hello, HandshakeError> {
     let (wire, rest) =
         postcard::take_from_bytes::<WireHello<'_>>(payload).map_err(|_| HandshakeError::Hello)?;
@@ -433,12 +435,12 @@ async fn read_message(
     decode_hello(&payload[..len])
 }
 
-/// The cipher that both ends know and are quick with.
+/// Chooses AES if both ends have hardware support, otherwise ChaCha20.
 fn cipher(own: &Hello, peer: &Hello) -> Cipher {
     if own.features & peer.features & FEATURE_AES != 0 { Cipher::Aes } else { Cipher::ChaCha }
 }
 
-/// Whether both ends do without a cipher behind the proof, on what both see as the same connection.
+/// Whether to skip encryption after the proof: both ends offer it and see the same ports.
 fn is_plain(own: &Hello, peer: &Hello) -> bool {
     own.plain_ports != 0 && own.plain_ports == peer.plain_ports
 }

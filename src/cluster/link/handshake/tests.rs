@@ -31,9 +31,9 @@ async fn meet(
     tokio::join!(dialing, accepting)
 }
 
-/// It may have the address of one that is gone, for which others still look.
+/// A node may have taken the address of a departed node that others still dial.
 #[tokio::test]
-async fn another_node_than_the_wanted_one_takes_no_notice() {
+async fn handshake_with_the_wrong_node_sends_no_proof() {
     let (dialer, acceptor) = (credentials(1), credentials(2));
     let (mut near, mut far) = duplex(4_096);
     let dialing = async {
@@ -57,7 +57,7 @@ fn check_error(result: Result<Opened, HandshakeError>, expected: &str) {
 }
 
 #[tokio::test]
-async fn two_nodes_of_one_cluster_learn_who_the_other_is() {
+async fn handshake_exchanges_node_identities() {
     let (mut one, two) = (credentials(1), credentials(2));
     one.hello.name = "ä".repeat(100);
     let (dialed, accepted) = meet(&one, &two).await;
@@ -68,7 +68,7 @@ async fn two_nodes_of_one_cluster_learn_who_the_other_is() {
     assert_eq!((accepted.kind, &accepted.opening[..]), (StreamKind::Data, &b"opening"[..]));
 }
 
-/// What stands on the protocol's page between backquotes or in a block, without spaces.
+/// Whether the protocol documentation shows these bytes in a code block, ignoring spaces.
 fn is_on_the_page(bytes: &[u8]) -> bool {
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let page = include_str!("../../../../docs/internals/protocol.md");
@@ -99,7 +99,8 @@ fn preamble_and_hello_have_the_bytes_of_the_protocol_page() {
     assert!(is_on_the_page(&preamble), "{preamble:02x?}");
 }
 
-/// What the dialer of a connection sends behind its proof, as it is on the wire; the other end has to understand it.
+/// Returns the wire bytes of a frame that the dialer sends after the proof, and checks that both directions
+/// decode.
 async fn said_by_dialer(dialer: &Credentials, acceptor: &Credentials) -> Vec<u8> {
     let (dialed, accepted) = meet(dialer, acceptor).await;
     let (mut dialed, mut accepted) = (dialed.unwrap(), accepted.unwrap());
@@ -136,7 +137,7 @@ async fn both_ends_take_the_cipher_that_both_know() {
 }
 
 #[tokio::test]
-async fn only_what_both_ends_see_as_one_connection_of_loopback_goes_without_a_cipher() {
+async fn only_direct_loopback_connections_skip_encryption() {
     let (port, other_port) = ("127.0.0.1:40000", "127.0.0.1:40001");
     let (mapped, remote) = ("[::ffff:127.0.0.1]:40000", "192.0.2.1:40000");
     let at = |node, has_secret, dialer: &str| {
@@ -155,7 +156,7 @@ async fn only_what_both_ends_see_as_one_connection_of_loopback_goes_without_a_ci
         "something in between passes it on"
     );
     assert!(!is_plain(at(1, false, port), credentials(2)).await, "an earlier release");
-    // A peer elsewhere may claim what it wants.
+    // A remote peer cannot disable encryption by lying about its ports.
     let mut liar = at(1, false, port);
     assert!(!is_plain(liar.clone(), at(2, false, remote)).await);
     liar.hello.plain_ports = 0;
@@ -163,7 +164,7 @@ async fn only_what_both_ends_see_as_one_connection_of_loopback_goes_without_a_ci
 }
 
 #[tokio::test]
-async fn strangers_are_told_apart() {
+async fn handshake_errors_distinguish_secret_cluster_and_own_node() {
     let node = credentials(1);
     let (dialed, accepted) = meet(&Credentials { key: [8; 32], ..credentials(2) }, &node).await;
     check_error(dialed, "ProofRefused");
@@ -180,7 +181,7 @@ async fn strangers_are_told_apart() {
 }
 
 #[tokio::test]
-async fn only_a_neighbouring_version_is_answered() {
+async fn bad_preamble_is_answered_only_on_version_mismatch() {
     let node = credentials(1);
     let newer = Credentials { versions: Versions { min: 2, max: 3 }, ..credentials(2) };
     check_preamble_answer(&node, preamble(StreamKind::Control, &newer), "Version", 16).await;
@@ -193,7 +194,7 @@ async fn only_a_neighbouring_version_is_answered() {
     check_preamble_answer(&node, foreign, "Cluster", 0).await;
 }
 
-/// Releases that are one version apart interoperate, whichever of them dials; others say what they met.
+/// Releases one version apart interoperate, whichever dials. Others report both version ranges.
 #[tokio::test]
 async fn both_ends_agree_on_the_highest_common_version_or_none() {
     let speaks = |node, min, max| Credentials { versions: Versions { min, max }, ..credentials(node) };
@@ -256,7 +257,7 @@ async fn recording(dialer: &Credentials, acceptor: &Credentials) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_recording_opens_nothing() {
+async fn replayed_handshake_is_refused() {
     let node = credentials(1);
     let tape = recording(&credentials(2), &node).await;
     let (mut near, mut far) = duplex(4_096);
@@ -265,7 +266,7 @@ async fn a_recording_opens_nothing() {
 }
 
 #[tokio::test]
-async fn every_cut_and_every_damaged_byte_is_noticed() {
+async fn truncated_or_corrupted_handshake_is_refused() {
     let node = credentials(1);
     let tape = recording(&credentials(2), &node).await;
     for at in 0..tape.len() {

@@ -4,8 +4,7 @@ use std::fmt;
 
 use crate::cluster::frame::FRAME_VERSION;
 
-/// Every version from `min` to `max`. A peer may claim any two numbers, also the wrong way round: nothing is in common
-/// with that.
+/// An inclusive range of versions. A peer may send `min` greater than `max`; such a range is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct Versions {
     pub(super) min: u8,
@@ -13,10 +12,10 @@ pub(in crate::cluster) struct Versions {
 }
 
 impl Versions {
-    /// What this release speaks: its own version, and the one before as soon as there is one.
+    /// The versions of this release: its own and the previous one, if any.
     pub(in crate::cluster) const OURS: Self = Self::up_to(FRAME_VERSION);
 
-    /// What a release whose newest version is `max` speaks.
+    /// The versions of a release whose newest version is `max`.
     pub(in crate::cluster) const fn up_to(max: u8) -> Self {
         let min = if max <= FIRST { FIRST } else { max - 1 };
         Self { min, max }

@@ -1,4 +1,4 @@
-//! What an operator asks of a node at run time: to join others, and to have a node forgotten.
+//! Operator commands at run time: join a cluster, and forget a node.
 
 use std::time::Duration;
 
@@ -11,45 +11,45 @@ use crate::cluster::link::probe::{ProbeError, probe};
 use crate::cluster::membership::peers::{PeerState, Peers};
 use crate::cluster::node_id::NodeId;
 
-/// How long `join` waits for gossip once a node has answered on TCP.
+/// Time that `join` waits for gossip after a node has answered over TCP.
 const MEET_MAX: Duration = Duration::from_secs(4);
-/// How long it waits after that for the routes of those that it meets. A table of millions needs longer.
+/// Time that `join` then waits for the peers' routes. A table with millions of routes takes longer.
 const LEARN_MAX: Duration = Duration::from_secs(2);
-/// How often it looks.
+/// Polling interval of `join`.
 const MEET_PAUSE: Duration = Duration::from_millis(20);
 
-/// A node, for answers.
+/// Identifies a node in API responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeName {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its label.
+    /// The node's name.
     pub name: String,
-    /// Its life.
+    /// The node's incarnation.
     pub incarnation: u64,
 }
 
 /// Why a node was not forgotten.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForgetError {
-    /// Nothing fits the word.
+    /// No node has this id or name.
     #[error("no node that is known here has the id, short id or name {0:?}")]
     Unknown(String),
-    /// More than one node fits it.
+    /// More than one node matches.
     #[error("{word:?} is not unique, name one by its id: {}", ids(.nodes))]
     Ambiguous {
-        /// What was asked for.
+        /// The id or name that was given.
         word: String,
-        /// Whom it fits.
+        /// The matching nodes.
         nodes: Vec<NodeId>,
     },
-    /// The asked node itself.
+    /// A node cannot forget itself.
     #[error("{0} is the node that you ask: it cannot forget itself, it can leave")]
     Own(String),
-    /// It is not down.
+    /// The node is not down.
     #[error("{name} is {state}, not down: stop it or let it leave first, or force it")]
     Alive {
-        /// Its label.
+        /// The node's name.
         name: String,
         /// The state that the asked node sees.
         state: &'static str,
@@ -59,15 +59,15 @@ pub enum ForgetError {
 /// Why this node did not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// Nobody answers there as a node of this cluster does.
+    /// No node of this cluster answers at the address.
     #[error("cannot join by {address}: {error}")]
     Probe {
-        /// Whom it asked.
+        /// The probed address.
         address: String,
-        /// What happened.
+        /// The cause.
         error: ProbeError,
     },
-    /// All places for such addresses are taken.
+    /// The limit of addresses joined at run time is reached.
     #[error("too many addresses were joined since this node started")]
     Full,
     /// TCP works and UDP does not.
@@ -77,12 +77,12 @@ pub enum JoinError {
         MEET_MAX.as_secs()
     )]
     NoGossip {
-        /// Who answered.
+        /// The name of the node that answered.
         name: String,
-        /// Where.
+        /// The node's address.
         address: String,
     },
-    /// This node's life is over for that cluster.
+    /// That cluster has forgotten this incarnation of this node.
     #[error("this node was forgotten by that cluster: restart it first")]
     Forgotten,
 }
@@ -92,11 +92,12 @@ fn ids(nodes: &[NodeId]) -> String {
 }
 
 impl MembershipDriver {
-    /// Has the node forgotten by the whole cluster: its routes go, and only a later life of it is let in again.
-    /// `word` is an id, or a short id or name that fits one node only.
+    /// Makes the whole cluster forget a node: its routes are removed, and only a later incarnation may
+    /// rejoin. `word` is an id, or an unambiguous short id or name.
     ///
     /// # Errors
-    /// It is not a node that is down or has left, unless `force`.
+    /// `word` does not identify exactly one peer, or the peer is neither down nor has left and `force` is not
+    /// set.
     pub fn forget(&self, word: &str, force: bool) -> Result<NodeName, ForgetError> {
         let own = &self.context.identity;
         let mut found: Vec<(NodeName, PeerState)> = self.with_peers(|peers| {
@@ -123,11 +124,12 @@ impl MembershipDriver {
         Ok(node)
     }
 
-    /// Joins the cluster of the node at `address`, `host:port`, and returns who that is, once the routes are here, or after
-    /// some seconds. Its other nodes are found through it. Lasts until this node stops; doing it twice changes nothing.
+    /// Joins the cluster of the node at `address` (`host:port`) and discovers the other nodes through it.
+    /// Returns that node's identity once the routes have arrived, or after a few seconds. Idempotent; the
+    /// effect lasts until this node stops.
     ///
     /// # Errors
-    /// Nobody of this cluster answers there, at the latest some 7 seconds later.
+    /// No node of this cluster answers there within about 7 seconds.
     pub async fn join(&self, address: &str) -> Result<NodeName, JoinError> {
         let probed = probe(&self.context.credentials, address).await;
         let hello = probed.map_err(|error| JoinError::Probe { address: address.to_owned(), error })?;
@@ -155,13 +157,13 @@ impl MembershipDriver {
             return Err(JoinError::NoGossip { name: hello.name, address: address.to_owned() });
         }
         let has_learnt = || self.with_peers(Peers::all_synced);
-        // What comes later is shown by `cluster wait --converged`.
+        // Routes that take longer can be awaited with `cluster wait --converged`.
         let _ = timeout(LEARN_MAX, until(&has_learnt)).await;
         Ok(NodeName { id: hello.node, name: hello.name, incarnation: hello.incarnation })
     }
 }
 
-/// Whether people may mean this node by `word`.
+/// Whether `word` is the node's id, short id or name.
 fn is_called(word: &str, id: NodeId, name: &str) -> bool {
     word.parse() == Ok(id) || word.eq_ignore_ascii_case(&id.short()) || (word == name && !name.is_empty())
 }

@@ -1,4 +1,4 @@
-//! Who is there: what links and gossip tell of the peers, and what follows from it.
+//! Feeds link and gossip observations into the peer table, and handles the resulting events.
 
 pub(in crate::cluster) mod announcer;
 pub(in crate::cluster) mod lifecycle;
@@ -44,17 +44,17 @@ pub struct MembershipDriver {
     /// Locked before the route table where both are.
     state: Mutex<State>,
     past: Mutex<Past>,
-    /// When this life was heard of first.
+    /// The time at which this incarnation became visible to peers.
     born_at: Instant,
     barriers_changed: Notify,
     /// Names that several nodes had at the last round.
     shared_names: Mutex<BTreeSet<String>>,
-    /// How the node has to start anew, once it has to.
+    /// Set when the node must restart within its process, to the kind of restart needed.
     renewal: watch::Sender<Option<Renewal>>,
     membership_started: AtomicBool,
     is_draining: AtomicBool,
     is_leaving: AtomicBool,
-    /// The cluster says that this life of this node is over.
+    /// Whether the cluster has forgotten this incarnation.
     is_forgotten: AtomicBool,
     was_ready: AtomicBool,
 }
@@ -86,12 +86,12 @@ impl MembershipDriver {
         })
     }
 
-    /// Runs a look at the peers.
+    /// Runs a closure on the locked peer table.
     pub(in crate::cluster) fn with_peers<T>(&self, look: impl FnOnce(&Peers) -> T) -> T {
         look(&self.state.lock().peers)
     }
 
-    /// Runs a change of the peers, then what follows from it.
+    /// Changes the peer table, then handles the resulting events.
     pub(in crate::cluster) fn change_peers<T>(
         &self,
         change: impl FnOnce(&mut Peers, &mut Vec<PeerEvent>) -> T,
@@ -126,7 +126,8 @@ impl MembershipDriver {
     ) -> Vec<&'a Member> {
         self.membership_started.store(true, Ordering::Release);
 
-        // What a forgotten node says of others is not heard, so that of two that forgot each other neither takes others along.
+        // Ignore a forgotten node's claims about third nodes, so two nodes that forgot each other cannot
+        // evict others.
         let (refused, mut members): (Vec<&Member>, Vec<&Member>) =
             members.iter().partition(|member| self.refuses(member.id, member.incarnation));
         let own = (self.context.me(), self.context.identity.incarnation);
@@ -144,13 +145,12 @@ impl MembershipDriver {
             peers.set_returning(returning);
             peers.on_tick(now, events);
         });
-        // What an earlier life has said is over, and what a copy of a peer says is not the peer's.
+        // Ignore the state of earlier incarnations and of clones of a peer.
         self.with_peers(|peers| members.retain(|member| peers.is_life_of(member)));
         members
     }
 
-    /// People name nodes by their names, and so do commands: two of one name are worth a warning each time that they
-    /// come to be.
+    /// Warns whenever nodes newly share a name, because operators and commands identify nodes by name.
     pub(in crate::cluster) fn look_for_shared_names(&self) {
         let shared = self.with_peers(|peers| peers.shared_names(&self.context.identity.name));
         let before = std::mem::replace(&mut *self.shared_names.lock(), shared.clone());
@@ -168,7 +168,7 @@ impl MembershipDriver {
         self.change_peers(|peers, events| peers.on_bye(now(), peer, incarnation, events));
     }
 
-    /// These nodes were forgotten, as an operator here or another node says. True when any of it is news.
+    /// Records nodes forgotten by a local operator or reported by a peer. Returns true if any entry is new.
     pub(in crate::cluster) fn on_forgotten(&self, floors: &[Floor]) -> bool {
         let own = floors
             .iter()
@@ -177,7 +177,7 @@ impl MembershipDriver {
             self.context.metrics.cluster_forgotten.set(1);
             self.change_peers(|peers, events| peers.part(events));
             match own {
-                // What it has outlives that.
+                // With a data directory the node's state survives, so it can restart itself.
                 Some((_, floor)) if self.context.settings.keeps_sessions => {
                     warn!("this node was forgotten by its cluster");
                     self.start_anew(Renewal::LaterLife { above: *floor });
@@ -200,17 +200,17 @@ impl MembershipDriver {
         is_news
     }
 
-    /// Everything that is to stay forgotten, and a number that changes with it.
+    /// The version and the entries of the list of forgotten nodes.
     pub(in crate::cluster) fn forgotten(&self) -> (u64, Vec<Floor>) {
         self.with_peers(|peers| (peers.forgotten().version(), peers.forgotten().list()))
     }
 
-    /// The number alone.
+    /// The version of the list of forgotten nodes.
     fn forgotten_version(&self) -> u64 {
         self.with_peers(|peers| peers.forgotten().version())
     }
 
-    /// Whether this life of the node was forgotten.
+    /// Whether this incarnation of the node was forgotten.
     pub(in crate::cluster) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
         let is_over = self.with_peers(|peers| peers.forgotten().refuses(node, incarnation));
         is_over && !seeded_bugs::has(Bug::FloorIgnored)
@@ -224,13 +224,13 @@ impl MembershipDriver {
         })
     }
 
-    /// Where the live peers say that MQTT clients reach them.
+    /// The MQTT client addresses that the live peers advertise.
     #[must_use]
     pub fn server_references(&self) -> Vec<String> {
         self.open_peers(|_, peer| peer.clients.clone()).into_iter().flatten().collect()
     }
 
-    /// Live peers that take over what this node has, by id.
+    /// The live peers that can take over this node's state, sorted by id.
     #[must_use]
     pub fn heirs(&self) -> Vec<NodeId> {
         let mut open = self.open_peers(|id, _| id);
@@ -267,7 +267,7 @@ impl MembershipDriver {
         self.on_events(events);
     }
 
-    /// Ends barriers whose time is up, until the cluster stops.
+    /// Times out SUBACK barriers until the cluster stops.
     pub(in crate::cluster) async fn run_barrier_timer(&self) {
         loop {
             let deadline = self.state.lock().barriers.deadline();
@@ -319,14 +319,15 @@ impl Feature for MembershipDriver {
     }
 }
 
-/// What changes together.
+/// State that must change under one lock.
 struct State {
     peers: Peers,
     barriers: SubackBarriers,
 }
 
 impl State {
-    /// Keeps the barriers in step with the peers; runs under the same lock, so that neither can run ahead.
+    /// Applies peer events to the SUBACK barriers. Runs under the peer table's lock, so the two stay
+    /// consistent.
     fn on_events(&mut self, events: &[PeerEvent]) -> Ended {
         let mut ended = Ended::default();
         for event in events {

@@ -12,12 +12,12 @@ use crate::cluster::node_id::NodeId;
 use crate::net::clock::{now, unix_ms};
 
 impl MembershipDriver {
-    /// What this node remembers of a peer's last life before the present one.
+    /// This node's record of a peer's previous incarnation.
     pub(super) fn earlier_life(&self, peer: NodeId) -> Option<EarlierLife> {
         self.with_peers(|peers| peers.earlier_life(peer))
     }
 
-    /// A peer says what it remembers of this node.
+    /// Handles a peer's record of this node's previous incarnation.
     pub(super) fn on_earlier_life(&self, peer: NodeId, life: Option<EarlierLife>) {
         let (now, unix_ms) = (now(), unix_ms());
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -37,8 +37,8 @@ impl MembershipDriver {
         self.context.links.wake_control();
     }
 
-    /// Whether all peers that are there have said what they remember of this node, or will not. Until then others do not hear
-    /// what it has retained: they might take it for news.
+    /// Whether every present peer has reported this node's previous incarnation, or never will. Until then no
+    /// retained digest is sent, because peers could mistake outdated messages for new ones.
     pub(in crate::cluster) fn knows_its_past(&self) -> bool {
         if self.has_been_ready() || self.context.is_grace_over() {
             return true;
@@ -81,7 +81,7 @@ impl MembershipDriver {
         is_ready
     }
 
-    /// Whether it had caught up at any time.
+    /// Whether this node has ever been ready.
     pub(in crate::cluster) fn has_been_ready(&self) -> bool {
         self.was_ready.load(Ordering::Acquire)
     }
@@ -104,14 +104,14 @@ impl MembershipDriver {
         self.is_leaving.load(Ordering::Acquire)
     }
 
-    /// Whether the cluster had this node forgotten while it was alive. It serves its own clients only, until it is
-    /// started anew.
+    /// Whether the cluster forgot this node while it was running. A forgotten node serves only its own
+    /// clients until it restarts.
     #[must_use]
     pub fn is_forgotten(&self) -> bool {
         self.is_forgotten.load(Ordering::Acquire)
     }
 
-    /// The node is to start anew. Only the first reason counts.
+    /// Requests a restart of the node. Only the first request is signalled and logged.
     pub(super) fn start_anew(&self, renewal: Renewal) {
         let is_first = self.renewal.send_if_modified(|known| known.replace(renewal).is_none());
         if is_first {
@@ -119,7 +119,7 @@ impl MembershipDriver {
         }
     }
 
-    /// Waits until this node has to start anew to be in its flock again, and says how.
+    /// Waits until this node must restart to rejoin its cluster, and returns the kind of restart.
     pub async fn renewal(&self) -> Renewal {
         let mut renewal = self.renewal.subscribe();
         let renewal = renewal.wait_for(Option::is_some).await.ok().and_then(|renewal| *renewal);

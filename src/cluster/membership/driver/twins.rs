@@ -1,4 +1,4 @@
-//! Looks for other processes with this node's identity, and says so when this one has to start anew.
+//! Probes for other processes with this node's id, and requests a restart when needed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::cluster::membership::peers::{Disagreement, PeerState};
 use crate::cluster::membership::twins::{Standing, Twin, Twins};
 use crate::net::clock::now;
 
-/// The pause between two looks.
+/// Interval between checks.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long a process may take to say who it is.
+/// Timeout for a probe.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Watches for another process with this node's identity.
 pub(in crate::cluster) struct TwinWatch {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
-    /// Where another process runs with this node's identity.
+    /// The address of another process that runs with this node's id.
     twin: Mutex<Option<String>>,
 }
 
@@ -50,7 +50,8 @@ impl TwinWatch {
                 }
                 let mut addresses = twins.take_addresses(now());
                 if !self.membership.has_been_ready() {
-                    // Where there are only these two, nobody tells them of each other.
+                    // Probe the seeds too: without a third node, gossip does not tell two twins of each
+                    // other.
                     addresses.extend(self.context.settings.node_address.iter().cloned());
                 }
                 for address in addresses {
@@ -68,7 +69,7 @@ impl TwinWatch {
         }
     }
 
-    /// What people are told of the other process with this node's identity; empty without one.
+    /// Operator advice about another process with this node's id; empty if there is none.
     pub(in crate::cluster) fn twin_advice(&self) -> String {
         let twin = self.twin.lock();
         twin.as_ref().map_or_else(String::new, |address| {
@@ -81,7 +82,7 @@ impl TwinWatch {
         Some(Twin { incarnation: hello.incarnation, address: address.to_owned(), data_of: hello.data_of })
     }
 
-    /// What the flock thinks of this process.
+    /// This process's status in the cluster.
     fn standing(&self) -> Standing {
         self.membership.with_peers(|peers| Standing {
             is_serving: self.membership.has_been_ready() || self.context.is_join_over(),
@@ -90,7 +91,7 @@ impl TwinWatch {
         })
     }
 
-    /// Another process with this node's identity runs, or none.
+    /// Records the current twin, if any, and logs changes.
     fn set_twin(&self, twin: Option<&Twin>) {
         let address = twin.map(|twin| twin.address.clone());
         let before = std::mem::replace(&mut *self.twin.lock(), address.clone());

@@ -1,4 +1,4 @@
-//! Puts the fragments of gossip messages together, within limits. Sans-io.
+//! Reassembles fragmented gossip messages in bounded memory. Sans-io.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 use super::seal::{FRAGMENT_BYTES_MAX, FRAGMENTS_MAX, Header, Refused};
 use crate::cluster::node_id::NodeId;
 
-/// Messages that wait for missing fragments, together at most 4.3 MB and only from who knows the key.
+/// Maximum number of incomplete messages. They take at most 4.3 MB and come only from authenticated senders.
 const PARTIALS_MAX: usize = 64;
-/// After this time a missing fragment will not come any more.
+/// Timeout for missing fragments.
 const PARTIAL_AGE_MAX: Duration = Duration::from_secs(5);
 
 // The set of missing fragments is kept in the bits of a u64.
 const _: () = assert!(FRAGMENTS_MAX <= 64);
 
-/// Messages that lack fragments, the one that grew last at the end.
+/// Incomplete messages, with the most recently extended one last.
 #[derive(Default)]
 pub(super) struct Partials {
     partials: VecDeque<Partial>,
@@ -31,7 +31,8 @@ struct Partial {
 }
 
 impl Partials {
-    /// Takes one fragment, authentic and not replayed; gives the message that it completes.
+    /// Adds an authenticated fragment that passed the replay window. Returns the message if it is now
+    /// complete.
     pub(super) fn add(
         &mut self,
         now: Instant,
@@ -73,7 +74,7 @@ impl Partials {
         Ok(None)
     }
 
-    /// Messages given up since the last call.
+    /// Number of incomplete messages discarded since the last call.
     pub(super) fn take_lost(&mut self) -> u64 {
         std::mem::take(&mut self.lost)
     }
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn fragments_that_no_node_of_ours_sends_are_refused() {
+    fn malformed_fragments_are_refused() {
         let (mut partials, now) = (Partials::default(), clock::now());
         let too_many = u8::try_from(FRAGMENTS_MAX + 1).unwrap();
         for (place, len, why) in [

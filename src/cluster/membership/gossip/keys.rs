@@ -1,16 +1,17 @@
-//! The text form of what a node advertises: a few short keys, overwritten and never deleted. Sans-io.
+//! The gossip keys that a node advertises, and their text form. Keys are overwritten and never deleted.
+//! Sans-io.
 //!
 //! | key | value |
 //! |---|---|
 //! | `name`, `mesh`, `http` | label; mesh address; HTTP address or empty |
 //! | `ver` | version of the broker |
-//! | `rt` | digest of the own routes: incarnation, sequence, count, hash in hex, `:` between |
-//! | `vv` | positions of others' routes: 32 bytes each (id, incarnation, sequence, big-endian), base64 |
-//! | `d0`..`d3` | the newest deltas in base64, a ring |
-//! | `bye` | `1` when the node leaves on purpose, else empty |
-//! | `x1` | where MQTT clients reach the node, or `-` while it is drained |
-//! | `x2` | all positions as one number, in hex |
-//! | `x0` | forgotten nodes: 24 bytes each (id, last life that is refused, big-endian), base64 |
+//! | `rt` | digest of the node's routes: incarnation, sequence, count, hash in hex, separated by `:` |
+//! | `vv` | positions in other nodes' route logs: 32 bytes each (id, incarnation, sequence, big-endian), base64 |
+//! | `d0`..`d3` | ring of the newest deltas, base64 |
+//! | `bye` | `1` when the node leaves gracefully, else empty |
+//! | `x1` | address for MQTT clients, or `-` while the node is draining |
+//! | `x2` | hash of all positions, in hex |
+//! | `x0` | forgotten nodes: 24 bytes each (id, last refused incarnation, big-endian), base64 |
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
@@ -30,24 +31,25 @@ pub(super) const HAVE_MAX: usize = 6;
 const HAVE_BYTES: usize = 16 + 8 + 8;
 /// Forgotten nodes that fit into `x0`.
 const FORGOTTEN_SHOWN: usize = 3;
-/// In place of an address.
+/// Replaces the client address while the node is draining.
 const DRAINING: &str = "-";
 /// One forgotten node: Node Id, incarnation.
 const FLOOR_BYTES: usize = 16 + 8;
 
-/// What a node tells from its first moment on.
+/// The values that a node advertises from startup.
 pub(super) fn initial(name: &str, mesh_address: &str) -> Vec<(String, String)> {
     [("name", name), ("mesh", mesh_address), ("ver", env!("CARGO_PKG_VERSION"))]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into()
 }
 
-/// The value that says goodbye.
+/// The key and value that announce a graceful leave.
 pub(super) fn leaving() -> (&'static str, String) {
     ("bye", "1".to_owned())
 }
 
-/// Every value but the ring. Lists that are too long are shown a piece at a time, round and round; `round` counts up.
+/// All values except the ring. Lists that are too long are advertised in rotating slices, selected by the
+/// counter `round`.
 pub(super) fn values(advertised: &Advertised, round: usize) -> Vec<(&'static str, String)> {
     let have = slice(&advertised.have, HAVE_MAX, round).flat_map(|(id, position)| {
         [
@@ -63,11 +65,11 @@ pub(super) fn values(advertised: &Advertised, round: usize) -> Vec<(&'static str
         ("vv", BASE64.encode(have.collect::<Vec<u8>>())),
         ("http", advertised.http.clone().filter(|http| http.len() <= ADDRESS_BYTES_MAX).unwrap_or_default()),
     ];
-    // A node that never heard of a forgotten one does not mention it, as nodes of the release before.
+    // Omit the key when no node is forgotten, as the previous release does.
     if !advertised.forgotten.is_empty() {
         values.push(("x0", BASE64.encode(forgotten.collect::<Vec<u8>>())));
     }
-    // As above.
+    // Omit this key, too, when it has no value.
     if advertised.draining {
         values.push(("x1", DRAINING.to_owned()));
     } else if let Some(clients) = advertised.clients.as_ref().filter(|it| it.len() <= ADDRESS_BYTES_MAX) {
@@ -81,7 +83,7 @@ pub(super) fn values(advertised: &Advertised, round: usize) -> Vec<(&'static str
     values
 }
 
-/// As many entries as are shown at a time, those of this round.
+/// The entries to advertise in this round, at most `shown_max`.
 fn slice<T>(entries: &[T], shown_max: usize, round: usize) -> impl Iterator<Item = &T> {
     let start = if entries.len() <= shown_max { 0 } else { round.wrapping_mul(shown_max) % entries.len() };
     entries.iter().cycle().skip(start).take(entries.len().min(shown_max))
@@ -98,17 +100,17 @@ fn digest_text(digest: Digest) -> String {
     format!("{incarnation:x}:{seq:x}:{count:x}:{hash:x}")
 }
 
-/// What could be read of a node's values.
+/// The parsed gossip values of a node.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Parsed {
     pub(super) name: Option<String>,
     pub(super) mesh_address: Option<String>,
     pub(super) advertised: Advertised,
-    /// A known key had a value that makes no sense; it counts as absent.
+    /// A known key had an invalid value, which is treated as absent.
     pub(super) malformed: bool,
 }
 
-/// Reads a node's values. Keys of later versions are passed over.
+/// Parses a node's values. Ignores keys added by later versions.
 pub(super) fn parse(values: &[(String, String)]) -> Parsed {
     let mut parsed = Parsed::default();
     for (key, value) in values {
@@ -172,7 +174,7 @@ fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
 }
 
-/// `host:port`, not resolved: letters, digits and what names and IPv6 addresses are made of.
+/// Validates the syntax of `host:port` without resolving it. The host may be a name or an IP address.
 fn address(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
     let is_host = !host.is_empty()
@@ -239,7 +241,7 @@ mod tests {
         }
     }
 
-    /// What a peer gets to read, as chitchat orders it.
+    /// The values as a peer reads them, in chitchat's order.
     fn published(advertised: &Advertised, round: usize) -> Vec<(String, String)> {
         let mut published = initial("node1", "[2001:db8::1%eth0]:7946");
         let values = values(advertised, round);
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_advertised_arrives() {
+    fn gossip_values_round_trip() {
         for advertised in [
             full(3),
             Advertised::default(),
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_takes_little_room() {
+    fn gossip_state_of_a_node_stays_small() {
         let published = published(&full(500), 3);
         let bytes: usize = published.iter().map(|(key, value)| key.len() + value.len()).sum();
         assert!(bytes <= 1_400, "{bytes} bytes");
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn many_positions_take_turns() {
+    fn long_lists_rotate_over_gossip_rounds() {
         let advertised = full(2 * HAVE_MAX as u128 + 1);
         let (mut have, mut forgotten) = (Vec::new(), Vec::new());
         for round in usize::MAX - 2..=usize::MAX {

@@ -1,7 +1,7 @@
-//! Who is in the cluster and what each node says of itself, learnt by gossip.
+//! Cluster membership and each node's advertised state, learned through gossip.
 //!
-//! Membership only: whether a node is alive is decided elsewhere, on heartbeats. Behind [`Membership`] stands
-//! chitchat, over our own sealed transport; nothing of it shows, so that it can be replaced.
+//! Liveness is decided elsewhere, from heartbeats. [`Membership`] is implemented with chitchat over our own
+//! encrypted transport. No chitchat type is exposed, so the library can be replaced.
 
 mod fragments;
 mod keys;
@@ -44,28 +44,29 @@ pub const RECENT_MAX: usize = 4;
 /// Longest encoded delta that travels by gossip; longer ones go over the mesh only.
 pub const RECENT_BYTES_MAX: usize = 150;
 
-/// What a node says of itself and passes on by gossip. Small: about 1 KB in all.
+/// The state that a node advertises through gossip, about 1 KB in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advertised {
     /// The state of the node's own routes.
     pub digest: Option<Digest>,
-    /// How far the node's copies of other nodes' routes are. With many nodes a rotating part of them: merge
-    /// what comes, and do not conclude anything from what is missing.
+    /// The positions of the node's replicas of other nodes' routes. In a large cluster this is a rotating
+    /// subset: merge the entries, and infer nothing from missing ones.
     pub have: Vec<(NodeId, LogPosition)>,
-    /// Its own position and those of nodes that are there, as one number: the same at all nodes that have the same.
+    /// A hash of the route log positions of the node and its present peers. Equal on nodes that have
+    /// converged.
     pub summary: Option<u64>,
     /// The newest few deltas, encoded, at most [`RECENT_MAX`] of at most [`RECENT_BYTES_MAX`] bytes. Received
     /// ones may be old and in any order.
     pub recent: Vec<Vec<u8>>,
     /// Address of the HTTP interface, `host:port`.
     pub http: Option<String>,
-    /// Nodes that are to stay forgotten, with the last life that is refused. With many of them a rotating part.
+    /// Forgotten nodes, each with its last refused incarnation. A rotating subset if there are many.
     pub forgotten: Vec<Floor>,
-    /// Where MQTT clients reach the node, `host:port`, for those that another node sends away.
+    /// The node's address for MQTT clients, `host:port`. Other nodes redirect clients to it.
     pub clients: Option<String>,
-    /// The node is drained: it takes no clients any more, and no sessions. Never taken back.
+    /// The node is draining and accepts no more clients or sessions. Never reset.
     pub draining: bool,
-    /// The node is leaving on purpose: no need to wait for its heartbeat to fail. Never taken back.
+    /// The node is leaving gracefully, so peers need not wait for a heartbeat timeout. Never reset.
     pub leaving: bool,
 }
 
@@ -74,24 +75,24 @@ pub struct Advertised {
 pub struct Member {
     /// Identity.
     pub id: NodeId,
-    /// The life that says all this.
+    /// The incarnation that advertises this state.
     pub incarnation: u64,
     /// Label, unique by convention only.
     pub name: String,
-    /// Where its mesh listener is, `host:port`.
+    /// The address of the node's mesh listener, `host:port`.
     pub mesh_address: String,
-    /// Grows while the node lives. Compare it with itself only.
+    /// Increases while the node is running. Comparable only with its own earlier values.
     pub heartbeat: u64,
-    /// What it says of itself.
+    /// The node's advertised state.
     pub advertised: Advertised,
 }
 
 /// Another process that has this node's id, or had it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Namesake {
-    /// Its life.
+    /// The process's incarnation.
     pub incarnation: u64,
-    /// Where its mesh listener is, `host:port`.
+    /// The address of the process's mesh listener, `host:port`.
     pub address: String,
     /// Grows while the process lives.
     pub heartbeat: u64,
@@ -100,34 +101,33 @@ pub struct Namesake {
 /// The small part of a gossip library that the cluster needs.
 #[async_trait]
 pub trait Membership: Send + Sync + 'static {
-    /// Every other node that gossip knows, dead ones included for some minutes, by ascending id and incarnation: a node that was
-    /// restarted lately has several lives.
+    /// Every other node that gossip knows, sorted by id and incarnation. Dead nodes stay listed for some
+    /// minutes, so a recently restarted node appears with several incarnations.
     async fn members(&self) -> Vec<Member>;
-    /// Other processes that have this node's id: its earlier lives, and copies of it.
+    /// Other processes with this node's id: earlier incarnations and clones.
     async fn namesakes(&self) -> Vec<Namesake> {
         Vec::new()
     }
-    /// Replaces what this node says of itself. What did not change costs nothing; call it at most once per
-    /// gossip interval.
+    /// Replaces this node's advertised state. Unchanged values cost nothing. Call at most once per gossip
+    /// interval.
     async fn advertise(&self, advertised: Advertised);
-    /// Takes part in the gossip of whoever answers at this address, `host:port`, from now on. False when there are
-    /// [`JOINED_MAX`] such addresses already.
+    /// Adds a gossip seed, `host:port`. Returns false if [`JOINED_MAX`] seeds have been added already.
     async fn join(&self, address: &str) -> bool;
     /// Says goodbye and stops gossiping.
     async fn stop(&self);
 }
 
-/// How to take part in gossip.
+/// The gossip settings.
 #[derive(Clone, Debug)]
 pub struct GossipSettings {
-    /// Nodes of another name are strangers.
+    /// The cluster's name. Nodes with a different one are rejected.
     pub cluster_name: String,
     /// UDP address to bind; port 0 lets the system choose.
     pub listen: SocketAddr,
-    /// Where peers reach that address; port 0 stands for the bound one.
+    /// The address at which peers reach this node; port 0 stands for the bound port.
     pub advertise: SocketAddr,
-    /// Where to find a first peer, `host:port`. Names are resolved again from time to time; the node's own
-    /// address does no harm.
+    /// Seed addresses, `host:port`. Names are resolved again periodically. The list may include the node's
+    /// own address.
     pub seeds: Vec<String>,
     /// Time between two rounds.
     pub interval: Duration,
@@ -143,7 +143,7 @@ pub enum GossipError {
     Bind {
         /// The address.
         listen: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         error: std::io::Error,
     },
     /// Peers cannot send to this address.
@@ -152,7 +152,7 @@ pub enum GossipError {
     /// The name of the node or the cluster or the mesh address is too long or empty.
     #[error("{what} must have 1 to {max} bytes")]
     Length {
-        /// Which one.
+        /// The setting that is too long or empty.
         what: &'static str,
         /// The limit in bytes.
         max: usize,
@@ -162,32 +162,33 @@ pub enum GossipError {
     Start(String),
 }
 
-/// Addresses that can be added at run time; they are greeted until the node stops.
+/// Maximum number of seeds added at run time. They are contacted until the node stops.
 pub const JOINED_MAX: usize = 64;
 /// Longest name of a node or a cluster, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 /// Longest mesh or HTTP address: a DNS name, a colon, a port.
 pub const ADDRESS_BYTES_MAX: usize = 253 + 6;
-/// How long gossip lists a process that fell silent. Long enough to find it again after a short partition,
-/// short enough that the earlier lives of a node that restarts in a loop do not pile up.
+/// Time for which gossip lists a silent process. Long enough to rediscover it after a short partition, and
+/// short enough that the incarnations of a crash-looping node do not pile up.
 const DEAD_NODE_GRACE: Duration = Duration::from_secs(180);
-/// How long a silent process may be known to chitchat: until its detector notices, then the grace period.
+/// Upper bound on how long chitchat knows a silent process: failure detection plus the grace period.
 const PROCESS_MEMORY: Duration = Duration::from_secs(2 * 180);
-/// Longest gap between two heartbeats that its detector averages.
+/// Longest heartbeat gap that chitchat's failure detector includes in its average.
 const HEARTBEAT_GAP_MAX: Duration = Duration::from_secs(10);
-/// Between two looks at seeds that are names: often while nobody is known, else to find who moved.
+/// Interval for resolving seed names: short while no peer is known, and longer afterwards, to find nodes that
+/// moved.
 const SEED_INTERVAL_ALONE: Duration = Duration::from_secs(1);
 const SEED_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest that a name server may keep the other seeds waiting. What comes later counts the next time.
+/// Maximum time that a DNS lookup may delay the other seeds. A late result is used in the next round.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
-/// What `stop` gives the goodbye, and then chitchat to end.
+/// Time that `stop` allows for the goodbye to spread, and then for chitchat to shut down.
 const GOODBYE: Duration = Duration::from_millis(300);
 const STOP_MAX: Duration = Duration::from_secs(1);
 
-/// Membership by chitchat.
+/// Membership implemented with chitchat.
 ///
-/// Chitchat's own failure detector only chooses whom it gossips with and when it forgets a process; nobody
-/// else may ask it.
+/// Chitchat's failure detector only selects gossip partners and decides when to forget a process. No other
+/// code may rely on it.
 pub struct Gossip {
     id: NodeId,
     incarnation: u64,
@@ -197,16 +198,16 @@ pub struct Gossip {
     rejections: Arc<RejectionCounters>,
     /// Next place of the ring that a new delta overwrites.
     ring_next: AtomicUsize,
-    /// Counts what was advertised: long lists take turns.
+    /// Counts advertisements, to rotate through long lists.
     round: AtomicUsize,
     /// State versions in which malformed values were counted, so that each counts once.
     malformed: Mutex<BTreeMap<Life, u64>>,
     stopped: Arc<AtomicBool>,
-    /// Seeds that are greeted by ourselves: names, and what was added at run time.
+    /// Seeds that this module contacts itself: DNS names, and addresses added at run time.
     greeted: Arc<Greeted>,
-    /// How many of those were configured.
+    /// Number of those seeds that come from the configuration.
     configured_seeds: usize,
-    /// Ends the greetings.
+    /// Stops the task that contacts the seeds.
     stop: CancellationToken,
 }
 
@@ -337,7 +338,7 @@ impl Gossip {
                 for (process, state) in chitchat.node_states() {
                     let Some(id) = validate::node_id(&process.node_id) else { continue };
                     let life = (id, process.generation_id);
-                    // Should two processes share a life, the livelier one counts.
+                    // If two processes share an incarnation, the one with the higher heartbeat wins.
                     let is_livelier =
                         livelier.get(&life).is_none_or(|known| heartbeat(known) < heartbeat(state));
                     if wanted(life) && is_livelier {
@@ -378,7 +379,8 @@ impl Membership for Gossip {
         let processes = self.processes(|(id, incarnation)| id == self.id && incarnation != self.incarnation);
         let namesakes = processes.await.into_iter().map(|((_, incarnation), process)| {
             let said = keys::parse(&process.values).mesh_address;
-            // Those who take this process for over tell it no more than that. The port is the same.
+            // Peers that consider this process superseded may not pass on the other's keys. The gossip
+            // address has the same port.
             let address = said.unwrap_or_else(|| process.address.to_string());
             Namesake { incarnation, address, heartbeat: process.heartbeat }
         });
@@ -432,13 +434,13 @@ impl Membership for Gossip {
 /// A node and its incarnation.
 type Life = (NodeId, u64);
 
-/// `None` for one that was heard of while its keys are still on their way, or that has nothing that one could connect to.
+/// Builds a member. Returns `None` if its keys have not arrived yet or it has no valid mesh address.
 fn member((id, incarnation): Life, heartbeat: u64, parsed: Parsed) -> Option<Member> {
     let (name, mesh_address) = (parsed.name?, parsed.mesh_address?);
     Some(Member { id, incarnation, name, mesh_address, heartbeat, advertised: parsed.advertised })
 }
 
-/// What is copied of a process's state.
+/// A copy of a process's gossip state.
 struct Process {
     address: SocketAddr,
     heartbeat: u64,
@@ -492,15 +494,16 @@ fn chitchat_config(
     }
 }
 
-/// Seeds that are greeted by ourselves.
+/// Seeds that this module contacts itself.
 struct Greeted {
     seeds: Mutex<Vec<String>>,
-    /// One was added.
+    /// Notified when a seed is added.
     changed: Notify,
 }
 
-/// Greets the seeds that are names or were added at run time. Chitchat would resolve names once before it starts,
-/// however long that takes, and then once a minute: too rarely for nodes whose names appear while they all start.
+/// Contacts the seeds that are DNS names or were added at run time. Chitchat would resolve names once before
+/// starting, without a timeout, and then once a minute: too rarely when the names appear while the nodes
+/// start.
 struct Greeter {
     greeted: Arc<Greeted>,
     local_address: SocketAddr,
@@ -535,7 +538,7 @@ impl Greeter {
                     continue;
                 }
             };
-            // A name often has addresses of both kinds; an IPv4 socket reaches only one.
+            // A name often has both IPv4 and IPv6 addresses; an IPv4 socket reaches only the former.
             let is_reachable = |address: &SocketAddr| address.is_ipv4() || self.local_address.is_ipv6();
             for address in addresses.into_iter().filter(is_reachable) {
                 // Fails only when chitchat has ended; its watcher says so.

@@ -1,5 +1,5 @@
-//! Each sealed datagram counts once, and only those of a sender's newest start count, and of the starts before it that go on
-//! speaking: a copy of a node does not silence the original. Sans-io.
+//! The replay window for gossip: accepts each authenticated datagram once. Accepts a sender's newest
+//! incarnation and any earlier ones already known, so a clone does not silence the original. Sans-io.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -12,7 +12,7 @@ const SENDERS_MAX: usize = 1_024;
 /// Processes of one sender whose counters are remembered.
 const PROCESSES_MAX: usize = 4;
 
-/// What was seen of each sender. Only authenticated datagrams come here.
+/// The counters seen from each sender. Only authenticated datagrams are recorded.
 #[derive(Default)]
 pub(super) struct Replays {
     senders: HashMap<NodeId, Sender>,
@@ -32,7 +32,7 @@ struct Process {
 }
 
 impl Replays {
-    /// Passes each counter of a sender's newest incarnation once, and of those that it was known by before.
+    /// Accepts each counter once, from a sender's newest incarnation or an earlier one that is still known.
     pub(super) fn check(&mut self, now: Instant, header: &Header) -> Result<(), Refused> {
         if !self.senders.contains_key(&header.sender) {
             self.make_room();
@@ -60,7 +60,7 @@ impl Replays {
         if self.senders.len() < SENDERS_MAX {
             return;
         }
-        // Rare and O(senders). The Node Id decides between equals, so that the order of the map does not show.
+        // Rare and O(senders). The Node Id breaks ties, so the result does not depend on the map's order.
         let longest_silent = self.senders.iter().min_by_key(|(id, sender)| (sender.last_seen, **id));
         if let Some((&id, _)) = longest_silent {
             self.senders.remove(&id);
@@ -82,7 +82,7 @@ impl Sender {
     }
 }
 
-/// Counters kept behind the highest one: datagrams may overtake each other by this much, less one word.
+/// Size of the replay window. Datagrams may be reordered by this many counters, minus one 64-bit word.
 pub(super) const WINDOW: u64 = WORDS * 64;
 const WORDS: u64 = 8;
 
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incarnation_that_goes_on_is_heard_beside_newer_ones_and_nothing_of_it_twice() {
+    fn running_incarnation_keeps_its_replay_window_beside_newer_ones() {
         check(&[
             ((1, 5, 9, 1_000), Ok(())),
             ((1, 6, 8, 1), Ok(())),
@@ -173,7 +173,7 @@ mod tests {
             ((1, 5, 9, 1_001), Ok(())),
             ((1, 5, 3, 1_002), Err(Refused::OldIncarnation)),
         ]);
-        // A copy starts again and again.
+        // A clone restarts repeatedly.
         let (mut replays, start) = (Replays::default(), clock::now());
         for n in 0..20 {
             let now = start + Duration::from_secs(n);
@@ -202,7 +202,7 @@ mod tests {
     proptest! {
         /// Against a set that forgets nothing: no counter passes twice, and none within the window is lost.
         #[test]
-        fn the_window_is_a_set(steps in prop::collection::vec((any::<bool>(), 0..700u64), 1..300)) {
+        fn replay_window_behaves_like_a_set(steps in prop::collection::vec((any::<bool>(), 0..700u64), 1..300)) {
             let (mut window, mut seen, mut highest) = (Window::default(), HashSet::new(), 0u64);
             for (up, distance) in steps {
                 let counter = if up { highest + distance } else { highest.saturating_sub(distance) };

@@ -1,7 +1,8 @@
-//! Sealed gossip datagrams: who may speak, and what one datagram may look like. Sans-io.
+//! Encryption, authentication and layout of gossip datagrams. Sans-io.
 //!
-//! A message is cut into fragments that each fit one unfragmented IP packet; every fragment is encrypted and
-//! authenticated with the cluster's key (XChaCha20-Poly1305), its header being the associated data:
+//! A message is split into fragments that each fit into one unfragmented IP packet. Every fragment is
+//! encrypted and authenticated with the cluster's key (XChaCha20-Poly1305), with its header as associated
+//! data:
 //!
 //! ```text
 //!  0  magic "FLK", version 1            4 bytes
@@ -12,12 +13,11 @@
 //! 54  ciphertext, then the tag         n + 16
 //! ```
 //!
-//! Nonces never repeat although all nodes share one key: `boot` is 16 random bytes that a process draws once,
-//! and `counter` grows by one with each fragment. Two processes would have to draw the same 128 bits, so
-//! nothing hangs on incarnations being unique: a copied data directory or a restored disk image is safe.
-//! The first fragment's counter also names the message that its siblings belong to.
+//! Nonces never repeat although all nodes share one key: `boot` is 16 random bytes drawn once per process,
+//! and `counter` increases with each fragment. Uniqueness does not depend on incarnations, so a copied data
+//! directory or a restored disk image is safe. The first fragment's counter also identifies the message.
 //!
-//! The key is shared, so it proves membership, not identity: who knows the secret can speak as any node.
+//! The shared key proves membership, not identity: anyone with the secret can impersonate any node.
 
 use std::fmt;
 use std::time::Instant;
@@ -36,15 +36,16 @@ use crate::cluster::node_id::NodeId;
 pub struct Key([u8; 32]);
 
 impl Key {
-    /// Derives the key for one `purpose` ("gossip", "mesh") from the cluster's shared secret: HKDF-SHA256.
+    /// Derives the key for one `purpose` ("gossip", "mesh") from the cluster's shared secret with
+    /// HKDF-SHA256.
     ///
-    /// The cluster name is part of it, so that clusters that share a secret stay strangers. The secret should
-    /// be long and random: a short one can be guessed offline by whoever records a datagram.
+    /// The cluster name is an input, so clusters that share a secret get different keys. The secret should be
+    /// long and random: a short one can be guessed offline from a captured datagram.
     #[must_use]
     pub fn derive(cluster_name: &str, secret: &[u8], purpose: &str) -> Self {
         let mut info = Vec::with_capacity(32 + purpose.len() + cluster_name.len());
         info.extend_from_slice(b"key 1");
-        // Length first: no two pairs of purpose and name may run together to the same bytes.
+        // The length prefix keeps different pairs of purpose and name from producing the same bytes.
         info.extend_from_slice(&(purpose.len() as u64).to_be_bytes());
         info.extend_from_slice(purpose.as_bytes());
         info.extend_from_slice(cluster_name.as_bytes());
@@ -87,7 +88,7 @@ pub const MESSAGE_BYTES_MAX: usize = 66_000;
 /// Fragments of the largest message.
 pub(super) const FRAGMENTS_MAX: usize = MESSAGE_BYTES_MAX.div_ceil(FRAGMENT_BYTES_MAX);
 
-// What belongs to one message must not fall out of the replay window while it comes in any order.
+// The fragments of one message must stay within the replay window in any arrival order.
 const _: () = assert!(4 * FRAGMENTS_MAX <= WINDOW as usize);
 
 /// Why a datagram was refused. Nothing is ever answered to it.
@@ -96,7 +97,7 @@ pub enum Refused {
     /// Shorter than a header or longer than a datagram may be.
     #[error("size out of bounds")]
     Size,
-    /// One of ours by its first bytes, but of another format version.
+    /// The magic matches, but the format version differs.
     #[error("unknown version")]
     Version,
     /// Not sealed with this cluster's key, or altered on the way.
@@ -116,12 +117,12 @@ pub enum Refused {
     Fragment,
 }
 
-/// What an accepted datagram gave.
+/// The result of opening a datagram.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Opened {
     /// A complete message.
     Message {
-        /// Who sealed it.
+        /// The sending node.
         sender: NodeId,
         /// The sender's incarnation.
         incarnation: u64,
@@ -226,7 +227,7 @@ fn array<const N: usize>(bytes: &[u8]) -> [u8; N] {
 }
 
 impl Opener {
-    /// `me` and `boot` are this process's own, so that it knows its own voice.
+    /// `me` and `boot` identify this process, so it recognises its own datagrams.
     #[must_use]
     pub fn new(key: &Key, me: NodeId, boot: [u8; 16]) -> Self {
         Self {
@@ -401,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_counts_once() {
+    fn replayed_datagram_is_refused() {
         let (mut sealer, mut opener) = (sealer(), opener());
         let first = sealer.seal(b"first").unwrap().remove(0);
         let second = sealer.seal(b"second").unwrap().remove(0);
@@ -412,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fragment_counts_once() {
+    fn replayed_fragment_is_refused() {
         let mut opener = opener();
         let datagrams = sealer().seal(&[1; 3 * FRAGMENT_BYTES_MAX]).unwrap();
         assert_eq!(open(&mut opener, &datagrams[1]), Ok(Opened::Partial));
@@ -420,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_start_of_a_node_is_silenced_by_its_next() {
+    fn datagram_of_an_older_incarnation_is_refused() {
         let mut opener = opener();
         let mut old = Sealer::new(&key(), SENDER_ID, 6, [3; 16]);
         let recorded = old.seal(b"old").unwrap().remove(0);
@@ -430,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_knows_its_own_voice_and_that_of_a_twin() {
+    fn own_datagrams_are_told_from_those_of_a_duplicate_node_id() {
         let mut own = Sealer::new(&key(), RECEIVER_ID, 7, [2; 16]);
         let mut twin = Sealer::new(&key(), RECEIVER_ID, 8, [3; 16]);
         assert_eq!(open(&mut opener(), &own.seal(b"x").unwrap()[0]), Ok(Opened::Own));
@@ -456,7 +457,7 @@ mod tests {
             prop_assert!(open(&mut opener(), &bytes).is_err());
         }
 
-        /// The same behind a header that looks like ours.
+        /// Arbitrary bytes after a valid header are refused.
         #[test]
         fn arbitrary_bodies_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..1_200)) {
             let mut datagram = sealer().seal(b"").unwrap().remove(0);

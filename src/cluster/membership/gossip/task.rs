@@ -23,9 +23,9 @@ use crate::cluster::routing::table::Tail;
 use crate::log_position::LogPosition;
 use crate::net::names;
 
-/// The longest that a look at the names of seeds may delay a round.
+/// Maximum time that resolving seed names may delay a round.
 const RESOLVE_MAX: Duration = Duration::from_millis(200);
-/// Changes that can stand in one gossiped delta at most: each takes at least 3 bytes.
+/// Maximum number of changes in one gossiped delta; each takes at least 3 bytes.
 const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;
 
 /// The task that runs the rounds.
@@ -39,7 +39,7 @@ pub(in crate::cluster) struct Rounds {
     seeds: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
     own_addresses: [String; 2],
     seeds_are_known: AtomicBool,
-    /// Seeds were missing when the grace was over, and the log says so.
+    /// Whether the warning about missing seeds has been logged.
     has_complained: AtomicBool,
     http: Mutex<Option<String>>,
 }
@@ -122,7 +122,7 @@ impl Rounds {
             self.resolve_seeds().await;
             self.look_for_seeds(&members);
         }
-        // It is remembered, and peers are told.
+        // Called for its side effect: readiness is latched and then reported to peers.
         let _: bool = self.is_caught_up();
     }
 
@@ -150,8 +150,8 @@ impl Rounds {
         }
     }
 
-    /// The next changes for the peer that is furthest behind; nothing when all have everything, which is so
-    /// whenever links are up. So they reach a peer that no link can be made to, a few each round.
+    /// The next route changes for the peer that lags most. This carries a few changes per round to a peer
+    /// without a link. Empty when all peers are up to date, as they are while links work.
     fn recent(&self) -> Vec<Vec<u8>> {
         let (me, own) = (self.context.me(), self.routing.own_digest().position);
         let furthest_behind = self.membership.with_peers(|peers| {
@@ -169,7 +169,7 @@ impl Rounds {
         frames
     }
 
-    /// The longest piece of the own log after `since` that gossip carries, and where it ends.
+    /// The longest delta of this node's log after `since` that fits into gossip, and its end position.
     fn small_delta(&self, me: NodeId, since: LogPosition) -> Option<(Vec<u8>, LogPosition)> {
         let mut changes_max = CHANGES_PER_DELTA_MAX;
         while 0 < changes_max {
@@ -219,7 +219,8 @@ impl Rounds {
         if missing.is_empty() {
             self.seeds_are_known.store(true, Ordering::Release);
         } else if self.context.is_grace_over() && !self.has_complained.swap(true, Ordering::AcqRel) {
-            // Without a word a node with a mistyped seed or secret would look like a healthy cluster of one.
+            // Without this warning, a node with a mistyped seed or secret would look like a healthy cluster
+            // of one.
             warn!(
                 seeds = %missing.join(" "),
                 "seeds do not answer: not started yet, or another address, cluster name or secret"

@@ -7,7 +7,7 @@ use crate::metrics::ReasonLabel;
 use crate::net::clock;
 
 const INTERVAL: Duration = Duration::from_millis(30);
-/// How long something may take that must happen, on the slowest machine.
+/// Timeout for an expected event, long enough for the slowest machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Node {
@@ -85,10 +85,10 @@ fn advertised(n: u64) -> Advertised {
 }
 
 #[tokio::test]
-async fn three_nodes_see_each_other_and_what_each_says() {
+async fn gossip_spreads_membership_and_advertised_state() {
     let first = flock_node(1, 10, &[]).await;
     let seeds = [first.address().to_string()];
-    // By name too, and with its own address in the list.
+    // A seed may also be a DNS name.
     let second = flock_node(2, 10, &[format!("localhost:{}", first.address().port())]).await;
     let third = flock_node(3, 10, &seeds).await;
     let nodes = [&first, &second, &third];
@@ -142,7 +142,7 @@ async fn a_node_hears_itself_without_harm() {
     }
 }
 
-/// Runs two nodes that belong together and one with another key, and lets the stranger try.
+/// Checks that a node with another key cannot gossip with a cluster of two.
 async fn check_stranger(stranger_key: Key) {
     let first = flock_node(1, 1, &[]).await;
     let seeds = [first.address().to_string()];
@@ -198,7 +198,7 @@ async fn junk_is_counted_never_answered_and_changes_nothing() {
         })
         .await;
     }
-    // What chitchat itself would answer: a plain SYN with an empty digest.
+    // An unencrypted SYN with an empty digest, which plain chitchat would answer.
     socket.send_to(b"\x53\xb0\x00\x00\x00\x00\x05\x00flock", first.address()).await.unwrap();
 
     let heartbeat = second.member(1).await.unwrap().heartbeat;
@@ -223,9 +223,9 @@ async fn a_replayed_datagram_is_counted_and_changes_nothing() {
     assert!(node.ids().await.is_empty());
 }
 
-/// Somebody who records a datagram and sends it on must not draw an answer, wherever it seems to come from.
+/// Relaying a captured datagram must not direct the answer to the relay's source address.
 #[tokio::test]
-async fn the_answer_goes_to_the_address_under_the_seal() {
+async fn gossip_reply_goes_to_the_authenticated_address() {
     use super::validate::tests::{SYN_ACK, digest, envelope};
     let node = flock_node(1, 1, &[]).await;
     let sender = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -245,7 +245,7 @@ async fn the_answer_goes_to_the_address_under_the_seal() {
 
 /// Each of these panics or wedges chitchat 0.11.2 when it gets through.
 #[tokio::test]
-async fn a_peer_with_the_key_and_a_fault_takes_nobody_down() {
+async fn faulty_authenticated_peer_cannot_crash_gossip() {
     use super::validate::tests::{ACK, SYN_ACK, delta, digest, envelope, key_value, node, set_max_version};
     let first = flock_node(1, 1, &[]).await;
     let mut sealer = Sealer::new(&key("flock", "secret"), NodeId::new(2), 1, [5; 16]);
@@ -264,7 +264,7 @@ async fn a_peer_with_the_key_and_a_fault_takes_nobody_down() {
         }
     }
     eventually("each is refused", async || first.rejected("gossip_envelope") == faults.len() as u64).await;
-    // Writes to its own state, and gossips on.
+    // The node can still update its own state and gossip.
     first.gossip.advertise(advertised(1)).await;
     let second = flock_node(3, 1, &[first.address().to_string()]).await;
     eventually("another node joins", async || second.ids().await.contains(&1)).await;
@@ -272,7 +272,7 @@ async fn a_peer_with_the_key_and_a_fault_takes_nobody_down() {
 }
 
 #[tokio::test]
-async fn a_restarted_node_replaces_its_earlier_self() {
+async fn restarted_node_is_listed_with_a_new_incarnation() {
     let first = flock_node(1, 1, &[]).await;
     let seeds = [first.address().to_string()];
     let old = flock_node(2, 5, &seeds).await;
@@ -296,7 +296,8 @@ async fn a_restarted_node_replaces_its_earlier_self() {
     assert_eq!(new.ids().await, [1]);
 }
 
-/// A copy of a data directory runs beside the original: each goes on and learns of the other through the rest.
+/// A node started from a copy of a data directory runs beside the original. Both keep gossiping and learn of
+/// each other through the third node.
 #[tokio::test]
 async fn two_processes_with_one_id_are_heard_side_by_side_and_learn_of_each_other() {
     let first = flock_node(1, 1, &[]).await;
@@ -387,7 +388,7 @@ async fn a_malformed_value_counts_once_and_the_rest_is_kept() {
 }
 
 #[tokio::test]
-async fn what_cannot_work_is_refused_at_the_start() {
+async fn invalid_gossip_settings_are_refused_at_startup() {
     let taken = flock_node(1, 1, &[]).await.address();
     let good = || settings(key("flock", "secret"), &[]);
     let any = SocketAddr::from(([0, 0, 0, 0], 0));

@@ -1,4 +1,5 @@
-//! Chitchat's network: sealed datagrams over one UDP socket. What is refused is counted, never answered.
+//! Chitchat's transport: encrypted datagrams over one UDP socket. Refused datagrams are counted and never
+//! answered.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,11 +29,11 @@ const ERRORS_MAX: u32 = 200;
 /// Why something that came by gossip was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rejection {
-    /// The seal says no.
+    /// The datagram failed authentication, the replay check or reassembly.
     Sealed(Refused),
     /// A message was given up because fragments of it never came.
     Incomplete,
-    /// Sealed with our key, and yet nothing that a node of ours would send.
+    /// The message is authentic but failed validation.
     Envelope,
     /// A value that a peer advertises does not parse.
     Value,
@@ -128,7 +129,7 @@ impl Transport for SealedTransport {
     }
 }
 
-/// One bound UDP socket with the seal around it.
+/// A bound UDP socket that encrypts and authenticates its datagrams.
 pub(super) struct SealedSocket {
     socket: UdpSocket,
     sealer: Sealer,
@@ -161,7 +162,7 @@ impl SealedSocket {
         }
     }
 
-    /// What one received datagram is worth: a message and where its answer goes, or nothing.
+    /// Processes one received datagram. Returns the message that it completes, if any, and the reply address.
     fn accept(&mut self, len: usize, source: SocketAddr) -> Option<(SocketAddr, ChitchatMessage)> {
         let now = clock::now();
         let opened = self.opener.open(now, &mut self.buffer[..len]);
@@ -177,8 +178,8 @@ impl SealedSocket {
             }
         };
         let reply_to = match self.inspector.inspect(now, sender, incarnation, &message) {
-            // The address that the sender names under seal, not the one on the outside: a datagram that
-            // somebody else sends on must not draw an answer to that somebody. An ACK has no answer.
+            // Reply to the authenticated address in the message, not to the UDP source, so a relayed datagram
+            // cannot redirect the answer. An ACK gets no reply.
             Ok(address) => address.unwrap_or(source),
             Err(error) => {
                 self.rejections.count(Rejection::Envelope, sender, &error.to_string());
@@ -225,7 +226,7 @@ impl Socket for SealedSocket {
         Ok(())
     }
 
-    /// Dropped and called again by chitchat at each of its ticks: all progress is kept in `self`.
+    /// Cancel safe, because chitchat drops the future at each tick: all progress is kept in `self`.
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
             match self.socket.recv_from(&mut self.buffer[..]).await {

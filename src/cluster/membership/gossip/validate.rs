@@ -1,18 +1,21 @@
-//! What a sealed gossip message may contain: checked before chitchat sees it. Sans-io.
+//! Validates a decrypted gossip message before chitchat sees it. Sans-io.
 //!
-//! The seal keeps strangers out; this keeps a peer with a fault from taking others down. Chitchat 0.11.2 trusts
-//! what it deserializes, so each rule stands against something that its source would do:
+//! Authentication keeps outsiders out; validation keeps a faulty peer from crashing other nodes. Chitchat
+//! 0.11.2 trusts the data it deserializes, and each rule guards against one behaviour of its code:
 //!
-//! - a delta is a row of zstd blocks that it decompresses without a limit on their number (65,507 bytes can
-//!   become 190 MB): blocks are at most as large as it writes them, all together at most [`DELTA_BYTES_MAX`];
-//! - a key whose first character has several bytes panics its listeners (it slices `key[0..1]`): keys are known;
-//! - a `SetMaxVersion` below a key's version breaks an assertion, and a version of 2^64-1 for the receiver's own
-//!   state breaks one at the next write;
-//! - a digest of more than some 570 nodes leaves less room for a delta than one zstd block, which breaks an
-//!   assertion; beyond 890 the room is less than nothing: nodes are counted, over all messages;
-//! - a garbage collection version resets states, and a tombstone starts one: this cluster deletes no keys.
+//! - A delta is a sequence of zstd blocks, decompressed with no limit on their number (65,507 bytes can
+//!   become 190 MB). Blocks are limited to the size that chitchat writes, and their total to
+//!   [`DELTA_BYTES_MAX`].
+//! - A key that starts with a multi-byte character panics chitchat's listeners (they slice `key[0..1]`). Only
+//!   known keys pass.
+//! - A `SetMaxVersion` below a key's version fails an assertion, and a version of 2^64-1 for the receiver's
+//!   own state fails one at the next write.
+//! - A digest of more than about 570 nodes leaves less than one zstd block for the delta, which fails an
+//!   assertion; beyond 890 the remaining size underflows. Nodes are counted across all messages.
+//! - A garbage collection version resets states, and a tombstone starts a collection. This cluster deletes no
+//!   keys.
 //!
-//! The format is chitchat's, pinned with its version: little-endian, strings behind a u16 length.
+//! The format is that of the pinned chitchat version: little-endian, with strings prefixed by a u16 length.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -26,26 +29,27 @@ use crate::cluster::node_id::NodeId;
 pub(super) const NODES_MAX: usize = 512;
 /// Longest value of a key.
 pub(super) const VALUE_BYTES_MAX: usize = 1_024;
-/// Every key that nodes advertise. `x3` is free: a later version may use it, and this one lets it pass.
+/// All keys that nodes advertise. `x3` is accepted but reserved for a later version.
 const KEYS: [&str; 15] =
     ["name", "mesh", "http", "ver", "rt", "vv", "d0", "d1", "d2", "d3", "bye", "x0", "x1", "x2", "x3"];
 /// Size of chitchat's zstd blocks before compression.
 const BLOCK_BYTES_MAX: usize = 16_384;
-/// Largest delta after decompression: every node's values, filled to the brim, would be 8 MB; they are 1 KB.
+/// Maximum size of a decompressed delta. Maximum-length values for all nodes would take 8 MB, but a node's
+/// values total about 1 KB.
 const DELTA_BYTES_MAX: usize = 1 << 20;
 /// Blocks of the largest delta: all but the last are full.
 const BLOCKS_MAX: usize = DELTA_BYTES_MAX / BLOCK_BYTES_MAX + 1;
-/// Most operations that a delta needs: each node and each of its keys.
+/// Maximum number of operations in a delta: one for each node and for each of its keys.
 const OPS_MAX: usize = NODES_MAX * (1 + KEYS.len());
-/// Versions and heartbeats count single events; none gets here honestly.
+/// Limit for versions and heartbeats. They count single events, so a correct node never reaches it.
 const COUNT_MAX: u64 = 1 << 62;
 
-/// What one node takes in a digest: id 2 + 32, incarnation 8, an IPv6 address 1 + 16 + 2, three counts.
+/// Size of one node's digest entry: id 2 + 32, incarnation 8, an IPv6 address 1 + 16 + 2, three counters.
 const DIGEST_ENTRY_BYTES_MAX: usize = 2 + 32 + 8 + 19 + 24;
-// A delta of which the digest leaves less than one block would break an assertion of chitchat.
+// Chitchat fails an assertion if the digest leaves less than one block for the delta.
 const _: () = assert!(2 + NODES_MAX * DIGEST_ENTRY_BYTES_MAX + BLOCK_BYTES_MAX < 65_506);
 
-/// What is wrong with a sealed message.
+/// The reason why a gossip message is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum EnvelopeError {
     #[error("ends too early")]
@@ -72,7 +76,7 @@ pub(super) enum EnvelopeError {
     OwnState,
 }
 
-/// A process as chitchat tells them apart.
+/// The identity of a process in chitchat.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Process {
     id: NodeId,
@@ -85,7 +89,7 @@ pub(super) struct Inspector {
     me: NodeId,
     incarnation: u64,
     cluster_name: String,
-    /// Version of the node's own state, kept up to date by who writes it.
+    /// Version of the node's own gossip state, updated by the writer of that state.
     own_version: Arc<AtomicU64>,
     /// When each process was last mentioned; forgotten after `memory`.
     known: HashMap<Process, Instant>,
@@ -104,7 +108,7 @@ impl Inspector {
         Self { me, incarnation, cluster_name, own_version, known: HashMap::new(), memory }
     }
 
-    /// Checks one message and gives the address under which its sender wants answers; `None` for an ACK.
+    /// Validates one message and returns its sender's reply address; `None` for an ACK.
     pub(super) fn inspect(
         &mut self,
         now: Instant,
@@ -118,7 +122,7 @@ impl Inspector {
             return Err(EnvelopeError::Format);
         }
         let reply_to = match reader.u8()? {
-            // SYN, its cluster name behind the digest.
+            // SYN: a digest, then the cluster name.
             0 => {
                 let address = self.digest(now, sender, incarnation, &mut reader)?;
                 if reader.text()? != self.cluster_name {
@@ -137,7 +141,7 @@ impl Inspector {
                 self.delta(&mut reader)?;
                 None
             }
-            // "Bad cluster" is what nobody answers who cannot open a stranger's datagram.
+            // No node sends "bad cluster", because datagrams from another cluster cannot be decrypted.
             _ => return Err(EnvelopeError::Format),
         };
         if reader.is_empty() { Ok(reply_to) } else { Err(EnvelopeError::Trailing) }
@@ -221,7 +225,7 @@ impl Inspector {
                     }
                     self.advance(node, version)?;
                 }
-                // The state's version, where it has no keys to tell it.
+                // Sets the state's version when no key carries it.
                 2 => {
                     let version = reader.u64()?;
                     let node = node.as_mut().ok_or(EnvelopeError::Delta)?;
@@ -369,7 +373,7 @@ pub(super) mod tests {
     fn check(message: &[u8], expected: Result<Option<SocketAddr>, EnvelopeError>) {
         assert_eq!(inspect(&mut inspector(), message), expected);
         if expected.is_ok() {
-            // The tests know the format as well as the crate does.
+            // Check that chitchat accepts the test's encoding.
             ChitchatMessage::deserialize(&mut &message[..]).unwrap();
         }
     }
@@ -435,7 +439,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_nodes_say_to_each_other_passes() {
+    fn valid_gossip_messages_pass() {
         let address = Some(SocketAddr::from(([127, 0, 0, 1], 0x201)));
         check(&envelope(SYN, &[&digest(&[ME, PEER]), &text("flock")]), Ok(address));
         let ops =
@@ -467,7 +471,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn processes_are_named_in_one_way() {
+    fn non_canonical_process_identity_is_refused() {
         let entry = |name: &str, address: &[u8]| {
             [vec![1, 0], text(name), numbers(&[1]), address.to_vec(), numbers(&[9, 0, 3])].concat()
         };
@@ -487,7 +491,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn counts_stay_where_nothing_can_overflow() {
+    fn out_of_range_versions_and_heartbeats_are_refused() {
         for counts in [[u64::MAX, 0, 3], [9, 1, 3], [9, 0, u64::MAX]] {
             let digest = [vec![1, 0], process(PEER, 1), numbers(&counts)].concat();
             check(&envelope(SYN, &[&digest, &text("flock")]), Err(EnvelopeError::Count));
@@ -499,7 +503,7 @@ pub(super) mod tests {
             &ack(&[node(3), key_value("name", "n", 2), key_value("mesh", "n", 2)]),
             Err(EnvelopeError::Count),
         );
-        // The order in which chitchat 0.11.2 asserts.
+        // This order fails an assertion in chitchat 0.11.2.
         check(&ack(&[node(3), key_value("name", "n", 2), set_max_version(1)]), Err(EnvelopeError::Count));
         let mut deleted = key_value("name", "n", 2);
         *deleted.last_mut().unwrap() = 1;
@@ -520,7 +524,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn nobody_knows_more_of_a_node_than_itself() {
+    fn newer_version_of_own_gossip_state_is_refused() {
         check(&ack(&[node(ME), key_value("name", "n", OWN_VERSION)]), Ok(None));
         check(&ack(&[node(ME), key_value("name", "n", OWN_VERSION + 1)]), Err(EnvelopeError::OwnState));
         check(&ack(&[node(ME), set_max_version(OWN_VERSION + 1)]), Err(EnvelopeError::OwnState));
@@ -546,7 +550,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_small_message_cannot_become_a_large_one() {
+    fn decompression_bomb_is_refused() {
         let full = vec![0; BLOCK_BYTES_MAX + 1];
         let bomb = [compressed_block(&full), vec![0]].concat();
         check(&envelope(ACK, &[&bomb]), Err(EnvelopeError::Delta));
@@ -559,7 +563,7 @@ pub(super) mod tests {
     }
 
     proptest! {
-        /// Whatever passes, chitchat deserializes or refuses without a panic.
+        /// Chitchat does not panic on any message that passes validation.
         #[test]
         fn arbitrary_messages_do_not_panic(kind in 0..4u8, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let message = envelope(kind, &[&bytes]);
@@ -568,7 +572,7 @@ pub(super) mod tests {
             }
         }
 
-        /// The same for messages that were right before some bytes changed.
+        /// Chitchat does not panic on mutated messages that pass validation.
         #[test]
         fn mutated_messages_do_not_panic(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..6)) {
             let ops = [node(PEER), key_value("name", "n", 1), key_value("d0", "", 3), node(3), set_max_version(2)];

@@ -1,18 +1,19 @@
-//! A peer of which gossip and its link tell different things for long: UDP or TCP does not get through to it. Sans-io.
+//! Detects a lasting disagreement between gossip and a peer's link, which means that UDP or TCP is blocked.
+//! Sans-io.
 
 use std::time::{Duration, Instant};
 
 use super::{PeerEvent, Peers};
 
-/// Gossip and link tell different things of a peer for so many times `dead_after`: an alarm.
+/// A disagreement raises an alarm after this multiple of `dead_after`.
 const LIMIT_FACTOR: u32 = 4;
 
-/// Which of the two says nothing of a peer that lives.
+/// The channel that fails although the peer is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::cluster) enum Disagreement {
-    /// Its link works, and gossip does not hear of it.
+    /// The link works, but no gossip heartbeat arrives.
     NoGossip,
-    /// It shows signs of life, and no link to it can be made.
+    /// The peer shows signs of life, but no link can be established.
     NoLink,
 }
 
@@ -21,7 +22,7 @@ pub(in crate::cluster) const DISAGREEMENTS: [Disagreement; 2] =
     [Disagreement::NoGossip, Disagreement::NoLink];
 
 impl Disagreement {
-    /// The word in metrics.
+    /// The metric label.
     pub(in crate::cluster) fn as_str(self) -> &'static str {
         match self {
             Self::NoGossip => "no_gossip",
@@ -29,7 +30,7 @@ impl Disagreement {
         }
     }
 
-    /// What is wrong and what mends it, for logs and for people who ask.
+    /// The problem and its remedy, for logs and status output.
     pub(in crate::cluster) fn advice(self) -> &'static str {
         match self {
             Self::NoGossip => {
@@ -45,9 +46,9 @@ impl Disagreement {
 /// When gossip and the link last said that the peer is there.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Witnesses {
-    /// Its heartbeat grew; before the first time, when it became known.
+    /// The time at which the heartbeat last increased; initially, when the peer became known.
     pub(super) gossip_at: Instant,
-    /// The link was lost; before the first one, when the peer became known.
+    /// The time at which the link was last lost; initially, when the peer became known.
     pub(super) link_lost_at: Instant,
 }
 
@@ -56,14 +57,14 @@ impl Witnesses {
         Self { gossip_at: now, link_lost_at: now }
     }
 
-    /// The time until `now` was a pause of this process and counts for nothing.
+    /// Discounts a pause of this process that ended at `now`.
     pub(super) fn forgive(&mut self, pause: Duration, now: Instant) {
         for at in [&mut self.gossip_at, &mut self.link_lost_at] {
             *at = (*at + pause).min(now);
         }
     }
 
-    /// What has been missing for `limit` of a peer that lives.
+    /// The channel to a living peer that has been failing for at least `limit`, if any.
     pub(super) fn disagreement(self, now: Instant, is_linked: bool, limit: Duration) -> Option<Disagreement> {
         let (at, kind) = if is_linked {
             (self.gossip_at, Disagreement::NoGossip)
@@ -75,7 +76,7 @@ impl Witnesses {
 }
 
 impl Peers {
-    /// Looks of whom gossip and link have told different things for long.
+    /// Updates each peer's disagreement and emits an event on change.
     pub(super) fn compare_witnesses(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
         let limit = self.dead_after * LIMIT_FACTOR;
         for (id, peer) in &mut self.peers {
@@ -90,7 +91,7 @@ impl Peers {
         }
     }
 
-    /// Peers of which gossip and link have told different things for long.
+    /// Number of peers with this kind of disagreement.
     pub(in crate::cluster) fn disagreeing(&self, kind: Disagreement) -> usize {
         self.peers.values().filter(|peer| peer.disagreement == Some(kind)).count()
     }

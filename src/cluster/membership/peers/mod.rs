@@ -1,7 +1,7 @@
-//! What this node thinks of every other one: joining, live, suspect, down or left. Sans-io.
+//! The peer table: this node's view of each peer as joining, live, suspect, down or left. Sans-io.
 //!
-//! Death is a local decision: nothing was heard of the peer, over no link and by no gossip heartbeat, for
-//! `dead_after`. A peer whose links fail while gossip still hears of it is suspect, not down.
+//! Failure detection is local: a peer is down after `dead_after` without link traffic or a gossip heartbeat.
+//! A peer whose links fail while its heartbeat continues is suspect, not down.
 
 mod disagreement;
 mod peer;
@@ -22,12 +22,12 @@ use crate::seeded_bugs::{self, Bug};
 pub(in crate::cluster) use self::disagreement::{DISAGREEMENTS, Disagreement};
 pub(in crate::cluster) use self::peer::Peer;
 
-/// Peers that this node keeps track of at most; more are not let in.
+/// Maximum number of tracked peers; further ones are refused.
 pub(in crate::cluster) const PEERS_MAX: usize = 1_024;
 
-/// Gossip may bring so many heartbeats of a process after its end.
+/// Number of delayed heartbeats that gossip may still deliver after a process has ended.
 const ECHOES_MAX: u64 = 10;
-/// Who lives is heard of more often, over its link or by gossip.
+/// A running peer is heard from more often than this, over its link or by gossip.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 /// A peer's state as this node sees it.
@@ -37,11 +37,11 @@ pub enum PeerState {
     Joining,
     /// The link is up, and each side has the other's routes.
     Live,
-    /// It was live and lost its link, or gossip hears of it and no link can be made.
+    /// The peer was live and lost its link, or gossip hears from it but no link can be established.
     Suspect,
-    /// Nothing was heard of it for `dead_after`. Its routes are masked.
+    /// The peer has been silent for `dead_after`. Its routes are masked.
     Down,
-    /// It said goodbye.
+    /// The peer has left gracefully.
     Left,
 }
 
@@ -50,7 +50,7 @@ pub(in crate::cluster) const PEER_STATES: [PeerState; 5] =
     [PeerState::Joining, PeerState::Live, PeerState::Suspect, PeerState::Down, PeerState::Left];
 
 impl PeerState {
-    /// The word used outside: status, metrics, logs.
+    /// The name used in status output, metrics and logs.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -69,12 +69,12 @@ impl PeerState {
     }
 }
 
-/// What the rest of the cluster module has to do about a change.
+/// A change in the peer table that the rest of the cluster module must act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum PeerEvent {
     /// The peer is wanted at this address: dial it there.
     Dial { peer: NodeId, address: String },
-    /// The peer runs in a newer life than before.
+    /// The peer is new or has a higher incarnation than before.
     Restarted { peer: NodeId, incarnation: u64 },
     /// The peer is live.
     Live { peer: NodeId },
@@ -82,23 +82,23 @@ pub(in crate::cluster) enum PeerEvent {
     Counts { peer: NodeId },
     /// The peer shows signs of life after it was down or had left.
     Back { peer: NodeId },
-    /// The peer is down: mask its routes, give up what waits for it.
+    /// The peer is down: mask its routes and drop its outbox.
     Down { peer: NodeId },
     /// The peer left for good: drop its routes, stop dialing it.
     Left { peer: NodeId },
     /// Another node took the peer's address: the peer is known no longer.
     Replaced { peer: NodeId },
-    /// The peer has been gone for so long that it is known no longer. Should it return, it is welcome.
+    /// The peer was removed after a long absence. It may rejoin.
     Expired { peer: NodeId },
-    /// Gossip and link have told different things of the peer for long.
+    /// Gossip and the link have disagreed about the peer for a long time.
     Disagrees { peer: NodeId, kind: Disagreement },
-    /// They do no longer.
+    /// Gossip and the link agree again.
     Agrees { peer: NodeId },
-    /// Another process has the identity of the peer, which is there.
+    /// Another process has the id of this running peer.
     Twin { peer: NodeId, address: String },
-    /// An operator had the node forgotten: its lives up to `floor` are over, whether it was a peer or not.
+    /// An operator has forgotten the node's incarnations up to `floor`, whether or not it was a peer.
     Forgotten { peer: NodeId, floor: u64 },
-    /// The others had this life of this node forgotten, the peer among them: it is known no longer.
+    /// The cluster has forgotten this incarnation of this node, so the peer is removed.
     Parted { peer: NodeId },
 }
 
@@ -106,21 +106,21 @@ pub(in crate::cluster) enum PeerEvent {
 pub(in crate::cluster) struct Peers {
     me: NodeId,
     dead_after: Duration,
-    /// How long a peer is kept after it went; `None` for ever.
+    /// Time for which a peer that is gone stays in the table; `None` means forever.
     autoclean: Option<Duration>,
     /// The pause between two ticks.
     round: Duration,
     peers: BTreeMap<NodeId, Peer>,
-    /// Those with persistent sessions that come back with them, and for which messages wait.
+    /// Peers that will return with persistent sessions, and for which messages are spooled.
     returning: BTreeSet<NodeId>,
-    /// Peers that were replaced or expired, with the life and heartbeat that gossip still repeats of them.
+    /// Replaced or expired peers, with the stale incarnation and heartbeat that gossip still repeats.
     gone: BTreeMap<NodeId, (u64, u64)>,
     forgotten: Forgotten,
-    /// The last life of each node that was in step and is over.
+    /// Each node's last ended incarnation that was in sync with this node.
     lived: BTreeMap<NodeId, Lived>,
-    /// The heartbeats of earlier lives of nodes that are no peers yet, when they were heard of first.
+    /// The first heartbeat seen from each earlier incarnation of a node that is not a peer yet.
     overheard: BTreeMap<(NodeId, u64), u64>,
-    /// This life of this node was forgotten by the others: there are no peers any more.
+    /// The cluster has forgotten this incarnation, so no peers are admitted.
     is_over: bool,
     last_tick: Option<Instant>,
 }
@@ -156,7 +156,7 @@ impl Peers {
         self.peers.iter().map(|(id, peer)| (*id, peer))
     }
 
-    /// What gossip knows of the other nodes, once per round; of several lives of one node the later ones stand behind.
+    /// Applies the gossip member list once per round. A node's incarnations must be in ascending order.
     pub(in crate::cluster) fn on_members(
         &mut self,
         now: Instant,
@@ -169,10 +169,11 @@ impl Peers {
                 (is_other_life(members[..at].last()), is_other_life(members.get(at + 1)));
             let is_known = self.peers.contains_key(&member.id);
             let counts = match (has_later, is_known) {
-                // Lives before the last one are over, unless one is known to be there, or goes on.
+                // Ignore all but the latest incarnation, unless an earlier one is the known peer or is still
+                // running.
                 (true, true) => self.is_life_of(member),
                 (true, false) => self.goes_on(member),
-                // A copy of a node may have said goodbye, and not the node.
+                // The goodbye may come from a clone rather than from the node itself.
                 (false, _) => is_known || !has_earlier || !member.advertised.leaving,
             };
             if counts {
@@ -181,7 +182,7 @@ impl Peers {
         }
     }
 
-    /// Whether an earlier life of a node that is no peer yet is heard of again and again.
+    /// Whether the heartbeat of an earlier incarnation keeps increasing, for a node that is not a peer yet.
     fn goes_on(&mut self, member: &Member) -> bool {
         let first = self.overheard.entry((member.id, member.incarnation)).or_insert(member.heartbeat);
         let goes_on = *first + ECHOES_MAX < member.heartbeat;
@@ -191,7 +192,7 @@ impl Peers {
         goes_on
     }
 
-    /// Whether this is the life of the node that is a peer here.
+    /// Whether the member is the incarnation that the table has for its node.
     pub(in crate::cluster) fn is_life_of(&self, member: &Member) -> bool {
         self.peers.get(&member.id).is_some_and(|peer| peer.incarnation == member.incarnation)
     }
@@ -209,7 +210,7 @@ impl Peers {
             return;
         }
         if member.heartbeat > peer.heartbeat {
-            // The first value says nothing: it may be years old.
+            // The first heartbeat is no sign of life: it may be arbitrarily old.
             let is_sign = peer.heartbeat > 0;
             peer.heartbeat = member.heartbeat;
             peer.witnesses.gossip_at = now;
@@ -242,8 +243,8 @@ impl Peers {
         }
     }
 
-    /// Others have routes of this node. Gossip may have forgotten it long ago; if nothing else is heard of it, it is down
-    /// soon, as it is for them.
+    /// Adds a node known only from its replicated routes, which gossip may have dropped long ago. Without a
+    /// sign of life it soon becomes down, as on the other nodes.
     pub(in crate::cluster) fn on_owner(
         &mut self,
         now: Instant,
@@ -256,10 +257,10 @@ impl Peers {
         }
     }
 
-    /// A node proved itself on a link, ours or its own.
+    /// Handles a node that authenticated on an incoming or outgoing link.
     ///
-    /// False when it is an older life than the one that is known, or a later one while that is there, or a forgotten one, or there
-    /// is no room for it.
+    /// Returns false if the incarnation is older than the known one, is newer while the known one is still
+    /// running, or is forgotten, or if the table is full.
     pub(in crate::cluster) fn on_hello(
         &mut self,
         now: Instant,
@@ -280,8 +281,8 @@ impl Peers {
         true
     }
 
-    /// Makes sure that the peer is known with at least this incarnation. False when it is not to be known. `gossip` has the address
-    /// and the heartbeat of who is not here itself.
+    /// Ensures that the peer is known with at least this incarnation. Returns false if it is refused.
+    /// `gossip` has the address and heartbeat when the node was seen through gossip rather than directly.
     fn admit(
         &mut self,
         now: Instant,
@@ -307,7 +308,7 @@ impl Peers {
             return true;
         }
         if self.peers.len() >= PEERS_MAX {
-            // Whoever is here goes before whoever is gone.
+            // When the table is full, evict the peer that has been gone longest.
             let gone = self.peers.iter().filter_map(|(id, peer)| Some((peer.gone_since?, *id)));
             let Some((_, longest_gone)) = gone.min() else { return false };
             self.remove_gone(longest_gone);
@@ -331,7 +332,7 @@ impl Peers {
         }
     }
 
-    /// The control link that this node dialed is up, while its own log stands at `ours`.
+    /// Handles an established outgoing control link. `ours` is the current position of this node's route log.
     pub(in crate::cluster) fn on_link_up(&mut self, id: NodeId, ours: LogPosition) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         (peer.link_up, peer.has_ours, peer.have_theirs) = (true, false, false);
@@ -349,20 +350,21 @@ impl Peers {
         peer.link_error = Some(error);
     }
 
-    /// The peer was dialed in vain, and `is_nobody_there`: no process listens where it was.
+    /// Records a failed dial. `is_nobody_there` means that no process listens at the peer's address.
     pub(in crate::cluster) fn on_dialed(&mut self, id: NodeId, is_nobody_there: bool) {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.is_nobody_there = is_nobody_there;
         }
     }
 
-    /// Those that are not gone.
+    /// The peers that are neither down nor have left.
     pub(in crate::cluster) fn present(&self) -> impl Iterator<Item = NodeId> {
         self.iter().filter(|(_, peer)| !peer.state().is_gone()).map(|(id, _)| id)
     }
 
-    /// Who lost the link a moment ago, and may live: it is worth while to wait for them. A dead one is down before the
-    /// moment is over; one that is heard of for longer without a link is behind something that lasts.
+    /// The peers worth waiting for: those that are linked or lost their link less than `dead_after` ago.
+    /// After that time a dead peer is down, and a peer that is still heard without a link has a lasting
+    /// fault.
     pub(in crate::cluster) fn expected_back(&self, now: Instant) -> impl Iterator<Item = NodeId> {
         let is_expected = move |peer: &Peer| {
             let is_gone = peer.is_down || peer.has_left || peer.is_nobody_there;
@@ -372,14 +374,15 @@ impl Peers {
         self.iter().filter(move |(_, peer)| is_expected(peer)).map(|(id, _)| id)
     }
 
-    /// Whether some peer has not got as far with this node's routes, and shows signs of life: it will, by gossip if there
-    /// is no link.
+    /// Whether a peer that shows signs of life has not yet acknowledged this position. It will catch up, by
+    /// gossip if it has no link.
     pub(in crate::cluster) fn has_laggards(&self, now: Instant, position: LogPosition) -> bool {
         let is_heard = |peer: &Peer| now.saturating_duration_since(peer.last_sign) < HEARD_WITHIN;
         self.peers.values().any(|peer| peer.counts && peer.acked < position && is_heard(peer))
     }
 
-    /// The peer has this node's routes up to `position` of `ours`, as it says on a link or by gossip.
+    /// Records that the peer has acknowledged this node's routes up to `position`, on a link or by gossip.
+    /// `ours` is the current log position.
     pub(in crate::cluster) fn on_ack(
         &mut self,
         id: NodeId,
@@ -408,7 +411,7 @@ impl Peers {
         }
     }
 
-    /// What the peer says of its own routes, on a link.
+    /// Records the peer's digest of its own routes.
     pub(in crate::cluster) fn on_claim(&mut self, id: NodeId, claim: Digest) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.claim.is_none_or(|known| known.position <= claim.position) {
@@ -442,7 +445,7 @@ impl Peers {
         }
     }
 
-    /// The peer says goodbye in this life.
+    /// Handles a goodbye from this incarnation of the peer.
     pub(in crate::cluster) fn on_bye(
         &mut self,
         now: Instant,
@@ -458,13 +461,13 @@ impl Peers {
         }
     }
 
-    /// These come back with their persistent sessions, so a new node at the address of one does not mean that it is gone for
-    /// good.
+    /// Sets the peers that will return with persistent sessions. A new node at such a peer's address does not
+    /// replace it.
     pub(in crate::cluster) fn set_returning(&mut self, returning: BTreeSet<NodeId>) {
         self.returning = returning;
     }
 
-    /// Looks who is silent for too long. Call it about once per gossip interval.
+    /// Marks silent peers as down. Call about once per gossip interval.
     pub(in crate::cluster) fn on_tick(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
         self.forgive_own_pause(now);
         for (id, peer) in &mut self.peers {
@@ -497,11 +500,11 @@ impl Peers {
         }
     }
 
-    /// When this process itself was stopped, the silence in between was not the peers'.
+    /// Discounts a pause of this process, so peers are not blamed for the silence.
     fn forgive_own_pause(&mut self, now: Instant) {
         let since_last = self.last_tick.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
         self.last_tick = Some(now);
-        // `dead_after` may be two rounds, of which none is a pause.
+        // Subtract the normal tick interval, since `dead_after` may be as short as two rounds.
         let pause = since_last.saturating_sub(self.round);
         if pause * 2 < self.dead_after {
             return;
@@ -513,8 +516,9 @@ impl Peers {
         }
     }
 
-    /// A node that was set up anew has a new id at an old address: the id that is down there is no more. Unless it has
-    /// persistent sessions on its disk: then it may have been given another address, and what waits for it is kept.
+    /// Removes a peer that is gone when a node with another id uses its address, as after a reinstall. A peer
+    /// with persistent sessions on disk stays, along with its spool, because it may return at another
+    /// address.
     fn drop_replaced(&mut self, events: &mut Vec<PeerEvent>) {
         let in_use: BTreeSet<String> = self
             .peers
@@ -536,7 +540,7 @@ impl Peers {
         }
     }
 
-    /// Nobody waits for ever for a peer that went.
+    /// Removes peers that have been gone for the autoclean period.
     fn drop_expired(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
         let Some(autoclean) = self.autoclean else { return };
         let is_over = |since: Instant| autoclean <= now.saturating_duration_since(since);
@@ -552,7 +556,7 @@ impl Peers {
         }
     }
 
-    /// Takes a peer out that is not heard of, and remembers what gossip will still repeat of it.
+    /// Removes a silent peer and remembers the stale state that gossip will keep repeating.
     fn remove_gone(&mut self, id: NodeId) {
         let Some(peer) = self.peers.remove(&id) else { return };
         self.note_life(id, peer.lived(true));
@@ -572,7 +576,7 @@ impl Peers {
         self.lived.insert(id, lived);
     }
 
-    /// The last life of a peer before the present one that was in step with this node.
+    /// The peer's last earlier incarnation that was in sync with this node.
     pub(in crate::cluster) fn earlier_life(&self, id: NodeId) -> Option<EarlierLife> {
         let (peer, lived) = (self.peers.get(&id)?, self.lived.get(&id)?);
         let absence = peer.known_since.saturating_duration_since(lived.heard_at);
@@ -580,7 +584,7 @@ impl Peers {
         Some(life).filter(|life| life.incarnation < peer.incarnation)
     }
 
-    /// An operator, here or anywhere, had this node forgotten. True when that is news.
+    /// Records that an operator has forgotten a node. Returns true if the entry is new.
     pub(in crate::cluster) fn forget(&mut self, floor: Floor, events: &mut Vec<PeerEvent>) -> bool {
         let (id, incarnation) = floor;
         if id == self.me || !self.forgotten.insert(floor) {
@@ -595,14 +599,14 @@ impl Peers {
         true
     }
 
-    /// The others had this life of this node forgotten, and take nothing from it any more: nobody is known from now on.
+    /// Removes all peers permanently, because the cluster has forgotten this incarnation.
     pub(in crate::cluster) fn part(&mut self, events: &mut Vec<PeerEvent>) {
         self.is_over = true;
         let parted = std::mem::take(&mut self.peers);
         events.extend(parted.into_keys().map(|peer| PeerEvent::Parted { peer }));
     }
 
-    /// Names that more than one node has, this one with `own` among them. Who is gone has none.
+    /// The names used by more than one node, including this node's name `own`. Ignores peers that are gone.
     pub(in crate::cluster) fn shared_names(&self, own: &str) -> BTreeSet<String> {
         let mut names = BTreeSet::from([own]);
         let here = self.peers.values().filter(|peer| !peer.state().is_gone() && !peer.name.is_empty());
@@ -632,7 +636,7 @@ impl Peers {
             .all(|peer| matches!(peer.state(), PeerState::Live | PeerState::Down | PeerState::Left))
     }
 
-    /// Whether no peer is there whose routes are still to come.
+    /// Whether no peer's routes are still awaited.
     pub(in crate::cluster) fn none_awaited(&self, now: Instant) -> bool {
         !self.peers.values().any(|peer| peer.is_awaited(now))
     }

@@ -1,4 +1,4 @@
-//! One peer, and the state that follows from what is known of it. Sans-io.
+//! The observations about one peer, and the state derived from them. Sans-io.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,35 +9,35 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::table::Digest;
 use crate::log_position::LogPosition;
 
-/// How long a node that starts waits for the routes of a peer that lives, and to which there is no link. By then only
-/// gossip brings them.
+/// Time that a starting node waits for the routes of a running peer without a link. Only gossip can deliver
+/// them in that case.
 const ROUTES_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Another process says to be a peer that is there. That is so for a moment when a node starts again very soon; after this time
-/// two processes have one identity.
+/// Overlap after which two incarnations of a peer count as two processes with one id. A quick restart causes
+/// a shorter overlap.
 const TWIN_SURE: Duration = Duration::from_secs(2);
-/// A process that lives is heard of more often.
+/// A running process is heard from more often than this.
 const TWIN_HEARD_WITHIN: Duration = Duration::from_secs(5);
 
-/// A process that says to be a later life of a peer, while the present one is there.
+/// A process that claims to be a later incarnation of a peer that is still running.
 #[derive(Clone, Debug)]
 pub(super) struct Twin {
     incarnation: u64,
-    /// `host:port`; empty when only a link has told of it.
+    /// `host:port`; empty if the process is known only from a link.
     address: String,
     heartbeat: u64,
     since: Instant,
     heard_at: Instant,
-    /// Whether the log says so.
+    /// Whether the duplicate has been logged.
     pub(super) is_told: bool,
 }
 
-/// A life of a peer that is over.
+/// An ended incarnation of a peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lived {
     pub(super) incarnation: u64,
     pub(super) heard_at: Instant,
-    /// The peer was removed, so nobody has waited for it to see deletions.
+    /// The peer was removed, so tombstones were not kept for it.
     pub(super) is_given_up: bool,
 }
 
@@ -50,49 +50,49 @@ pub(in crate::cluster) struct Peer {
     pub(in crate::cluster) address: String,
     /// `host:port` of its HTTP interface; empty until gossip tells it.
     pub(in crate::cluster) http: String,
-    /// Where MQTT clients reach it, if it says so.
+    /// The peer's address for MQTT clients, if advertised.
     pub(in crate::cluster) clients: Option<String>,
-    /// It is drained, and takes no more clients and sessions.
+    /// The peer is draining and accepts no more clients or sessions.
     pub(in crate::cluster) draining: bool,
     /// The last time that anything showed it alive.
     pub(in crate::cluster) last_sign: Instant,
-    /// Since when this life of it is known.
+    /// The time at which this incarnation became known.
     pub(super) known_since: Instant,
-    /// Whether anything has shown this life alive. What others repeat of a peer does not.
+    /// Whether this incarnation has shown a sign of life. Stale gossip does not count.
     pub(super) was_heard: bool,
     /// Whether the control link that this node dialed is up.
     pub(in crate::cluster) link_up: bool,
     /// Why the last attempt to link failed.
     pub(in crate::cluster) link_error: Option<String>,
-    /// No process listened where it was, when it was dialed last.
+    /// Whether the last dial found no process listening at the peer's address.
     pub(super) is_nobody_there: bool,
-    /// What the peer says of its own routes.
+    /// The peer's digest of its own routes.
     pub(in crate::cluster) claim: Option<Digest>,
-    /// What the peer says it has of the routes of others.
+    /// The peer's reported positions in other nodes' route logs.
     pub(in crate::cluster) have: BTreeMap<NodeId, LogPosition>,
-    /// Its own position and those of nodes that are there, as one number.
+    /// The peer's hash of its own route log position and those of its present peers.
     pub(in crate::cluster) summary: Option<u64>,
-    /// What the peer has acknowledged of this node's routes.
+    /// The position in this node's route log that the peer has acknowledged.
     pub(in crate::cluster) acked: LogPosition,
     pub(super) heartbeat: u64,
-    /// Where this node's log stood when the present link came up.
+    /// The position of this node's route log when the current link came up.
     pub(super) ours_at_link_up: LogPosition,
-    /// Whether it acknowledged that much on the present link.
+    /// Whether the peer has acknowledged that position on the current link.
     pub(super) has_ours: bool,
     /// Whether its whole table, as of the start of the present link, was applied here.
     pub(super) have_theirs: bool,
     pub(super) was_live: bool,
-    /// Whether this life was live at any time.
+    /// Whether this incarnation was ever live.
     pub(super) was_in_step: bool,
     /// Whether SUBACKs wait for it. Not the same as live: when only one of two directions works, a peer can
     /// have the routes and send messages here although this node cannot link to it.
     pub(super) counts: bool,
     pub(super) is_down: bool,
     pub(super) has_left: bool,
-    /// Since when it is down or left.
+    /// The time at which the peer went down or left.
     pub(super) gone_since: Option<Instant>,
     pub(super) witnesses: Witnesses,
-    /// What gossip and link have disagreed about for long.
+    /// A lasting disagreement between gossip and the link, if any.
     pub(in crate::cluster) disagreement: Option<Disagreement>,
     /// The state at the last tick, and since when.
     pub(super) seen_state: (PeerState, Instant),
@@ -146,7 +146,7 @@ impl Peer {
         }
     }
 
-    /// How long it has been in its state, to within a gossip round.
+    /// Time in the current state, accurate to a gossip round.
     pub(in crate::cluster) fn time_in_state(&self, now: Instant) -> Duration {
         let (state, since) = self.seen_state;
         if state == self.state() { now.saturating_duration_since(since) } else { Duration::ZERO }
@@ -157,7 +157,7 @@ impl Peer {
         matches!(self.state(), PeerState::Suspect | PeerState::Down)
     }
 
-    /// Whether it lives and its routes are still on their way, for as long as it is worth while to wait for them.
+    /// Whether the peer is running and its routes are still worth waiting for.
     pub(super) fn is_awaited(&self, now: Instant) -> bool {
         let is_there = self.was_heard && !(self.is_nobody_there || self.is_down || self.has_left);
         let is_new = now.saturating_duration_since(self.known_since) < ROUTES_PATIENCE;
@@ -165,9 +165,10 @@ impl Peer {
         is_half_synced || (is_there && is_new && !self.have_theirs)
     }
 
-    /// Whether a later life that is heard of takes the place of this one. Not as long as this one is there: then another process
-    /// has its identity, such as a copy of its data directory. Nor when only an echo of that other one is heard. `gossip` has its
-    /// address and heartbeat; without them it is here itself.
+    /// Whether a later incarnation replaces this one. It does not while this one is running, which means that
+    /// another process has the same id, for example from a copied data directory. Stale gossip about that
+    /// process does not replace it either. `gossip` has the later incarnation's address and heartbeat; `None`
+    /// means direct contact.
     pub(super) fn gives_way(&mut self, now: Instant, incarnation: u64, gossip: Option<(&str, u64)>) -> bool {
         let is_gone = self.is_down || self.has_left;
         let is_heard = !is_gone && now.saturating_duration_since(self.last_sign) < HEARD_WITHIN;
@@ -210,7 +211,7 @@ impl Peer {
         (is_sure && is_there).then_some(&twin.address)
     }
 
-    /// What is to be remembered of this life once it is over; nothing of one that was never in step.
+    /// The record to keep once this incarnation has ended; `None` if it was never in sync.
     pub(super) fn lived(&self, is_given_up: bool) -> Option<Lived> {
         let lived = Lived { incarnation: self.incarnation, heard_at: self.last_sign, is_given_up };
         self.was_in_step.then_some(lived)
@@ -221,7 +222,7 @@ impl Peer {
         (self.twin, self.was_in_step) = (None, false);
         (self.last_sign, self.known_since, self.was_heard) = (now, now, false);
         self.heartbeat = 0;
-        // Gossip says it again, and then it is dialed there.
+        // Gossip supplies the address again, which triggers a dial.
         self.address.clear();
         self.draining = false;
         self.link_up = false;

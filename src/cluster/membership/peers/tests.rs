@@ -7,7 +7,7 @@ const AUTOCLEAN: Duration = Duration::from_secs(60);
 const ROUND: Duration = Duration::from_millis(200);
 const PEER: NodeId = NodeId::new(7);
 
-/// One node's view of one peer; time is added.
+/// One node's view of one peer, with a manually advanced clock.
 struct Case {
     peers: Peers,
     now: Instant,
@@ -113,7 +113,7 @@ fn a_peer_is_live_when_both_tables_are_in_step_on_a_link() {
 }
 
 #[test]
-fn a_peer_that_has_the_routes_counts_even_when_no_link_can_be_made_to_it() {
+fn suback_waits_for_a_peer_that_has_the_routes_but_no_link() {
     let mut case = Case::new();
     case.peers.on_link_down(case.now, PEER, "refused".to_owned());
     let ours = LogPosition { incarnation: 1, seq: 5 };
@@ -143,8 +143,8 @@ fn silence_for_dead_after_means_down_and_less_does_not() {
     case.check(PeerState::Live, &[PeerEvent::Counts { peer: PEER }, PeerEvent::Live { peer: PEER }]);
 }
 
-/// Who lost its link is waited for until it would be down if it were dead; what still lives then is behind something that
-/// lasts.
+/// A peer that lost its link is awaited for as long as failure detection takes. If it is still alive then,
+/// the fault is a lasting one.
 #[test]
 fn a_peer_without_a_link_is_expected_back_for_dead_after() {
     let is_expected = |case: &Case| case.peers.expected_back(case.now).eq([PEER]);
@@ -217,7 +217,7 @@ fn gossip_and_link_that_disagree_for_long_are_an_alarm_until_they_agree() {
 }
 
 #[test]
-fn a_peer_that_is_gone_or_new_or_paused_disagrees_with_nobody() {
+fn no_disagreement_alarm_for_down_or_restarted_peer_or_own_pause() {
     let mut case = Case::live();
     case.peers.on_link_down(case.now, PEER, "reset".to_owned());
     case.rounds(100, true);
@@ -240,7 +240,7 @@ fn a_peer_that_is_gone_or_new_or_paused_disagrees_with_nobody() {
 }
 
 #[test]
-fn a_peer_that_is_missing_says_since_when() {
+fn missing_peer_reports_time_in_state_and_suspected_partition() {
     let mut case = Case::live();
     case.rounds(10, true);
     let stands = |case: &Case| {
@@ -273,7 +273,7 @@ fn a_pause_of_this_process_is_not_the_silence_of_its_peers() {
 }
 
 #[test]
-fn a_newer_life_starts_over_and_an_older_one_is_ignored() {
+fn newer_incarnation_resets_the_peer_and_older_is_ignored() {
     let mut case = Case::live();
     case.peers.on_link_down(case.now, PEER, "closed".to_owned());
     case.member = member(PEER, 3, "a:2");
@@ -296,9 +296,9 @@ fn a_newer_life_starts_over_and_an_older_one_is_ignored() {
     assert!(!case.peers.on_hello(case.now, NodeId::new(1), 9, "this node", &mut case.events));
 }
 
-/// A copy of the peer's data directory runs beside it, and is the later life.
+/// A clone started from a copy of the peer's data directory runs beside it with a higher incarnation.
 #[test]
-fn a_later_life_takes_the_place_of_a_peer_only_when_that_is_gone() {
+fn later_incarnation_replaces_a_peer_only_when_it_is_gone() {
     let mut case = Case::live();
     case.events.clear();
     let mut copy = member(PEER, 3, "copy:1");
@@ -319,7 +319,7 @@ fn a_later_life_takes_the_place_of_a_peer_only_when_that_is_gone() {
     assert_eq!(case.peers.get(PEER).and_then(|peer| peer.twin_address(case.now)), Some("copy:1"));
     case.check(PeerState::Live, &[]);
 
-    // The copy ends, and the link breaks for a moment: what gossip repeats of the copy is no life.
+    // The clone stops and the link breaks briefly. Stale gossip about the clone is no sign of life.
     rounds(&mut case, 30, true, false);
     assert_eq!(case.peers.get(PEER).and_then(|peer| peer.twin_address(case.now)), None);
     case.peers.on_link_down(case.now, PEER, "broken".to_owned());
@@ -327,22 +327,22 @@ fn a_later_life_takes_the_place_of_a_peer_only_when_that_is_gone() {
     case.link_up();
     case.check(PeerState::Live, &[PeerEvent::Live { peer: PEER }]);
 
-    // It starts again, and now the peer is gone.
+    // The clone starts again, and this time the original stops.
     rounds(&mut case, 5, true, true);
     case.peers.on_link_down(case.now, PEER, "closed".to_owned());
     let events = rounds(&mut case, 8, false, true);
     assert_eq!(events[0], PeerEvent::Restarted { peer: PEER, incarnation: 3 });
 }
 
-/// A node that is back is told what was known of it.
+/// A returning node is sent the record of its earlier incarnation.
 #[test]
-fn the_last_life_that_was_in_step_is_remembered() {
+fn last_synced_incarnation_is_remembered() {
     let mut case = Case::live();
     let earlier = |case: &Case| case.peers.earlier_life(PEER);
     assert_eq!(earlier(&case), None);
     case.peers.on_link_down(case.now, PEER, "closed".to_owned());
     case.rounds(20, false);
-    // Two lives, of which the first one is too short.
+    // Two incarnations; the first ends before it is in sync.
     for incarnation in [2, 3] {
         case.member = member(PEER, incarnation, "a:1");
         case.rounds(2, true);
@@ -357,9 +357,9 @@ fn the_last_life_that_was_in_step_is_remembered() {
     assert_eq!(earlier(&case).map(|it| (it.incarnation, it.is_given_up)), Some((3, true)));
 }
 
-/// The copy has become another node, and a node that joins hears of both lives.
+/// The clone has left to take a new id, and a joining node hears of both incarnations.
 #[test]
-fn a_node_that_joins_takes_the_life_that_goes_on() {
+fn joining_node_picks_the_running_incarnation() {
     let mut peers = Peers::new(NodeId::new(1), DEAD_AFTER, Some(AUTOCLEAN), ROUND);
     let (mut original, mut copy) = (member(PEER, 1, "a:1"), member(PEER, 3, "copy:1"));
     copy.advertised.leaving = true;
@@ -376,7 +376,7 @@ fn a_node_that_joins_takes_the_life_that_goes_on() {
 }
 
 #[test]
-fn a_goodbye_holds_for_the_life_that_said_it() {
+fn goodbye_applies_only_to_its_incarnation() {
     let mut case = Case::live();
     case.peers.on_bye(case.now, PEER, 0, &mut case.events);
     assert_eq!(case.state(), Some(PeerState::Live));
@@ -419,7 +419,7 @@ fn a_peer_whose_sessions_return_is_not_replaced_by_a_new_node_at_its_address() {
 }
 
 #[test]
-fn a_node_of_which_only_others_know_is_down_soon_and_is_cleaned_away() {
+fn node_known_only_by_routes_goes_down_and_is_autocleaned() {
     let mut case = Case::live();
     let (owner, mut events) = (NodeId::new(9), Vec::new());
     case.peers.on_owner(case.now, owner, 4, &mut events);
@@ -457,7 +457,7 @@ fn a_node_that_starts_waits_for_the_routes_of_peers_that_live() {
 }
 
 #[test]
-fn rounds_as_long_as_half_the_time_until_death_are_no_pauses() {
+fn gossip_interval_of_half_dead_after_is_not_a_process_pause() {
     let mut case = Case::live();
     case.peers.round = DEAD_AFTER / 2;
     let mut rounds = 0;
@@ -470,7 +470,7 @@ fn rounds_as_long_as_half_the_time_until_death_are_no_pauses() {
 }
 
 #[test]
-fn a_peer_that_is_gone_for_long_is_cleaned_away_and_welcome_when_it_returns() {
+fn autoclean_removes_a_gone_peer_and_lets_it_rejoin() {
     for says_goodbye in [true, false] {
         let mut case = Case::live();
         if says_goodbye {
@@ -493,7 +493,7 @@ fn a_peer_that_is_gone_for_long_is_cleaned_away_and_welcome_when_it_returns() {
 }
 
 #[test]
-fn a_peer_that_returns_in_time_starts_its_time_anew() {
+fn returning_peer_resets_its_autoclean_timer() {
     let mut case = Case::live();
     case.peers.on_link_down(case.now, PEER, "reset".to_owned());
     let half = AUTOCLEAN.div_duration_f64(ROUND) as usize / 2;
@@ -503,7 +503,7 @@ fn a_peer_that_returns_in_time_starts_its_time_anew() {
         case.round(true);
         assert_eq!(case.state(), Some(PeerState::Suspect));
     }
-    // This process itself was stopped for longer: nobody was gone for that.
+    // A long pause of this process does not count towards autoclean.
     case.rounds(14, false);
     case.now += 2 * AUTOCLEAN;
     case.round(false);
@@ -511,7 +511,7 @@ fn a_peer_that_returns_in_time_starts_its_time_anew() {
 }
 
 #[test]
-fn a_forgotten_life_is_refused_whoever_speaks_of_it_and_a_later_one_is_not() {
+fn forgotten_incarnation_is_refused_and_a_later_one_admitted() {
     let mut case = Case::live();
     case.events.clear();
     assert!(case.peers.forget((PEER, 1), &mut case.events));
@@ -527,7 +527,7 @@ fn a_forgotten_life_is_refused_whoever_speaks_of_it_and_a_later_one_is_not() {
     assert!(case.peers.on_hello(case.now, PEER, 2, "peer", &mut case.events));
     assert_eq!(case.state(), Some(PeerState::Joining));
 
-    // News of the old life's end comes late.
+    // A late report that the old incarnation was forgotten changes nothing.
     case.events.clear();
     assert!(!case.peers.forget((PEER, 1), &mut case.events));
     assert!(!case.peers.forget((NodeId::new(1), 9), &mut case.events), "this node is not its own peer");
@@ -538,7 +538,7 @@ fn a_forgotten_life_is_refused_whoever_speaks_of_it_and_a_later_one_is_not() {
 }
 
 #[test]
-fn a_node_that_was_itself_forgotten_parts_from_all_and_knows_nobody_again() {
+fn forgotten_node_drops_all_peers_and_admits_none() {
     let mut case = Case::live();
     case.events.clear();
     case.peers.part(&mut case.events);
@@ -551,7 +551,7 @@ fn a_node_that_was_itself_forgotten_parts_from_all_and_knows_nobody_again() {
 }
 
 #[test]
-fn a_name_that_several_nodes_have_is_told_as_long_as_they_are_there() {
+fn duplicate_node_name_is_reported_while_the_nodes_are_present() {
     let mut case = Case::live();
     let names = |case: &Case| case.peers.shared_names("me").into_iter().collect::<Vec<_>>().join(" ");
     assert_eq!(names(&case), "");
@@ -567,7 +567,7 @@ fn a_name_that_several_nodes_have_is_told_as_long_as_they_are_there() {
 }
 
 #[test]
-fn whoever_is_gone_makes_room_for_whoever_comes() {
+fn full_peer_table_evicts_a_gone_peer() {
     let mut case = Case::new();
     let crowd: Vec<Member> =
         (100..100 + PEERS_MAX as u128 - 1).map(|id| member(NodeId::new(id), 1, &format!("x:{id}"))).collect();

@@ -13,13 +13,14 @@ use crate::cluster::retained::{Answer, Missing, RetainedStore};
 use crate::message::{Body, Qos, Reading, StoredMessage, Wanted};
 use crate::net::clock::now;
 
-/// Answers have their own share of a link's buffer: publishes do not wait long behind them, nor they for a pause between those.
+/// Answers have a reserved share of the link's buffer, so they neither delay publishes much nor are starved
+/// by them.
 const ANSWERS: Claim = Claim::Share(Share::Answers);
 
 /// Bytes of an answer that are encoded before the link writes.
 const ANSWER_TURN_BYTES: usize = 64 * 1_024;
 
-/// So many bytes take as long to encode as it takes to look for some entries.
+/// The cost of one scan step, expressed in encoded bytes.
 const LOOK_COST: usize = ANSWER_TURN_BYTES / 4;
 
 impl RetainedDriver {
@@ -34,8 +35,8 @@ impl RetainedDriver {
         link.state::<RetainedLink>().with_answer(|answer| answer.is_none())
     }
 
-    /// Buffers some more of the answer to a peer's question, if there is one and the link has room. True when it did:
-    /// send, then call again.
+    /// Queues more of the answer to a peer's repair request, if the link has room. If it returns true, send
+    /// and call again.
     pub(super) fn answer_retained(&self, link: &Link) -> bool {
         let Some(store) = self.store() else { return false };
         link.state::<RetainedLink>().with_answer(|answer| {
@@ -80,7 +81,7 @@ impl RetainedDriver {
     fn encode_found(&self, answer: &Answer, missing: &Missing, body: Option<Body>, frame: &mut Vec<u8>) {
         let publish = match &body {
             Some(Body::Here(message)) => Publish::new(0, &message.publication(), now),
-            // It was replaced meanwhile, or is lost here.
+            // The message was replaced meanwhile or is lost.
             Some(Body::Awaited | Body::Lost) => return,
             None => Ok(Publish {
                 seq: 0,
@@ -93,7 +94,7 @@ impl RetainedDriver {
                 payload: &[],
             }),
         };
-        // What has expired goes nowhere, and is noted there as here.
+        // An expired message is not sent; each node records the expiry itself.
         let Ok(publish) = publish else { return };
         let retain = Retain { stamp: missing.stamp, ask: Some(answer.id()), publish };
         if retain.encode(frame).is_err() {
@@ -101,8 +102,8 @@ impl RetainedDriver {
         }
     }
 
-    /// Buffers some more of the answers to a peer's new subscriptions, as far as the link has room. True when it did:
-    /// send, then call again.
+    /// Queues more of the answers to a peer's fetches, if the link has room. If it returns true, send and
+    /// call again.
     pub(super) fn answer_fetches(&self, link: &Link) -> bool {
         let Some(store) = self.store() else { return false };
         link.state::<RetainedLink>().with_fetch_answers(|answers| {
@@ -134,12 +135,12 @@ impl RetainedDriver {
                 if !can_go {
                     break;
                 }
-                // What has expired meanwhile goes nowhere.
+                // Skip a message that has expired meanwhile.
                 if let Body::Here(message) = &body
                     && let Ok(publish) = Publish::new(0, &message.publication(), now)
                 {
                     let retain = Retain { stamp, ask: Some(answer.id()), publish };
-                    // What cannot be encoded stays empty, and is left out.
+                    // If encoding fails, the frame stays empty and is skipped.
                     let _: Result<(), FrameError> = retain.encode(&mut frame);
                 }
                 if !frame.is_empty() && link.outbox.push_filler(&frame, ANSWERS).is_err() {
@@ -153,13 +154,13 @@ impl RetainedDriver {
     }
 }
 
-/// Has messages read for the link, which goes on then.
+/// Starts a disk read of retained messages, and wakes the link's writer when it completes.
 fn read(store: &dyn RetainedStore, link: &Link, wanted: Vec<Wanted>) -> Arc<Reading> {
     let bell = link.outbox.bell();
     store.read_messages(wanted, Box::new(move || bell.notify_one()))
 }
 
-/// Whether an answer of so many bytes can be put onto the link, so that nothing is encoded in vain.
+/// Whether the link has room for this many answer bytes. Checked first, to avoid useless encoding.
 fn has_room(link: &Link, bytes: usize) -> bool {
     link.outbox.with(|buffer| buffer.has_room(bytes, ANSWERS))
 }

@@ -1,5 +1,5 @@
-//! The flock's retained messages: compares digests with the peers, asks for what is missing, answers, and collects
-//! deletions that every node has seen.
+//! Drives the replication of retained messages: compares digests with peers, requests missing entries,
+//! answers requests, and collects tombstones that every node has seen.
 
 mod answers;
 mod link;
@@ -26,16 +26,16 @@ use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::TopicFilter;
 
-/// Entries of this node that one question concerns at most; each is a fingerprint in its frame.
+/// Maximum number of local entries that one repair request covers. Each is a fingerprint in the frame.
 const ASK_ENTRIES_MAX: usize = 16_384;
 const _: () = assert!(ASK_ENTRIES_MAX <= FINGERPRINTS_MAX);
-/// Questions with this bit are those of new subscriptions.
+/// Set in the request numbers of fetches for new subscriptions.
 const FETCH_BIT: u64 = 1 << 63;
-/// What is to be done about a peer that keeps retained messages in another way.
+/// Operator advice for a peer with a different retained mode.
 const RETAINED_MODE_ADVICE: &str = "it keeps retained messages in another way than this node, so that new subscribers miss \
                                     some: give all nodes the same retained.mode";
 
-/// Whether this is the number of a new subscription's question.
+/// Whether this request number belongs to a fetch.
 fn is_fetch(ask: u64) -> bool {
     ask & FETCH_BIT != 0
 }
@@ -44,9 +44,9 @@ fn is_fetch(ask: u64) -> bool {
 pub struct RetainedDriver {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
-    /// Held alone.
+    /// Never held together with another lock.
     repair: Mutex<Repair>,
-    /// Numbers the questions of new subscriptions for retained messages.
+    /// Sequence counter for fetches of retained messages.
     fetch_seq: AtomicU64,
     /// Rounds so far.
     rounds: AtomicU64,
@@ -91,7 +91,7 @@ impl RetainedDriver {
         self.context.links.get(peer).is_some_and(|link| link.keeps_own_retained())
     }
 
-    /// Whether a live peer had all retained messages of this node when it last said what it has.
+    /// Whether a live peer's latest digest showed that it has all of this node's retained messages.
     #[must_use]
     pub fn retained_is_elsewhere(&self) -> bool {
         self.membership.open_peers(|id, _| id).into_iter().any(|id| self.retained_agrees(id) == Some(true))
@@ -101,14 +101,14 @@ impl RetainedDriver {
         self.context.inbound()?.retained()
     }
 
-    /// What this node has, for a peer.
+    /// This node's digest of retained messages, for a peer.
     fn retained_digest(&self) -> Option<RetainedDigest> {
         let mut digest = None;
         if self.context.settings.retained_fetch {
             return None; // No two nodes keep the same.
         }
         self.store()?.look_at(&mut |replica, _| {
-            // Within the lock: what this node has written before is in the hashes.
+            // Take the timestamp under the lock, so the hashes include all earlier local writes.
             digest = Some((self.context.stamp().time, Box::new(replica.hashes())));
         });
         let (time, hashes) = digest?;
@@ -116,10 +116,10 @@ impl RetainedDriver {
         Some(RetainedDigest { is_ready, time, hashes })
     }
 
-    /// A peer says what it has.
+    /// Handles a peer's digest of retained messages.
     fn on_retained_digest(&self, peer: NodeId, digest: &RetainedDigest) {
         let Some(store) = self.store() else { return };
-        // Of one whose times are not kept nothing is asked, and nobody waits for it.
+        // A peer whose clock is too far ahead is neither asked for entries nor waited for.
         let is_kept = self.context.observe(peer, Stamp { time: digest.time, node: peer });
         if self.context.settings.retained_fetch {
             return;
@@ -137,7 +137,7 @@ impl RetainedDriver {
         self.ask_for_retained(now());
     }
 
-    /// Asks the next question, if there is one.
+    /// Sends the next repair request, if any.
     fn ask_for_retained(&self, now: Instant) {
         let Some(store) = self.store() else { return };
         let mut own: Option<(Hashes, Vec<usize>)> = None;
@@ -159,13 +159,13 @@ impl RetainedDriver {
         }
     }
 
-    /// A question as it is now, with what this node has.
+    /// Builds the frame of a repair request from this node's current fingerprints.
     fn private_subscribe(&self, ask: &Ask) -> Option<PrivateSubscribe> {
         let mut buckets = Vec::with_capacity(ask.buckets.len());
         self.store()?.look_at(&mut |replica, _| {
             let mut left = FINGERPRINTS_MAX;
             for bucket in &ask.buckets {
-                // Whoever says nothing of what it has gets more than it needs.
+                // Without fingerprints the peer sends the whole bucket.
                 let fits = replica.bucket_len(*bucket) <= left;
                 let have = if fits { replica.fingerprints(*bucket) } else { Vec::new() };
                 left -= have.len();
@@ -180,7 +180,7 @@ impl RetainedDriver {
         self.repair.lock().on_progress(now(), ask);
     }
 
-    /// A long frame of this peer is on its way: whoever waits for an answer of it waits for longer.
+    /// Extends the timeouts of requests to this peer while a long frame from it is arriving.
     fn on_arriving(&self, now: Instant, peer: NodeId) {
         self.repair.lock().on_arriving(now, peer);
         if let Some(inbound) = self.context.inbound() {
@@ -211,7 +211,8 @@ impl RetainedDriver {
         }
     }
 
-    /// Where each node keeps its own messages, deletions are all that is compared, whenever a link is made.
+    /// In fetch mode, requests the peer's tombstones when a link comes up. Nothing else is compared in that
+    /// mode.
     fn ask_for_deletions(&self, peer: NodeId) {
         let Some(link) = self.context.links.get(peer) else { return };
         if self.context.settings.retained_fetch && link.keeps_own_retained() {
@@ -221,7 +222,7 @@ impl RetainedDriver {
         }
     }
 
-    /// Nodes that keep retained messages in different ways miss some of each other's.
+    /// Logs a mismatch of retained modes, which makes nodes miss some of each other's messages.
     fn compare_retained_modes(&self, peer: NodeId) {
         let Some(link) = self.context.links.get(peer) else { return };
         let differs =
@@ -236,7 +237,7 @@ impl RetainedDriver {
         }
     }
 
-    /// What an operator is to do about a peer that keeps retained messages in another way; empty when it does not.
+    /// Operator advice if the peer's retained mode differs; otherwise empty.
     pub(in crate::cluster) fn retained_mode_advice(&self, peer: NodeId) -> &'static str {
         match self.context.links.get(peer) {
             Some(link) if link.state::<RetainedLink>().differs_in_retained() => RETAINED_MODE_ADVICE,
@@ -244,7 +245,7 @@ impl RetainedDriver {
         }
     }
 
-    /// The peer runs in a new life.
+    /// Handles a new incarnation of the peer.
     pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId) {
         self.repair.lock().on_gone(peer);
         if let Some(link) = self.context.links.get(peer) {
@@ -256,12 +257,12 @@ impl RetainedDriver {
         }
     }
 
-    /// Gives up questions that are not answered, asks others, and collects the deletions of one bucket.
+    /// Times out repair requests, sends the next one, and collects the tombstones of one bucket.
     pub(in crate::cluster) fn on_round(&self, now: Instant) {
         let Some(store) = self.store() else { return };
         self.repair.lock().on_timeout(now);
         self.ask_for_retained(now);
-        // One that has left may return with what its disk has of then.
+        // Include peers that have left: they may return with old messages on their disks.
         let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.iter().map(|(id, _)| id).collect());
         let round = self.rounds.fetch_add(1, Ordering::Relaxed);
         let bucket = (round % BUCKETS as u64) as u8;
@@ -291,7 +292,7 @@ impl RetainedDriver {
         (all_have_spoken || grace_is_over) && repair.is_in_step()
     }
 
-    /// Whether the peer had the same retained messages when it last said what it has.
+    /// Whether the peer's latest retained digest matched this node's.
     pub(in crate::cluster) fn retained_agrees(&self, peer: NodeId) -> Option<bool> {
         self.repair.lock().agrees(peer)
     }

@@ -15,7 +15,7 @@ use crate::cluster::retained::frame::{KINDS, Retain, RetainMoved, RetainedData, 
 use crate::cluster::retained::{Answer, Arrival, FetchAnswer};
 use crate::net::clock::now;
 
-/// The digest of the retained messages goes along with the first of so many pings.
+/// The digest of retained messages is sent once per this many pings, starting with the first.
 const PINGS_PER_DIGEST: u64 = 4;
 
 impl Feature for RetainedDriver {
@@ -159,7 +159,7 @@ impl ControlWriter for RetainedWriter<'_> {
     }
 
     fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
-        // Behind the route of the subscription: what is retained there from then on comes as it is published.
+        // Send fetches after the subscription's route, so messages retained later arrive as live publishes.
         for ask in self.link.state::<RetainedLink>().take_fetches() {
             if self.takes_fetches {
                 RetainedFrame::PrivateFetch(ask).encode(out)?;

@@ -36,7 +36,7 @@ fn writes() -> impl Strategy<Value = Vec<Write>> {
 
 proptest! {
     #[test]
-    fn any_order_and_any_repetition_comes_to_the_same(
+    fn retained_merge_is_commutative_and_idempotent(
         writes in writes(),
         order in any::<Vec<prop::sample::Index>>(),
     ) {
@@ -63,9 +63,9 @@ proptest! {
         }
     }
 
-    /// However it came to be, the digest is that of the messages that are there.
+    /// The digest depends only on the current messages, not on their history.
     #[test]
-    fn digests_are_those_of_what_is_left(writes in writes()) {
+    fn retained_digest_depends_only_on_current_messages(writes in writes()) {
         let now = clock::now();
         let map = merged(now, &writes);
         let mut fresh = Replica::new(ME);
@@ -89,7 +89,7 @@ fn with_deletion(now: Instant) -> (Map, u8) {
 }
 
 #[test]
-fn a_deletion_is_collected_when_all_have_seen_it_and_the_value_stays_away() {
+fn tombstone_seen_by_all_is_collected_and_the_value_stays_deleted() {
     let start = clock::now();
     let (mut map, bucket) = with_deletion(start);
     let peers = [NodeId::new(1), NodeId::new(2)];
@@ -105,17 +105,17 @@ fn a_deletion_is_collected_when_all_have_seen_it_and_the_value_stays_away() {
     assert_eq!(map.replica.collect(later, bucket, &peers), 1);
     assert_eq!(map.replica.get("t"), None);
 
-    // A late copy of the value is recognised, and whoever sent it will hear that it was deleted.
+    // A late copy of the value is recognised as deleted, and the tombstone is recreated for its sender.
     assert_eq!(map.replica.judge("t", stamp(5, 1), false), News::Deleted);
     map.take(later, &retained("t", b"value"), stamp(5, 1));
     assert_eq!(map.replica.get("t"), Some((stamp(5, 1), true)));
-    // What is written afterwards counts, as does what a node wrote that nobody has heard of.
+    // Later writes are accepted, as are writes by an unknown node.
     assert_eq!(map.replica.judge("t", stamp(21, 1), false), News::Newer);
     assert_eq!(map.replica.judge("t", stamp(6, 3), false), News::Newer);
 }
 
 #[test]
-fn a_peer_that_disagrees_keeps_the_deletion_alive_for_a_day() {
+fn diverged_peer_keeps_a_tombstone_for_a_day() {
     let start = clock::now();
     let (mut map, bucket) = with_deletion(start);
     let peer = NodeId::new(1);
@@ -128,7 +128,7 @@ fn a_peer_that_disagrees_keeps_the_deletion_alive_for_a_day() {
 }
 
 #[test]
-fn a_new_life_of_a_peer_has_to_agree_anew() {
+fn tombstone_collection_waits_for_a_new_incarnation_to_agree() {
     let start = clock::now();
     let (mut map, bucket) = with_deletion(start);
     let peer = NodeId::new(1);
@@ -138,7 +138,7 @@ fn a_new_life_of_a_peer_has_to_agree_anew() {
 }
 
 #[test]
-fn deletions_are_bounded() {
+fn number_of_tombstones_is_bounded() {
     let now = clock::now();
     let mut replica = Replica::with_dead_max(ME, 10);
     for n in 0..1_000 {
@@ -152,10 +152,9 @@ fn deletions_are_bounded() {
     assert_eq!(replica.hashes(), [0; BUCKETS]);
 }
 
-/// A node that starts anew has nothing, and says so. What it wrote in its life before is not deleted for that. The
-/// simulation found this one.
+/// A restarted node's empty digest does not imply that its earlier incarnation's writes were deleted.
 #[test]
-fn a_new_life_that_has_nothing_deletes_nothing_of_the_life_before() {
+fn empty_new_incarnation_does_not_delete_earlier_retained_messages() {
     let mut here = Replica::new(ME);
     let peer = NodeId::new(1);
     let check = |here: &Replica, time, expected| {

@@ -23,7 +23,7 @@ impl Map {
         Self { replica: Replica::new(me), messages: BTreeMap::new(), messages_max: usize::MAX }
     }
 
-    /// Keeps a message, or with an empty payload a deletion, whatever is here.
+    /// Stores a message, or a tombstone if the payload is empty, unconditionally.
     pub(crate) fn set(&mut self, now: Instant, publication: &Publication<'_>, stamp: Stamp) {
         let topic = TopicName::from(publication.topic);
         if publication.payload.is_empty() {
@@ -35,7 +35,7 @@ impl Map {
         }
     }
 
-    /// Takes what comes from elsewhere. False when there is no room for it.
+    /// Merges a remote entry. Returns false if there is no room for it.
     pub(crate) fn take(&mut self, now: Instant, publication: &Publication<'_>, stamp: Stamp) -> bool {
         let topic = publication.topic.as_str();
         let is_dead = publication.payload.is_empty();

@@ -1,4 +1,4 @@
-//! The map by its laws, and several of them over a bad network.
+//! Tests of the retained map: its merge laws, and replication over an unreliable network.
 
 mod laws;
 pub(crate) mod map;

@@ -1,5 +1,5 @@
-//! Several maps over a network that loses, repeats, delays and reorders everything, cuts nodes off and starts some
-//! anew. When it is calm they are equal, and what is kept is what was written last.
+//! Several replicas on a network with loss, duplication, delay, reordering, partitions and restarts. Once the
+//! faults stop, all replicas converge on the last writes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const NODES: usize = 4;
 
 #[derive(Clone)]
 enum Frame {
-    /// A write, and the question that it answers.
+    /// A write, sent live or in a repair answer.
     Retain {
         topic: String,
         payload: Vec<u8>,
@@ -55,7 +55,7 @@ struct World {
     now: Instant,
     elapsed_ms: u64,
     nodes: Vec<Node>,
-    /// From, to, what.
+    /// Frames in flight: sender, receiver, frame.
     under_way: Vec<(usize, usize, Frame)>,
     /// Which group each node is in; only nodes of the same group hear each other.
     group: [u8; NODES],
@@ -146,7 +146,7 @@ impl World {
         self.under_way.push((at, to, Frame::Done(id)));
     }
 
-    /// One frame, any of them.
+    /// Delivers a random frame.
     fn deliver(&mut self) {
         if self.under_way.is_empty() {
             return;
@@ -191,7 +191,8 @@ impl World {
         }
     }
 
-    /// A node loses its memory. What was under way from it is lost, too, and the others notice.
+    /// Restarts a node with empty state. Its frames in flight are lost, and the other nodes notice the
+    /// restart.
     fn restart(&mut self, at: usize, life: u64) {
         let id = self.nodes[at].id;
         self.nodes[at] = Node::new(id, life);
@@ -219,7 +220,7 @@ impl World {
         }
     }
 
-    /// Everything arrives from now on. Returns after how many rounds all are equal.
+    /// Stops all faults and returns the number of rounds until the replicas converge.
     fn calm_down(&mut self) -> usize {
         self.group = [0; NODES];
         self.loss = 0.0;
@@ -249,7 +250,7 @@ impl World {
 }
 
 #[test]
-fn whatever_the_network_does_all_have_what_was_written_last_and_deletions_stay() {
+fn retained_replicas_converge_on_last_write_under_network_faults() {
     for seed in 0..300 {
         let mut world = World::new(seed);
         for _ in 0..600 {
@@ -260,7 +261,7 @@ fn whatever_the_network_does_all_have_what_was_written_last_and_deletions_stay()
         let expected: BTreeMap<String, Vec<u8>> =
             last.map(|(topic, (_, payload))| (topic.clone(), payload.clone())).collect();
         assert_eq!(world.nodes[0].map.payloads(), expected, "seed {seed}");
-        // And nothing is remembered for ever.
+        // All tombstones are eventually collected.
         for _ in 0..3 {
             world.pass(Duration::from_secs(60));
             (0..NODES).for_each(|at| world.digest(at));
@@ -275,7 +276,7 @@ fn whatever_the_network_does_all_have_what_was_written_last_and_deletions_stay()
 }
 
 #[test]
-fn nodes_that_start_anew_get_everything_back() {
+fn restarted_nodes_recover_all_retained_messages() {
     for seed in 0..200 {
         let mut world = World::new(seed);
         for step in 0..400 {
@@ -286,7 +287,7 @@ fn nodes_that_start_anew_get_everything_back() {
             }
         }
         world.calm_down();
-        // In calm nothing that all have is lost with one of them.
+        // After convergence, restarting one node loses nothing.
         let before = world.nodes[0].map.payloads();
         world.restart(1, 1_000);
         world.calm_down();

@@ -52,7 +52,7 @@ impl RoutingDriver {
         link.state::<RouteLink>().age_tables(looks_max);
     }
 
-    /// Pulls what pushes lost, until the cluster stops.
+    /// Runs anti-entropy, which pulls changes that pushes missed, until the cluster stops.
     pub(in crate::cluster) async fn run_sync(&self) {
         loop {
             let deadline = self.sync.lock().deadline();
@@ -91,7 +91,7 @@ impl RoutingDriver {
         }
     }
 
-    /// A part of what was pulled arrived.
+    /// Records progress on a pull.
     pub(super) fn on_pull_progress(&self, owner: NodeId) {
         let mut sync = self.sync.lock();
         sync.on_progress(now(), owner);
@@ -105,14 +105,14 @@ impl RoutingDriver {
         self.sync_changed.notify_one();
     }
 
-    /// How far this node is with the routes of all that are there: see [`summary`].
+    /// The hash of this node's positions in the route logs of all present nodes: see [`summary`].
     pub(in crate::cluster) fn summary(&self) -> u64 {
         let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
         let routes = self.routes.read();
         summary(&positions(self.context.me(), routes.own_position(), peers.into_iter(), &routes))
     }
 
-    /// Routes travel by gossip too, for the time that two nodes cannot connect to each other.
+    /// Applies routes received by gossip, which covers periods when two nodes cannot connect.
     fn take_gossiped_routes(&self, member: &Member) {
         let mut deltas: Vec<Delta> = Vec::new();
         for bytes in &member.advertised.recent {
@@ -150,10 +150,10 @@ impl RoutingDriver {
         self.sync_changed.notify_one();
     }
 
-    /// Events set the masks at once; this makes sure that they never stay wrong.
+    /// Reconciles the route masks with the peer states. A safety net: events normally set them immediately.
     fn update_masks(&self) {
         let states: Vec<(NodeId, bool)> = self.membership.with_peers(|peers| {
-            // What cannot be sent to the others yet is buffered.
+            // Joining and suspect peers stay unmasked; their messages are buffered.
             peers.iter().map(|(id, peer)| (id, !peer.state().is_gone())).collect()
         });
         for (peer, live) in states {
@@ -181,7 +181,7 @@ impl RoutingDriver {
             }
             metrics.cluster_partition_suspected.set(peers.is_partition_suspected().into());
             for (id, peer) in peers.iter() {
-                // Who said goodbye owes nothing: its routes are to be gone.
+                // A peer that has left has no lag, since its routes are removed on purpose.
                 let has_left = peer.state() == PeerState::Left;
                 let lag = if has_left { 0 } else { sync.lag(id, &routes) };
                 let agrees = has_left || peer.claim.is_some_and(|claim| agrees(routes.digest(id), claim));
@@ -206,7 +206,7 @@ impl RoutingDriver {
         }
     }
 
-    /// What it keeps of anything that comes and goes.
+    /// The sizes of transient state, for leak tests.
     #[cfg(test)]
     pub(in crate::cluster) fn held(&self) -> Held {
         let links = self.context.links.all();

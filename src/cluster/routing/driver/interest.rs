@@ -23,7 +23,8 @@ impl RoutingDriver {
         self.offline.load()
     }
 
-    /// The groups that get a message and have members at other nodes. What has QoS 0 waits for nobody who is away.
+    /// The matching groups with members on other nodes. For QoS 0, groups whose nodes are all offline are
+    /// omitted.
     #[must_use]
     pub fn remote_groups(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<RemoteGroup> {
         let shared = self.routes.read().shared(topic);
@@ -60,9 +61,10 @@ impl RoutingDriver {
         RemoteGroup { share, nodes, away }
     }
 
-    /// The same one for all messages, so that they stay in their order; one whose sessions come back with it, if there is any.
+    /// Chooses the offline node to spool for. The choice is stable, to keep messages in order, and prefers a
+    /// node whose sessions survive a restart.
     fn chosen_of_away(&self, live: &[NodeId], durable: &[NodeId]) -> Option<NodeId> {
-        // Whom this node has not met since its start is not known to be away.
+        // A peer not met since this node started counts as offline, even if its routes are not masked yet.
         let is_away = |node: &&NodeId| {
             !live.contains(node) || self.context.links.get(**node).is_none_or(|link| link.version().is_none())
         };
@@ -72,7 +74,8 @@ impl RoutingDriver {
         away.clone().find(returns).or_else(|| away.next()).copied()
     }
 
-    /// The peer has left, with persistent sessions that come back with it: their messages are kept until then.
+    /// Records the offline interest of a peer that has left, so messages are spooled until its persistent
+    /// sessions return.
     pub(in crate::cluster) fn keep_offline_interest(&self, peer: NodeId) {
         if !self.context.links.get_or_create(peer).keeps_sessions() {
             self.forget_wanted(peer, LogPosition::MAX);
@@ -89,7 +92,7 @@ impl RoutingDriver {
         });
     }
 
-    /// The peer's own routes say what it wants, or nobody waits for it.
+    /// Removes a peer's offline interest, because its routes are back or it is no longer expected.
     pub(in crate::cluster) fn drop_offline_interest(&self, peer: NodeId) {
         if self.offline.load().contains(peer) {
             self.offline.rcu(|offline| {
@@ -100,7 +103,8 @@ impl RoutingDriver {
         }
     }
 
-    /// Notes on the disk what the persistent sessions of a peer want: this node may be started anew while the peer is away.
+    /// Persists the subscriptions of a peer's persistent sessions, since this node may restart while the peer
+    /// is offline.
     pub(super) fn note_wanted(&self, delta: &Delta) {
         let Some(spool_store) = self.spool_store_for(delta.owner) else { return };
         if delta.since.seq == 0 {
@@ -116,7 +120,7 @@ impl RoutingDriver {
         }
     }
 
-    /// The same for a part of a whole table.
+    /// Persists the subscriptions of persistent sessions from one slice of a snapshot.
     pub(super) fn note_all_wanted(&self, snapshot: &Snapshot, keys: &[RouteKey]) {
         let Some(spool_store) = self.spool_store_for(snapshot.owner) else { return };
         let wanted = keys.iter().filter_map(wanted_by_sessions).map(|filter| (filter, true));
@@ -129,7 +133,7 @@ impl RoutingDriver {
         }
     }
 
-    /// The disk, unless the peer is known to have none: then its sessions do not come back.
+    /// The spool store, unless the peer is known to have no disk and so loses its sessions on restart.
     fn spool_store_for(&self, peer: NodeId) -> Option<&dyn SpoolStore> {
         let is_lost = |link: Arc<Link>| link.version().is_some() && !link.keeps_sessions();
         self.context.spool_store().filter(|_| !self.context.links.get(peer).is_some_and(is_lost))
@@ -148,14 +152,15 @@ impl RoutingDriver {
     pub(in crate::cluster) fn returning(&self) -> BTreeSet<NodeId> {
         let mut returning: BTreeSet<NodeId> = self.offline.load().ids().collect();
         returning.extend(self.context.links.peers_where(Link::keeps_sessions));
-        // Of those that this node has never met others know it, or they would have dropped their routes.
+        // An unmet peer that has routes counts too: other nodes would have dropped the routes if it were not
+        // returning.
         let unmet = self.context.links.peers_where(|link| link.version().is_none());
         let routes = self.routes.read();
         returning.extend(unmet.into_iter().filter(|peer| 0 < routes.routes_of(*peer)));
         returning
     }
 
-    /// Gives up nodes that were not met in all the time after which others are cleaned away.
+    /// Gives up on offline peers that have not been met within the autoclean period since startup.
     pub(in crate::cluster) fn give_up_offline_peers(&self, give_up: impl Fn(NodeId)) {
         let Some(autoclean) =
             self.context.settings.autoclean.filter(|autoclean| *autoclean <= self.context.age())
@@ -171,7 +176,7 @@ impl RoutingDriver {
     }
 }
 
-/// For which subscription a message waits for persistent sessions that are away, by this route.
+/// The subscription of this route, if a persistent session holds it.
 fn wanted_by_sessions(key: &RouteKey) -> Option<SubscriptionFilter> {
     key.durable.then(|| SubscriptionFilter::new(key.share.clone(), key.filter.clone()))
 }

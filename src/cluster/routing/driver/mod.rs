@@ -1,4 +1,5 @@
-//! Routes in both directions: the own ones and who has acknowledged them, and those of others.
+//! Route replication: sends this node's routes, tracks their acknowledgements and applies the routes of other
+//! nodes.
 
 mod anti_entropy;
 mod interest;
@@ -27,7 +28,7 @@ use crate::log_position::LogPosition;
 use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
 
-/// Routes that are taken in at once: less than a millisecond of work.
+/// Number of routes loaded per slice, which takes less than a millisecond.
 const LOAD_SLICE: usize = 1_024;
 
 /// Owns the route table, and keeps it equal on all nodes.
@@ -39,7 +40,7 @@ pub struct RoutingDriver {
     routes: RwLock<Routes>,
     /// Locked after the peers and before `routes`.
     sync: Mutex<AntiEntropy>,
-    /// Peers that have left and are to get messages when they are back.
+    /// The offline interest of peers that have left.
     offline: ArcSwap<OfflineInterest>,
     sync_changed: Notify,
     sweep_wanted: Notify,
@@ -72,8 +73,8 @@ impl RoutingDriver {
         self.routes.read()
     }
 
-    /// Makes this node a destination for what `key` matches. Returns the position of the own log at which a
-    /// peer knows it; doing it twice changes nothing.
+    /// Advertises a route to this node. Returns the route log position that a peer must reach to know it.
+    /// Idempotent.
     pub fn advertise(&self, key: &RouteKey) -> LogPosition {
         let position = self.routes.write().advertise(key);
         self.context.links.wake_control();
@@ -86,7 +87,7 @@ impl RoutingDriver {
         self.context.links.wake_control();
     }
 
-    /// The position of the own log: whoever has it knows every change so far.
+    /// The current position of this node's route log.
     #[must_use]
     pub fn position(&self) -> LogPosition {
         self.own_digest().position
@@ -139,7 +140,7 @@ impl RoutingDriver {
         }
     }
 
-    /// Drops what is known of a peer's routes; only its next life, or itself seen alive, brings some again.
+    /// Drops a peer's routes. They return only with its next incarnation or when it is seen alive again.
     pub(in crate::cluster) fn drop_routes(&self, peer: NodeId) {
         self.change_routes(peer, |routes| {
             // Another node may get the index next, at once if there were no routes.
@@ -155,7 +156,7 @@ impl RoutingDriver {
         self.membership.change_peers(|peers, events| peers.on_told(peer, events));
     }
 
-    /// What the peer says of its own routes.
+    /// Handles the peer's digest of its own routes.
     pub(in crate::cluster) fn on_claim(&self, peer: NodeId, claim: Digest) {
         let have = self.routes.read().position(peer);
         self.membership.change_peers(|peers, events| {
@@ -168,12 +169,12 @@ impl RoutingDriver {
         self.sync_changed.notify_one();
     }
 
-    /// A piece of some owner's log arrived, whichever way.
+    /// Applies a delta of any owner's log, received by push, pull or gossip.
     fn on_delta(&self, delta: &Delta) {
         self.on_owner(delta.owner, delta.since.incarnation);
         let applied = self.change_routes(delta.owner, |routes| {
             let applied = routes.on_delta(delta);
-            // With the lock of the table, so that the last word is the same here and there.
+            // Persist under the table's lock, so the store sees changes in the same order as the table.
             if matches!(applied, Applied::Advanced(_)) {
                 self.note_wanted(delta);
             }
@@ -182,8 +183,8 @@ impl RoutingDriver {
         self.on_applied(delta.owner, applied);
     }
 
-    /// Others have routes of this node, so it is a peer, though gossip may have forgotten it: else nobody would keep what its
-    /// sessions want, and nobody could have it forgotten.
+    /// Adds a route owner as a peer even if gossip no longer lists it. Otherwise no messages would be spooled
+    /// for its sessions, and no operator could forget it.
     fn on_owner(&self, owner: NodeId, incarnation: u64) {
         let is_news = owner != self.context.me()
             && self.membership.with_peers(|peers| peers.get(owner).is_none())
@@ -193,18 +194,18 @@ impl RoutingDriver {
         }
     }
 
-    /// A whole table of some owner arrived. It is taken in slices, so that nobody waits long for the table; that is not
-    /// to be cancelled, so it goes on even if nobody waits for its end.
+    /// Applies an owner's snapshot in slices, so the table is never locked for long. Loading must not be
+    /// cancelled, so it runs in its own task.
     pub(in crate::cluster) async fn on_snapshot(&self, snapshot: Snapshot) {
         let Some(this) = self.this.upgrade() else { return };
         let (done, ended) = oneshot::channel();
         self.context.tasks.spawn("mesh-load", async move {
             let applied = this.load_routes(&snapshot).await;
             this.on_applied(snapshot.owner, applied);
-            // Whoever waited may be gone.
+            // The caller may have stopped waiting.
             let _ = done.send(());
         });
-        // It ends early with the node only.
+        // Fails only when the node is stopping.
         let _ = ended.await;
     }
 
@@ -227,15 +228,15 @@ impl RoutingDriver {
         applied
     }
 
-    /// Changes what is known of an owner's routes. The links stay in step with the indexes of their nodes.
+    /// Changes an owner's routes and keeps the links consistent with the node indexes.
     fn change_routes<T>(&self, owner: NodeId, change: impl FnOnce(&mut Routes) -> T) -> T {
         let (result, is_sweeping) = {
             let mut routes = self.routes.write();
             let before = routes.index(owner);
             let result = change(&mut routes);
             let index = routes.index(owner);
-            // Under the lock, so that nobody finds the node by an index that has no link. The index of before keeps
-            // its link until it is swept out, for whoever has just looked it up.
+            // Update under the lock, so no lookup returns an index without a link. The old index keeps its
+            // link until it is swept, for lookups that have just returned it.
             if before != index
                 && let Some(index) = index
                 && let Some(link) = self.context.links.get(owner)
@@ -250,7 +251,7 @@ impl RoutingDriver {
         result
     }
 
-    /// Takes out what nobody owns any more, a slice at a time, until the cluster stops.
+    /// Removes orphaned routes one slice at a time until the cluster stops.
     pub(in crate::cluster) async fn run_sweeps(&self) {
         loop {
             tokio::select! {
@@ -263,7 +264,7 @@ impl RoutingDriver {
         }
     }
 
-    /// True when there is more.
+    /// Sweeps one slice. Returns true if more remain.
     fn sweep(&self) -> bool {
         let mut routes = self.routes.write();
         if let Some(free) = routes.sweep() {
@@ -276,7 +277,7 @@ impl RoutingDriver {
     fn on_applied(&self, owner: NodeId, applied: Applied) {
         let position = match applied {
             Applied::Advanced(position) | Applied::Duplicate(position) => position,
-            // Anti-entropy compares claims and table by itself, so a gap needs no message.
+            // Anti-entropy compares the peers' digests with the table, so a gap need not be reported.
             Applied::Gap { .. } | Applied::Stale | Applied::Own | Applied::Forgotten | Applied::Full => {
                 return;
             }

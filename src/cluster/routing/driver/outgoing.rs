@@ -1,4 +1,4 @@
-//! A whole table on its way to a peer, made and sent a slice at a time.
+//! An outgoing route snapshot, collected and sent one slice at a time.
 
 use super::RoutingDriver;
 use crate::cluster::frame::ControlFrame;
@@ -8,15 +8,15 @@ use crate::cluster::routing::snapshot::SnapshotFrames;
 use crate::cluster::routing::table::{Scan, Scanned};
 use crate::log_position::LogPosition;
 
-/// A table on its way.
+/// The state of an outgoing snapshot.
 pub(super) enum Outgoing {
-    /// It is being collected.
+    /// The routes are being collected.
     Scan(Scan),
-    /// It is being sent.
+    /// The frames are being sent.
     Frames(SnapshotFrames),
 }
 
-/// What one more step came to.
+/// The result of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// There is more to do, even if nothing was appended.
@@ -33,8 +33,8 @@ impl Outgoing {
         routing.routes.read().start_scan(owner).map(Self::Scan)
     }
 
-    /// Collects a little more, or appends the next frame. A few milliseconds of work at the most, but for one moment
-    /// in between.
+    /// Collects one more slice or appends the next frame. Each step takes at most a few milliseconds, except
+    /// the switch from collecting to sending.
     pub(super) fn encode_next(
         &mut self,
         routing: &RoutingDriver,

@@ -17,28 +17,28 @@ use crate::cluster::routing::snapshot::{Assembly, SnapshotFrames, SnapshotResume
 use crate::cluster::routing::table::{Digest, Snapshot, Tail};
 use crate::log_position::LogPosition;
 
-/// Changes in one delta at most.
+/// Maximum number of changes in one delta.
 const CHANGES_MAX: usize = 4_096;
 
-/// Pulls that wait to be sent or answered; the asker repeats what does not fit.
+/// Maximum number of pulls waiting to be sent or answered. The requester retries any that are dropped.
 const PULLS_MAX: usize = 64;
 
 /// A request for a part of some owner's log, on its way to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pull {
     pub(super) owner: NodeId,
-    /// What this node has; `None` asks for a snapshot in any case.
+    /// This node's position; `None` forces a snapshot.
     pub(super) since: Option<LogPosition>,
 }
 
 /// The routing state of one link. It outlives connections.
 #[derive(Default)]
 pub(super) struct RouteLink {
-    /// This node's table, as long as the peer may not have got all of it.
+    /// This node's route snapshot, kept until the peer has acknowledged all of it.
     cut_off: Mutex<Option<SnapshotFrames>>,
-    /// What has come of the peer's. The connection on which it comes has the lock.
+    /// The peer's partly received snapshot. The receiving connection holds the lock.
     partial: Arc<tokio::sync::Mutex<Option<Assembly>>>,
-    /// For how many calls of [`Self::age_tables`] nobody has gone on with them.
+    /// Number of calls to [`Self::age_tables`] during which an interrupted snapshot was not resumed.
     idle_looks: AtomicU32,
     pulls: Mutex<VecDeque<Pull>>,
     /// Routes of the peer were applied, so the control stream that it dialed has something to acknowledge.
@@ -61,7 +61,8 @@ impl RouteLink {
         pulls.push_back(pull);
     }
 
-    /// To be called at even intervals. Tables that were cut off wait for the next connection for so many calls.
+    /// Discards interrupted snapshots that were not resumed within `looks_max` calls. Call at regular
+    /// intervals.
     pub(super) fn age_tables(&self, looks_max: u32) {
         let mut partial = self.partial.try_lock().ok();
         let mut cut_off = self.cut_off.lock();
@@ -84,8 +85,8 @@ impl RouteLink {
     }
 }
 
-/// Where the dialer stands in telling the peer its own routes. The log itself is in the route table, so a
-/// slow link costs no memory; when it falls behind what the log keeps, a snapshot follows.
+/// The dialer's progress in pushing its routes to the peer. The log stays in the route table, so a slow link
+/// costs no memory. A peer that falls behind the start of the log gets a snapshot.
 pub(in crate::cluster) struct Push<'a> {
     link: &'a Link,
     position: LogPosition,
@@ -93,7 +94,8 @@ pub(in crate::cluster) struct Push<'a> {
 }
 
 impl<'a> Push<'a> {
-    /// Goes on from what the peer has, as far as it is a part of this node's log, or with what it has of a snapshot.
+    /// Resumes from the peer's position if it is in this node's log, or else from the peer's partial
+    /// snapshot.
     pub(in crate::cluster) fn new(
         routing: &RoutingDriver,
         link: &'a Link,
@@ -102,12 +104,12 @@ impl<'a> Push<'a> {
     ) -> Self {
         let own = routing.own_digest();
         let position = match have {
-            // The same position with other contents is a bug somewhere: repair it with everything.
+            // Different contents at the same position indicate a bug. Repair by resending everything.
             Some(have) if have.position == own.position && have != own => LogPosition::NONE,
             Some(have) if have.position <= own.position => have.position,
             Some(_) | None => LogPosition::NONE,
         };
-        // The log is the shorter way, where it leads there.
+        // Prefer the log over a snapshot if it reaches back far enough.
         let needs_all = |position| {
             matches!(routing.routes.read().tail(routing.context.me(), position, 1), Tail::SnapshotNeeded)
         };
@@ -138,14 +140,15 @@ impl<'a> Push<'a> {
         Ok(())
     }
 
-    /// For the next connection, as long as the peer does not say that it has it.
+    /// Keeps the snapshot for the next connection until the peer acknowledges it.
     fn keep_rest(&mut self) {
         if let Some(Outgoing::Frames(frames)) = self.snapshot.take() {
             *self.link.state::<RouteLink>().cut_off.lock() = Some(frames);
         }
     }
 
-    /// Appends the next frames. Nothing means that the peer was sent everything, or that a snapshot is being made.
+    /// Appends the next frames. Appends nothing if the peer is up to date or a snapshot is still being
+    /// collected.
     pub(in crate::cluster) fn encode_next(
         &mut self,
         routing: &RoutingDriver,
@@ -200,7 +203,7 @@ pub(in crate::cluster) fn on_route_answer(
     Ok(None)
 }
 
-/// What an accepted control connection has yet to answer.
+/// The pending answers of an accepted control connection.
 #[derive(Default)]
 pub(in crate::cluster) struct RouteRequests {
     /// Acknowledge even when the position is the one that was acknowledged before.
@@ -222,7 +225,7 @@ impl<'a> RouteReceiver<'a> {
         link: &'a Link,
         requests: &'a Mutex<RouteRequests>,
     ) -> Self {
-        // The connection before may have to let go of it.
+        // The previous connection may still hold the lock.
         let partial = Arc::clone(&link.state::<RouteLink>().partial).lock_owned().await;
         Self { routing, link, requests, partial }
     }
@@ -234,7 +237,7 @@ impl<'a> RouteReceiver<'a> {
     ) -> (Option<Digest>, Option<SnapshotResume>) {
         self.routing.on_claim(self.link.peer, own);
         let have = self.routing.routes.read().digest(self.link.peer);
-        // It may have come another way.
+        // Drop the partial snapshot if the routes have arrived by another path.
         self.partial
             .take_if(|part| have.is_some_and(|have| part.standing().digest.position <= have.position));
         (have, self.partial.as_ref().map(Assembly::standing))
@@ -329,7 +332,7 @@ impl<'a> RouteResponder<'a> {
     }
 }
 
-/// Appends the answer, or returns the snapshot that is the answer, and whose.
+/// Appends the answer to a pull, or returns the snapshot to send and its owner.
 fn answer_pull(
     routing: &RoutingDriver,
     pull: Pull,
@@ -354,7 +357,7 @@ fn answer_pull(
     Ok(snapshot.map(|snapshot| (owner, snapshot)))
 }
 
-/// Takes one frame of a snapshot; the last one gives the whole.
+/// Handles one frame of a snapshot. Returns the snapshot after its last frame.
 fn on_snapshot_frame(
     routing: &RoutingDriver,
     assembly: &mut Option<Assembly>,
@@ -365,7 +368,7 @@ fn on_snapshot_frame(
         RouteFrame::SnapshotChunk(chunk) => {
             let current = assembly.as_mut().ok_or(LinkError::Misplaced("snapshot chunk"))?;
             let owner = current.owner();
-            // Of no more use, on another connection neither.
+            // Discard a failed assembly, so no later connection resumes it.
             current.on_chunk(chunk).inspect_err(|_| *assembly = None)?;
             routing.on_pull_progress(owner);
         }

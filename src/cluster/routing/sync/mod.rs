@@ -1,8 +1,9 @@
-//! Anti-entropy: compares what peers claim to have of each owner's log with what the table has, and decides what to
-//! pull from whom. Sans-io.
+//! Anti-entropy for routes: compares the positions that peers report for each owner's log with the table, and
+//! decides what to pull from which peer. Sans-io.
 //!
-//! Pushes do the daily work; this finds what they lost. It acts only when a lag lasts, asks the owner while there is a
-//! link to it, else whichever peer is furthest, and has at most one pull in flight per owner.
+//! Pushes carry changes in normal operation; anti-entropy repairs what they lose. It acts only on a lasting
+//! lag, asks the owner if linked and otherwise the most advanced peer, and keeps at most one pull in flight
+//! per owner.
 
 #[cfg(test)]
 mod simulation;
@@ -17,12 +18,12 @@ use super::table::{Digest, Routes};
 use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
-/// How patient anti-entropy is.
+/// The timing of anti-entropy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// How long a lag must last without progress before it is pulled; until then the push link may deliver.
+    /// Time that a lag must last without progress before a pull, which gives pushes a chance to arrive.
     pub lag_grace: Duration,
-    /// How long a pull may go without anything of its answer arriving.
+    /// Timeout for a pull without progress.
     pub pull_timeout: Duration,
     /// Pause before a peer that failed is asked again; doubles with each failure.
     pub retry_min: Duration,
@@ -41,22 +42,22 @@ impl Default for Settings {
     }
 }
 
-/// What the driver is to do.
+/// An action for the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send a `Pull` frame to this peer.
     Pull {
-        /// Whom to ask; there is a link to it.
+        /// The linked peer to ask.
         from: NodeId,
-        /// Whose log.
+        /// The owner of the log.
         owner: NodeId,
-        /// What this table has. `None`: the contents disagree with the owner's digest at the same position, which is a
-        /// bug; raise the alarm, count it, and ask for a snapshot.
+        /// This table's position. `None` means that the contents differ from the owner's digest at the same
+        /// position, which is a bug: raise an alarm, count it and request a snapshot.
         since: Option<LogPosition>,
     },
 }
 
-/// What one peer was heard to claim.
+/// One peer's reported digest and positions.
 #[derive(Debug, Default)]
 struct Peer {
     linked: bool,
@@ -64,12 +65,12 @@ struct Peer {
     have: BTreeMap<NodeId, LogPosition>,
 }
 
-/// One owner of whose log this table lacks something.
+/// The pull state for an owner whose log is ahead of this table.
 #[derive(Debug)]
 struct Lag {
-    /// What the table had when it was last looked at.
+    /// The table's position at the last check.
     seen: LogPosition,
-    /// Since when there has been no progress; `None`: the last pull brought some, so go on at once.
+    /// The time of the last progress. `None` if the last pull made progress, so the next follows immediately.
     stuck_since: Option<Instant>,
     pull: Option<Pull>,
     failures: BTreeMap<NodeId, Failures>,
@@ -96,7 +97,7 @@ pub struct AntiEntropy {
     settings: Settings,
     peers: BTreeMap<NodeId, Peer>,
     lags: BTreeMap<NodeId, Lag>,
-    /// Something changed since the last look; the time of the change.
+    /// The time of the latest input that has not been evaluated yet.
     changed: Option<Instant>,
 }
 
@@ -110,7 +111,7 @@ impl AntiEntropy {
     /// Frames can, or can no longer, be exchanged with a peer.
     pub fn on_link(&mut self, now: Instant, peer: NodeId, up: bool) {
         self.peers.entry(peer).or_default().linked = up;
-        // A new link is a new chance: after a heal nobody waits for the pauses of the time before it.
+        // A new link resets the backoff, so repair starts promptly after a partition heals.
         for lag in self.lags.values_mut() {
             lag.failures.remove(&peer);
         }
@@ -126,20 +127,20 @@ impl AntiEntropy {
         }
     }
 
-    /// What a peer claims to have of other owners' logs; takes the place of what it claimed before.
+    /// Replaces a peer's reported positions in other owners' logs.
     pub fn on_claims(&mut self, now: Instant, peer: NodeId, have: &[(NodeId, LogPosition)]) {
         self.peers.entry(peer).or_default().have = have.iter().copied().collect();
         self.changed = Some(now);
     }
 
-    /// A single claim beside the others: what a delta that left a gap showed to exist.
+    /// Adds a single position for a peer, inferred from a delta that left a gap.
     pub fn on_claim(&mut self, now: Instant, peer: NodeId, owner: NodeId, position: LogPosition) {
         let claim = self.peers.entry(peer).or_default().have.entry(owner).or_insert(position);
         *claim = position.max(*claim);
         self.changed = Some(now);
     }
 
-    /// The peer left the membership: what it claimed counts no more.
+    /// Discards the reported positions of a peer that has left the membership.
     pub fn on_gone(&mut self, now: Instant, peer: NodeId) {
         self.peers.remove(&peer);
         self.changed = Some(now);
@@ -151,7 +152,7 @@ impl AntiEntropy {
         if let Some(lag) = self.lags.get_mut(&owner) {
             match &mut lag.pull {
                 Some(pull) => pull.deadline = now + timeout,
-                // It comes without having been asked for: asking would bring everything twice.
+                // Data is arriving by push; a pull would duplicate it.
                 None => lag.stuck_since = lag.stuck_since.map(|_| now),
             }
             self.changed = Some(now);
@@ -193,7 +194,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Changes of an owner's log that exist and are not in the table; at least 1 when a whole life is missing.
+    /// Number of an owner's changes that the table lacks; at least 1 if a whole incarnation is missing.
     #[must_use]
     pub fn lag(&self, owner: NodeId, routes: &Routes) -> u64 {
         let have = routes.position(owner).unwrap_or(LogPosition::NONE);
@@ -207,7 +208,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Everything that is remembered of owners and their peers.
+    /// Number of stored entries, for leak tests.
     #[cfg(test)]
     pub(in crate::cluster) fn held(&self) -> usize {
         self.lags.len() + self.peers.values().map(|peer| peer.have.len() + 1).sum::<usize>()
@@ -261,7 +262,7 @@ impl AntiEntropy {
     }
 }
 
-/// The linked peer to ask: the one that failed least, of those the owner, then the one that is furthest.
+/// Chooses the linked peer to ask: fewest failures first, then the owner, then the most advanced.
 fn choose(
     peers: &BTreeMap<NodeId, Peer>,
     lag: &Lag,
@@ -294,7 +295,7 @@ impl Lag {
         }
         self.seen = have;
         self.failures.clear();
-        // Whatever brought it, the pull that was made for the older position is answered or of no use any longer.
+        // Any progress makes the pull for the older position obsolete.
         let was_pulled = self.pull.take().is_some();
         self.stuck_since = (!was_pulled).then_some(now);
     }

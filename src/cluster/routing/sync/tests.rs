@@ -112,7 +112,7 @@ fn a_push_that_delivers_postpones_the_pull() {
         bench.check(now, None);
         bench.apply(at(1, seq + 2), 1);
     }
-    // Only now it stops.
+    // The pushes stop here.
     bench.check(3_000, None);
     bench.claim(3_100, OWNER, at(1, 23));
     bench.check(3_199, None);
@@ -155,7 +155,7 @@ fn without_the_owner_the_furthest_peer_is_asked() {
 }
 
 #[test]
-fn who_fails_is_asked_again_later_and_others_first() {
+fn failed_pull_backs_off_and_tries_other_peers_first() {
     let mut bench = Bench::new();
     bench.claim(0, OWNER, at(1, 9));
     bench.claim(0, NEAR, at(1, 5));
@@ -174,10 +174,10 @@ fn who_fails_is_asked_again_later_and_others_first() {
     bench.check(8_100, None);
     bench.check_deadline(Some(8_400));
     bench.check(8_400, Some((OWNER, Some(at(1, 2)))));
-    // A refusal of somebody else does not end it.
+    // A refusal from another peer does not end the pull.
     bench.sync.on_refused(bench.now(8_500), FAR, OWNER);
     bench.check(8_500, None);
-    // Progress forgives.
+    // Progress resets the backoff.
     bench.apply(at(1, 2), 1);
     bench.check(8_600, Some((OWNER, Some(at(1, 3)))));
 }
@@ -196,7 +196,7 @@ fn a_link_that_breaks_ends_its_pull() {
 }
 
 #[test]
-fn a_new_life_is_pulled_even_when_it_has_no_routes() {
+fn new_incarnation_is_pulled_even_without_routes() {
     let mut bench = Bench::new();
     bench.claim(0, OWNER, at(2, 0));
     bench.check(0, None);
@@ -213,7 +213,7 @@ fn a_digest_that_disagrees_at_the_same_position_asks_the_owner_for_everything() 
     let right = bench.routes.digest(OWNER).unwrap();
     bench.sync.on_digest(bench.start, OWNER, right);
     bench.check(0, None);
-    // Somebody's table goes wrong.
+    // The table diverges.
     let wrong = Snapshot { owner: OWNER, position: right.position, keys: Vec::new() };
     bench.routes.on_snapshot(&wrong);
     bench.claim(0, NEAR, at(1, 2));

@@ -1,7 +1,8 @@
-//! The table in the words of the CRDT literature, so that its laws can be tested like any other CRDT's.
+//! Implements the standard CRDT traits for the route table, so its laws can be tested.
 //!
-//! As an operation-based CRDT its operations are log ranges; as a state-based one it takes, of every owner, the state
-//! of whoever has seen more of the owner's log. Both are idempotent, and the order between owners does not matter.
+//! As an operation-based CRDT, its operations are log ranges. As a state-based one, it takes each owner's
+//! state from the replica that has more of that owner's log. Both are idempotent, and the order between
+//! owners does not matter.
 
 use std::convert::Infallible;
 
@@ -13,7 +14,7 @@ use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
 impl LogPosition {
-    /// The newest change at this position as a dot of `node`'s present life.
+    /// The newest change at this position, as a dot of that incarnation of `node`.
     #[must_use]
     pub fn dot(self, node: NodeId) -> Dot<Writer> {
         Dot::new(Writer { node, incarnation: self.incarnation }, self.seq)

@@ -1,4 +1,4 @@
-//! What a route says besides whose it is: filter, share group and class; and the changes made of it.
+//! Route keys (filter, share group and class), and the changes, deltas and snapshots built from them.
 
 use super::position::Digest;
 use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
@@ -73,21 +73,21 @@ impl Change {
     }
 }
 
-/// A gapless piece of one owner's log: the changes numbered `since.seq + 1 ..= since.seq + changes.len()`.
+/// A gapless range of one owner's log: the changes numbered `since.seq + 1 ..= since.seq + changes.len()`.
 ///
-/// Without changes it still says something: the owner has lived to `since`. `since.seq == 0` starts a life.
+/// An empty delta still states that the owner has reached `since`. `since.seq == 0` starts an incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta {
-    /// Whose log.
+    /// The owner of the log.
     pub owner: NodeId,
-    /// Where it starts: the receiver needs everything up to here.
+    /// The start position. The receiver must already have everything up to it.
     pub since: LogPosition,
     /// In the order of their numbers.
     pub changes: Vec<Change>,
 }
 
 impl Delta {
-    /// Where the owner's log stands after the last change in here.
+    /// The log position after the delta's last change.
     #[must_use]
     pub fn end(&self) -> LogPosition {
         let seq = self.since.seq.saturating_add(self.changes.len() as u64);
@@ -98,15 +98,15 @@ impl Delta {
 /// All routes of one owner at one position. Takes the place of everything known of that owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Whose routes.
+    /// The owner of the routes.
     pub owner: NodeId,
     /// The prefix of the owner's log that they are the result of.
     pub position: LogPosition,
-    /// In no order that means anything.
+    /// The routes, in arbitrary order.
     pub keys: Vec<RouteKey>,
 }
 
-/// The hash of a digest with these routes more.
+/// Adds these routes to a digest's hash.
 #[must_use]
 pub fn add_hashes(hash: u64, keys: &[RouteKey]) -> u64 {
     keys.iter().fold(hash, |sum, key| sum.wrapping_add(key.hash64()))

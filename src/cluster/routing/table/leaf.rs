@@ -1,4 +1,5 @@
-//! What the matching index keeps per Topic Filter: which nodes witness it, in 16 bytes for most filters.
+//! The matching index's value for one Topic Filter: its *witnesses*, the nodes that have a route for it.
+//! Takes 16 bytes for most filters.
 
 use super::nodes::{NODES_MAX, NodeIdx};
 use crate::topic::ShareName;
@@ -50,7 +51,7 @@ pub struct RouteInfo<'a> {
     pub share: Option<&'a ShareName>,
     /// Whether a persistent session holds it.
     pub durable: bool,
-    /// Whether the owner is live; a masked owner's routes are only of use to keep messages for it.
+    /// Whether the owner is live. A masked owner's routes are used only for spooling.
     pub live: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Taking all routes of one owner in, a slice at a time, and sweeping out those that nobody owns any more.
+//! Loads an owner's snapshot and sweeps out orphaned routes, both one slice at a time.
 //!
-//! What is loaded stands in the table under an index of its own that no lookup gives, until it takes the place of what
-//! was known before, in one step. What was known before is swept out afterwards.
+//! A snapshot is loaded under a separate node index that lookups ignore, then replaces the owner's old routes
+//! atomically. The old routes are swept out afterwards.
 
 use super::key::{Change, RouteKey};
 use super::nodes::{NODES_MAX, NodeIdx};
@@ -11,7 +11,7 @@ use super::{Applied, Routes};
 use crate::cluster::node_id::NodeId;
 use crate::topic::Walk;
 
-/// Routes that are loaded and not in use yet. It has to be given back to [`Routes::finish_load`].
+/// A snapshot being loaded, not yet visible to lookups. Must be passed to [`Routes::finish_load`].
 #[derive(Debug)]
 #[must_use]
 pub struct Load {
@@ -27,10 +27,10 @@ pub(super) struct Sweep {
 }
 
 impl Routes {
-    /// Begins to take an owner's whole set in, which will have this digest.
+    /// Starts loading an owner's snapshot with this digest.
     ///
     /// # Errors
-    /// It would bring nothing new, is not to be taken, or another one of the same owner is being taken.
+    /// The snapshot has nothing new or is refused, or another snapshot of the same owner is being loaded.
     pub fn start_load(&mut self, owner: NodeId, digest: Digest) -> Result<Load, Applied> {
         let node = self.admit(owner, digest.position.incarnation)?;
         let known = self.owner_mut(node);
@@ -46,7 +46,7 @@ impl Routes {
         Ok(Load { node, owner: loaded })
     }
 
-    /// Takes some of the routes in.
+    /// Loads one slice of the routes.
     pub fn load(&mut self, load: &mut Load, keys: &[RouteKey]) {
         for key in keys {
             if self.insert_at(load.node, key) {
@@ -55,8 +55,9 @@ impl Routes {
         }
     }
 
-    /// Puts what was loaded in the place of what was known of the owner, unless something newer came meanwhile. When that was
-    /// wrong, what came meanwhile is done to what was loaded: an owner may change its routes all the time.
+    /// Replaces the owner's routes with the loaded ones, unless newer changes have arrived meanwhile. If the
+    /// old replica had diverged, the newer changes are replayed onto the snapshot instead, so repair succeeds
+    /// even under constant change.
     pub fn finish_load(&mut self, load: Load) -> Applied {
         let Load { node: place, owner: mut loaded } = load;
         self.loading.remove(&loaded.id);
@@ -85,8 +86,8 @@ impl Routes {
         Applied::Advanced(self.owner_mut(place).position)
     }
 
-    /// Gives an owner another index, so that none of its routes are left; its log is to be restarted. The index stays
-    /// when there are no routes, or no other index is free.
+    /// Empties an owner's routes by moving it to a new index; the caller must restart its log. Keeps the
+    /// index if there are no routes or no other index is free.
     pub(super) fn empty(&mut self, node: NodeIdx) -> NodeIdx {
         if self.owner_mut(node).count == 0 {
             return node;
@@ -103,8 +104,8 @@ impl Routes {
         place
     }
 
-    /// Takes routes that nobody owns out of about a thousand filters. The index that has none left and may be
-    /// another node's from now on, if there is one.
+    /// Removes orphaned routes from about a thousand filters. Returns an index that has become free for
+    /// reuse, if any.
     pub fn sweep(&mut self) -> Option<NodeIdx> {
         let mut sweep = self.sweeping.pop()?;
         if self.sweep_slice(sweep.node, &mut sweep.walk) {
@@ -121,14 +122,14 @@ impl Routes {
         !self.sweeping.is_empty()
     }
 
-    /// An index that nobody has; nobody else gets it until it is swept out or an owner's.
+    /// Reserves a free index until it is swept out or assigned to an owner.
     fn take_place(&mut self) -> Option<NodeIdx> {
         let place = self.free_place()?;
         self.taken.insert(place);
         Some(place)
     }
 
-    /// The lowest index that neither an owner nor anything that is loaded or swept out has.
+    /// The lowest index that is neither owned nor reserved for a load or sweep.
     pub(super) fn free_place(&mut self) -> Option<NodeIdx> {
         let places = 0..u16::try_from(NODES_MAX).unwrap_or(u16::MAX);
         let mut places = places.map(NodeIdx);
@@ -142,7 +143,7 @@ impl Routes {
         Some(place)
     }
 
-    /// Makes `owner`, in whose index `place` its routes are, what is known of the owner that has the index `node`.
+    /// Replaces the owner at index `node` with `owner`, whose routes are under index `place`.
     fn move_owner(&mut self, node: NodeIdx, place: NodeIdx, owner: Owner) {
         if self.live.remove(node) {
             self.live.insert(place);
@@ -155,7 +156,7 @@ impl Routes {
         }
     }
 
-    /// Has the routes of an index that is nobody's any more swept out.
+    /// Schedules the routes of an orphaned index for sweeping.
     pub(super) fn sweep_out(&mut self, node: NodeIdx, owner: &Owner) {
         if owner.count == 0 {
             self.taken.remove(node);

@@ -1,13 +1,13 @@
-//! The newest changes of one owner, so that whoever lags a little gets a range and not everything.
+//! The recent changes of one owner, so a slightly lagging peer gets a delta instead of a snapshot.
 
 use std::collections::VecDeque;
 
 use super::key::Change;
 
-/// Texts that one log keeps; longer filters make it shorter. 65,536 changes of ordinary filters fit.
+/// Maximum bytes of filter text in one log. Fits 65,536 changes of ordinary filters, and fewer of long ones.
 pub const LOG_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 
-/// A bounded, gapless tail of one life's changes.
+/// A bounded, gapless tail of one incarnation's changes.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     /// The number of the last change that is no longer (or was never) here.
@@ -38,7 +38,7 @@ impl Log {
         *self = Self { trimmed: seq, ..Self::new(self.len_max) };
     }
 
-    /// Changes that it has, and room for how many.
+    /// The log's length and capacity.
     #[cfg(test)]
     pub(super) fn held(&self) -> (usize, usize) {
         (self.changes.len(), self.changes.capacity())

@@ -1,11 +1,13 @@
-//! The replicated route table: which node wants messages of which Topic Filter. Sans-io: no clock, socket or lock.
+//! The replicated route table: which node wants messages for which Topic Filter. Sans-io: no clock, socket or
+//! lock.
 //!
-//! An observed-remove set without tombstones. A route is a pair (key, owner), and only the owner ever writes it, so it
-//! numbers its changes, removals too: a gapless log per owner. Applying a prefix of the log gives the owner's set at
-//! that position, whoever delivered it; (incarnation, seq) says all, and a count and a hash prove it. Concurrency
-//! exists only between two lives of one owner, and there the higher incarnation wins.
+//! The table is an observed-remove set without tombstones. A route is a pair (key, owner), and only the owner
+//! writes it. The owner numbers its additions and removals in a gapless log. Applying a prefix of that log
+//! gives the owner's set at that position, whichever node delivered it. So (incarnation, seq) identifies the
+//! contents, and a count and a hash verify them. Only two incarnations of one owner can conflict, and the
+//! higher one wins.
 //!
-//! A dead owner is masked, not deleted; `forget` is the only thing that deletes what its owner did not withdraw, it is
+//! A dead owner is masked, not deleted. Only `forget` deletes routes that their owner did not withdraw; it is
 //! local, and the owner's return undoes it.
 
 mod crdt;
@@ -43,23 +45,24 @@ pub use self::scan::{Scan, Scanned};
 #[cfg(test)]
 pub(in crate::cluster) use self::tests::Held;
 
-/// Forgotten owners whose last incarnation is remembered; beyond it the one that started first is dropped.
+/// Maximum number of forgotten owners whose last incarnation is remembered. The oldest incarnation is evicted
+/// first.
 const FLOORS_MAX: usize = 65_536;
 const _: () = assert!(NODES_MAX <= FLOORS_MAX);
 
-/// What became of a delta or snapshot.
+/// The result of applying a delta or snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
-    /// It brought something new; the table is now at this position of the owner's log.
+    /// The table advanced to this position of the owner's log.
     Advanced(LogPosition),
     /// Nothing new; the table is at this position. Acknowledge it all the same.
     Duplicate(LogPosition),
     /// Changes before it are missing: pull what follows this position.
     Gap {
-        /// What the table has.
+        /// The table's position.
         have: LogPosition,
     },
-    /// From a life of the owner that is over.
+    /// From a superseded incarnation of the owner.
     Stale,
     /// About this node's own routes, which nobody else may change.
     Own,
@@ -74,7 +77,7 @@ pub enum Applied {
 pub struct Shared {
     /// Share and Topic Filter.
     pub share: SubscriptionFilter,
-    /// Who has members.
+    /// The nodes with members.
     pub holders: Holders,
 }
 
@@ -93,9 +96,9 @@ pub struct Holders {
 #[derive(Clone, Debug)]
 pub struct Routes {
     index: FilterIndex<Leaf>,
-    /// By [`NodeIdx`]; the first is this node. `None` is a place that is free or taken.
+    /// Indexed by [`NodeIdx`]; the first is this node. `None` marks a free or reserved index.
     owners: Vec<Option<Owner>>,
-    /// Places whose routes are being loaded or swept out; no lookup gives them.
+    /// Indexes reserved for a load or sweep. Lookups ignore them.
     taken: NodeSet,
     sweeping: Vec<Sweep>,
     /// Owners whose routes are being loaded.
@@ -103,17 +106,17 @@ pub struct Routes {
     by_id: BTreeMap<NodeId, NodeIdx>,
     /// Remote owners that are not masked.
     live: NodeSet,
-    /// Forgotten owners: lives up to this incarnation are not taken from third parties again.
+    /// Forgotten owners. Routes up to this incarnation are no longer accepted from third parties.
     floors: BTreeMap<NodeId, u64>,
     log_len_max: usize,
 }
 
 impl Routes {
-    /// An empty table of node `me` in its life `incarnation` (at least 1), with at most `log_len_max` changes kept of
-    /// each owner's log.
+    /// Creates an empty table for node `me` in `incarnation` (at least 1), keeping at most `log_len_max`
+    /// changes of each owner's log.
     ///
-    /// The own position is `(incarnation, 0)` and is to be told to peers at once: it is what makes them drop the routes
-    /// of the life before.
+    /// The node's position starts at `(incarnation, 0)`. Send it to peers immediately, since it makes them
+    /// drop the previous incarnation's routes.
     #[must_use]
     pub fn new(me: NodeId, incarnation: u64, log_len_max: usize) -> Self {
         assert!(0 < incarnation, "incarnations count from 1");
@@ -172,7 +175,7 @@ impl Routes {
         self.owner(owner).map(|owner| owner.announced).or_else(|| self.floors.get(&owner).copied())
     }
 
-    /// What the table holds of an owner; `None` when nothing was applied.
+    /// The digest of an owner's routes; `None` if nothing was applied.
     #[must_use]
     pub fn digest(&self, owner: NodeId) -> Option<Digest> {
         self.owner(owner).map(Owner::digest).filter(|digest| digest.position != LogPosition::NONE)
@@ -190,9 +193,9 @@ impl Routes {
         self.floors.contains_key(&owner)
     }
 
-    /// What a peer that is at `since` of this owner's log is missing: at most `changes_max` changes (at least one) and
-    /// about [`DELTA_BYTES_MAX`] bytes; call again from where the delta ends. A life that the peer does not know
-    /// comes in one piece, so that it replaces the older one at once.
+    /// Returns the changes that a peer at position `since` of this owner's log lacks: at most `changes_max`
+    /// (at least one) and about [`DELTA_BYTES_MAX`] bytes. Call again from the delta's end. An incarnation
+    /// new to the peer comes in one piece, so it replaces the old one atomically.
     #[must_use]
     pub fn tail(&self, owner: NodeId, since: LogPosition, changes_max: usize) -> Tail {
         self.owner(owner).map_or(Tail::UpToDate, |owner| owner.tail(since, changes_max.max(1)))
@@ -206,7 +209,7 @@ impl Routes {
         Some(scan.take_snapshot())
     }
 
-    /// Takes a piece of another owner's log. One that overlaps what is known is applied from where it gets new.
+    /// Applies a delta of another owner's log, skipping changes that are already known.
     pub fn on_delta(&mut self, delta: &Delta) -> Applied {
         let node = match self.admit(delta.owner, delta.since.incarnation) {
             Ok(node) => node,
@@ -240,10 +243,10 @@ impl Routes {
         Applied::Advanced(self.owner_mut(node).position)
     }
 
-    /// Takes another owner's whole set in place of what is known of it.
+    /// Replaces another owner's routes with a snapshot.
     ///
-    /// At the position that the table has, it changes something only when the contents differ, which repairs a table
-    /// whose digest disagrees with the owner's. [`Routes::load`] does the same in slices.
+    /// A snapshot at the current position applies only if its contents differ, which repairs a diverged
+    /// replica. [`Routes::load`] does the same in slices.
     pub fn on_snapshot(&mut self, snapshot: &Snapshot) -> Applied {
         match self.start_load(snapshot.owner, snapshot.digest()) {
             Ok(mut load) => {
@@ -254,16 +257,16 @@ impl Routes {
         }
     }
 
-    /// What is here of an owner differs from what it has at the same position: its next snapshot takes its place, even if
-    /// changes have come meanwhile.
+    /// Marks an owner's replica as diverged, so the next snapshot replaces it even if newer changes have
+    /// arrived.
     pub fn doubt(&mut self, owner: NodeId) {
         if let Some(node) = self.index(owner).filter(|node| *node != NodeIdx::ME) {
             self.owner_mut(node).is_wrong = true;
         }
     }
 
-    /// The owner announced a life. Its older lives' routes stay in use until something of this one arrives; what still
-    /// arrives of the older ones is refused from now on.
+    /// Records an owner's new incarnation. The old routes stay in use until the new incarnation's first delta
+    /// or snapshot; further updates from older incarnations are refused.
     pub fn on_incarnation(&mut self, owner: NodeId, incarnation: u64) {
         if let Ok(node) = self.admit(owner, incarnation) {
             let owner = self.owner_mut(node);
@@ -271,8 +274,8 @@ impl Routes {
         }
     }
 
-    /// Masks or unmasks an owner's routes; deletes nothing. An owner starts masked. Seeing one alive ends its being
-    /// forgotten.
+    /// Masks or unmasks an owner's routes without deleting any. Owners start masked. Unmasking a forgotten
+    /// owner readmits it.
     pub fn set_live(&mut self, owner: NodeId, live: bool) {
         if owner == self.me() {
             return;
@@ -294,9 +297,9 @@ impl Routes {
         self.by_id.get(&owner).is_some_and(|&node| self.live.contains(node))
     }
 
-    /// Removes what is known of an owner and returns how many routes that were; [`Routes::sweep`] gives their memory back.
-    /// Its incarnation is kept as a floor, so
-    /// that a peer that did not forget it cannot bring the routes back; only the owner's return or its next life can.
+    /// Removes an owner and returns the number of its routes; [`Routes::sweep`] frees their memory. Its
+    /// incarnation is kept as a floor, so other peers cannot restore the routes. Only the owner's return or
+    /// next incarnation can.
     pub fn forget(&mut self, owner: NodeId) -> usize {
         let Some(&node) = self.by_id.get(&owner) else { return 0 };
         if node == NodeIdx::ME {
@@ -310,8 +313,8 @@ impl Routes {
         known.count as usize
     }
 
-    /// As [`Routes::forget`], but only of the owner's lives up to `incarnation`, and also when nothing is known of it. A
-    /// later life stays untouched.
+    /// Like [`Routes::forget`], but only for incarnations up to `incarnation`, and also for an unknown owner.
+    /// A later incarnation is unaffected.
     pub fn forget_lives(&mut self, owner: NodeId, incarnation: u64) {
         let announced = self.owner(owner).map(|owner| owner.announced);
         if owner == self.me() || announced.is_some_and(|announced| incarnation < announced) {
@@ -336,8 +339,9 @@ impl Routes {
         });
     }
 
-    /// Adds each live remote node that has a matching route of its own to `into`, and to `durable` each where a persistent
-    /// session has one, live or not. True when shared subscriptions may match, too: see [`Routes::shared`].
+    /// Adds each live remote node with a matching non-shared route to `into`. Adds each remote node, live or
+    /// not, to `durable` if a persistent session holds such a route. Returns true if shared subscriptions may
+    /// match too: see [`Routes::shared`].
     pub fn nodes(&self, topic: TopicRef<'_>, into: &mut NodeSet, durable: &mut NodeSet) -> bool {
         let mut is_shared = false;
         if self.by_id.len() == 1 {
@@ -403,7 +407,7 @@ impl Routes {
             holders.has_own = true;
             return;
         }
-        // It may have members of both classes.
+        // A node appears twice if it has both persistent and non-persistent members.
         if self.live.contains(node) && !holders.live.contains(&owner) {
             holders.live.push(owner);
         }
@@ -488,7 +492,7 @@ impl Routes {
         self.owners[node.index()].as_mut().expect("an index in use has an owner")
     }
 
-    /// Decides whether something about this life of this owner may be taken at all.
+    /// Decides whether updates from this incarnation of the owner are accepted.
     fn admit(&mut self, owner: NodeId, incarnation: u64) -> Result<NodeIdx, Applied> {
         if owner == self.me() {
             return Err(Applied::Own);

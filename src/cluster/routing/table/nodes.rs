@@ -1,13 +1,13 @@
-//! Small numbers for nodes, local to one process, and sets of them.
+//! Compact process-local node indexes, and bit sets of them.
 
 use smallvec::SmallVec;
 
 /// Owners that one table knows at a time. More than a full mesh of TCP links can sensibly have.
 pub const NODES_MAX: usize = 4_096;
 
-/// A node's place in this process's table: dense, so that arrays and bit sets can be used on the hot path.
+/// A node's index in this process's table. Dense, so the hot path can use arrays and bit sets.
 ///
-/// It belongs to the node until `Routes::forget`; afterwards another node may get it.
+/// The index belongs to the node until `Routes::forget`; afterwards it may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeIdx(pub(super) u16);
 
@@ -71,7 +71,7 @@ impl NodeSet {
         self.words.iter().all(|&word| word == 0)
     }
 
-    /// How many nodes are in it.
+    /// Number of nodes in the set.
     #[must_use]
     pub fn len(&self) -> usize {
         self.words.iter().map(|word| word.count_ones() as usize).sum()

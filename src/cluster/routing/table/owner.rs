@@ -1,4 +1,4 @@
-//! What the table knows of one owner besides the routes themselves, which are in the matching index.
+//! Per-owner metadata of the route table. The routes themselves are in the matching index.
 
 use super::key::{Change, Delta, RouteKey};
 use super::log::Log;
@@ -6,17 +6,17 @@ use super::position::Digest;
 use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
-/// Encoded routes in one delta or snapshot chunk; one with a single longer route is still made.
+/// Maximum encoded size of the routes in one delta or snapshot chunk. A single route may exceed it.
 pub const DELTA_BYTES_MAX: usize = 256 * 1_024;
 
-/// What a peer that stands at some position is missing.
+/// The update that a peer at some log position needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// Nothing that this table has.
+    /// The peer has everything that this table has.
     UpToDate,
     /// The next piece of the log; not always all of the rest.
     Delta(Delta),
-    /// The log does not reach back that far, or the range would expose a half-loaded new life.
+    /// The log does not reach back far enough, or a delta would expose a half-loaded new incarnation.
     SnapshotNeeded,
 }
 
@@ -26,11 +26,11 @@ pub(super) struct Owner {
     pub(super) id: NodeId,
     /// The prefix of the log that the table holds the result of.
     pub(super) position: LogPosition,
-    /// The highest life that was heard of. While it is above `position.incarnation`, the routes of the older life
-    /// stay in use, but only the new life's log or snapshot is taken.
+    /// The highest incarnation seen. While it exceeds `position.incarnation`, the old routes stay in use, but
+    /// only the new incarnation's deltas and snapshots are accepted.
     pub(super) announced: u64,
     pub(super) count: u64,
-    /// What the table holds was seen to differ from what the owner has.
+    /// Whether the replica is known to have diverged from the owner's routes.
     pub(super) is_wrong: bool,
     hash: u64,
     log: Log,
@@ -51,7 +51,8 @@ impl Owner {
         self.log.after(seq)
     }
 
-    /// The changes behind `position`, if what the table holds is wrong and may be made anew from there.
+    /// The changes after `position`, if the replica has diverged and can be rebuilt from a snapshot at that
+    /// position.
     pub(super) fn changes_to_repair(&self, position: LogPosition) -> Option<impl Iterator<Item = &Change>> {
         let may_repair = self.is_wrong && position.incarnation == self.position.incarnation;
         self.log.after(position.seq).filter(|_| may_repair)
@@ -84,7 +85,7 @@ impl Owner {
         self.log.restart_after(position.seq);
     }
 
-    /// Changes that its log has, and room for how many.
+    /// The log's length and capacity.
     #[cfg(test)]
     pub(super) fn log_held(&self) -> (usize, usize) {
         self.log.held()
@@ -107,8 +108,8 @@ impl Owner {
             }
             changes.push(change.clone());
         }
-        // The receiver drops the old life's routes with the first piece of the new one. A single piece makes the swap
-        // atomic; several would leave it with a part of the routes in between.
+        // The receiver drops the old incarnation's routes on the first delta of the new one. A single delta
+        // makes the swap atomic; several would expose a partial set.
         if is_new_life && (changes.len() as u64) < missing {
             return Tail::SnapshotNeeded;
         }

@@ -1,10 +1,10 @@
-//! How far one owner's log is known: the position, and the digest that makes it checkable.
+//! Positions in an owner's route log, and the digests that verify a replica.
 
 use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
-/// What a table holds of one owner, small enough for gossip. Two correct tables at the same position have equal
-/// digests; anything else is a bug that this makes visible.
+/// A summary of one owner's routes, small enough for gossip. Correct replicas at the same position have equal
+/// digests; a difference reveals a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
     /// The applied prefix of the owner's log.
@@ -15,11 +15,11 @@ pub struct Digest {
     pub hash: u64,
 }
 
-/// A change's name in the words of the CRDT literature: the actor is one life of one node.
+/// The CRDT actor of a change: one incarnation of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Writer {
     /// The owner of the log.
     pub node: NodeId,
-    /// The life in which it wrote.
+    /// The incarnation that wrote the change.
     pub incarnation: u64,
 }

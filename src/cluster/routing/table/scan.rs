@@ -1,4 +1,4 @@
-//! Collecting all routes of one owner, a slice of the table at a time, so that others get at it in between.
+//! Collects one owner's routes a slice at a time, so the table's lock can be released in between.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -11,27 +11,29 @@ use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 use crate::topic::Walk;
 
-/// Scans that may be overtaken by more changes than the log keeps; then one is made without a pause.
+/// Number of restarts allowed when more changes arrive during a scan than the log keeps. The next attempt
+/// runs without pausing.
 const OVERTAKEN_MAX: u32 = 2;
 
-/// A scan under way.
+/// A scan in progress.
 ///
-/// What changes meanwhile may be met or not; the owner's log says in the end what became of it.
+/// The scan may or may not see concurrent changes. Replaying the owner's log at the end makes the result
+/// consistent.
 #[derive(Debug)]
 pub struct Scan {
     owner: NodeId,
     node: NodeIdx,
-    /// The table stood here when the scan began.
+    /// The owner's position when the scan began.
     since: LogPosition,
     walk: Walk,
     keys: Vec<RouteKey>,
-    /// The changes since then, and what the table holds after them; once all slices were looked at.
+    /// The changes made during the scan, and the resulting digest. Set after the last slice.
     changes: Vec<Change>,
     end: Digest,
     overtaken: u32,
 }
 
-/// How far a scan is.
+/// The progress of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scanned {
     /// Call again.
@@ -107,7 +109,7 @@ impl Routes {
 }
 
 impl Scan {
-    /// What the table held of the owner at the last slice, as it is counted with every change.
+    /// The owner's incrementally maintained digest as of the last slice.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.end

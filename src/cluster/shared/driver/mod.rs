@@ -1,5 +1,5 @@
-//! Shared subscriptions across nodes: who has members, how they stand, and the messages that are given to other nodes
-//! for theirs.
+//! Drives shared subscriptions across nodes: finds the nodes with members, exchanges their load and
+//! dispatches shared deliveries.
 
 mod receipts;
 mod redispatch;
@@ -32,15 +32,15 @@ use crate::metrics::{Account, Arrival, Departure, DropReason, Place};
 use crate::net::clock::{now, unix_ms};
 use crate::topic::SubscriptionFilter;
 
-/// How often the members of this node are looked at. Peers believe what they were told for so long.
+/// Interval for sampling the load of local members. Peers' views may be stale for this long.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// Looking takes one part in so many of the time at most.
+/// The pause is at least this many times the duration of a sample, which bounds the CPU share.
 const LOOK_SHARE: u32 = 20;
-/// Looks from one forgetting of groups that are gone to the next.
+/// Number of samples between sweeps of unused groups.
 const LOOKS_PER_SWEEP: u32 = 200;
-/// Orders that are chosen for again before others have their turn.
+/// Number of deliveries to redispatch before yielding to other tasks.
 const RETURNED_PER_TURN: usize = 256;
-/// Texts of one frame of states, but for the last group.
+/// Maximum bytes of text in one frame of group states, excluding the last group.
 const STATES_BYTES_MAX: usize = 64 * 1_024;
 
 /// Delivers the messages of shared subscriptions to members at other nodes.
@@ -48,11 +48,11 @@ pub struct SharedDriver {
     context: Arc<Context>,
     routing: Arc<RoutingDriver>,
     forwarding: Arc<ForwardingDriver>,
-    /// How the members of shared subscriptions stand. Held alone.
+    /// The member load of shared subscriptions. Never held together with another lock.
     groups: Mutex<States>,
-    /// Held while a frame is put into an outbox, else alone.
+    /// Outstanding shared deliveries. Lock order: before an outbox.
     deliveries: Mutex<SharedDeliveries>,
-    /// Of what is in `deliveries`. Locked only with that.
+    /// Accounts for the messages in `deliveries`. Locked only while holding that lock.
     deliveries_account: Mutex<Account>,
     deliveries_returned: Notify,
 }
@@ -78,14 +78,14 @@ impl SharedDriver {
         })
     }
 
-    /// How the members of a group stand at its nodes, this one among them if it has some, and the number of this message
-    /// among those of its lane.
+    /// Returns a snapshot of a group's load on its nodes, including this one if `has_own`, and allocates the
+    /// message's number in its lane.
     #[must_use]
     pub fn next_snapshot(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         self.groups.lock().next_snapshot(group, has_own, lane)
     }
 
-    /// The same without taking a number.
+    /// Returns a snapshot of a group's load without allocating a message number.
     #[must_use]
     pub fn peek_snapshot(&self, group: &RemoteGroup, has_own: bool, lane: usize) -> GroupSnapshot {
         self.groups.lock().look(group, has_own, lane)
@@ -97,16 +97,17 @@ impl SharedDriver {
         !group.nodes.is_empty() && self.groups.lock().has_connected(group)
     }
 
-    /// A message was refused: its sender has another idea of how the members here stand, and is told again.
+    /// Resends a group's local load after a refusal, which shows that the sender's view is stale.
     pub fn retell(&self, share: &SubscriptionFilter) {
         self.groups.lock().retell(share);
     }
 
-    /// Gives a message to another node for one of its members. It comes back through [`crate::cluster::Members::dispatch_again`] when
-    /// that node has no place as good as `least`, or goes before it has seen to it.
+    /// Dispatches a shared delivery to another node. The delivery returns through
+    /// [`crate::cluster::Members::dispatch_again`] if no member's availability there reaches `least`, or if
+    /// the node fails before completing it.
     ///
     /// # Errors
-    /// The order: the node cannot be given it now.
+    /// Returns the delivery if it cannot be sent to the node now.
     pub fn deliver(
         &self,
         now: Instant,
@@ -124,7 +125,8 @@ impl SharedDriver {
         let group = Arc::clone(&order.share);
         let is_acknowledged = order.message.qos() != Qos::AtMostOnce;
         let mut given_as = None;
-        // Number and frame under one lock, so that whoever ends the orders of a node ends those that are on the way.
+        // Number and queue the delivery under one lock, so that ending a node's deliveries also covers those
+        // in flight.
         let mut deliveries = self.deliveries.lock();
         let given = deliveries.give(to, least, order, |number, order| {
             let publication = order.message.publication();
@@ -144,15 +146,16 @@ impl SharedDriver {
         self.context.metrics.messages_forwarded.inc();
         self.context.metrics.group_orders.inc();
         touched.touch(&link);
-        // From then on either node may die.
+        // Acknowledge once the peer has received the frame; from then on the message survives the loss of
+        // either node.
         if let Some(number) = given_as.filter(|_| is_acknowledged && self.forwarding.awaits_disk()) {
             touched.durability_wait().add(Arc::clone(&link.arrived) as Arc<dyn Keep>, number);
         }
         Ok(())
     }
 
-    /// Sends a message of QoS 0 to one of the group's nodes, which drops and counts it when none of its members has room. Unlike
-    /// an order it is not kept here. False when no link takes it.
+    /// Sends a QoS 0 message to one of the group's nodes without tracking its outcome. That node drops and
+    /// counts it if no member has room. Returns false if no link accepts it.
     pub fn deliver_untracked(
         &self,
         now: Instant,
@@ -167,7 +170,7 @@ impl SharedDriver {
             self.context.metrics.dropped(DropReason::Expired).inc();
             return true;
         };
-        // With the lock held, as its number is to be above those before it on the link.
+        // Hold the lock, so delivery numbers increase along the link.
         let mut deliveries = self.deliveries.lock();
         let filter = group.share.filter.clone();
         let order =
@@ -202,7 +205,8 @@ impl SharedDriver {
         is_kept
     }
 
-    /// A peer, or its present life, is gone: somebody else gets what its members had not acknowledged.
+    /// Handles the loss or restart of a peer: redispatches the deliveries that its members had not
+    /// acknowledged.
     pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId) {
         self.groups.lock().on_gone(peer);
         self.take_back_deliveries(peer);
@@ -214,7 +218,7 @@ impl SharedDriver {
         renew_receipts(&self.context.links.get_or_create(peer));
     }
 
-    /// A peer says what became of orders.
+    /// Handles delivery outcomes reported by a peer.
     fn on_settled(&self, peer: NodeId, told: &SettledOrders) {
         let mut refused = 0;
         let (ended, lost) = {
@@ -223,7 +227,7 @@ impl SharedDriver {
             let settled = told.settled.iter();
             let ended: Vec<_> =
                 settled.filter_map(|(number, how)| deliveries.on_settled(peer, *number, *how)).collect();
-            // What was refused waits until somebody else is chosen.
+            // Refused deliveries stay in the account until they are redispatched.
             let seen_to =
                 ended.iter().filter(|ended| !matches!(ended.settled, DeliveryOutcome::Refused(_))).count();
             self.settle_deliveries(&deliveries, |account| {
@@ -256,7 +260,7 @@ impl SharedDriver {
         returned
     }
 
-    /// The end of every change of the orders, before their lock is let go.
+    /// Updates the account. Call after every change to the deliveries, before releasing their lock.
     fn settle_deliveries(&self, deliveries: &SharedDeliveries, change: impl FnOnce(&mut Account)) {
         let mut account = self.deliveries_account.lock();
         change(&mut account);
@@ -273,7 +277,7 @@ impl SharedDriver {
     }
 
     fn take_back_deliveries(&self, peer: NodeId) {
-        // Without the link nobody knows what was sent.
+        // Without the link, assume that every frame was sent.
         let sent =
             self.context.links.get(peer).map_or(u64::MAX, |link| link.outbox.with(|buffer| buffer.sent()));
         let lost = {
@@ -288,7 +292,7 @@ impl SharedDriver {
         }
     }
 
-    /// A peer tells how its members stand.
+    /// Handles a peer's report of member load.
     fn on_group_states(&self, peer: NodeId, told: GroupStates) {
         let opened = {
             let mut groups = self.groups.lock();
@@ -304,12 +308,12 @@ impl SharedDriver {
         }
     }
 
-    /// What a peer that was told up to `told` is to be told next of this node's members, and up to where that is.
+    /// Returns the next local group states for a peer at version `told`, and the new version.
     fn group_states_since(&self, told: u64) -> (Vec<(SubscriptionFilter, GroupState)>, u64) {
         self.groups.lock().changes_since(told, STATES_MAX, STATES_BYTES_MAX)
     }
 
-    /// Buffers what a peer is to be told of its orders. True when it did: send, then call again.
+    /// Queues delivery outcomes for a peer. If it returns true, send and call again.
     fn tell_settled(&self, link: &Link) -> bool {
         let receipts = receipts_of(link);
         let Some((lost, settled)) = receipts.take(SETTLED_MAX) else { return false };
@@ -323,7 +327,7 @@ impl SharedDriver {
         is_buffered
     }
 
-    /// Looks at this node's members again and again, until the cluster stops.
+    /// Samples the load of local members periodically until the cluster stops.
     pub(in crate::cluster) async fn run_groups(&self) {
         let mut looks: u32 = 0;
         let mut told = 0;
@@ -353,7 +357,8 @@ impl SharedDriver {
         }
     }
 
-    /// Events take orders back at once; this makes sure that none stays with a node that is not there.
+    /// Reclaims deliveries from nodes that are not live. A safety net: peer events normally do this
+    /// immediately.
     fn look_after_deliveries(&self) {
         let (nodes, open): (Vec<NodeId>, usize) = {
             let deliveries = self.deliveries.lock();
@@ -368,7 +373,7 @@ impl SharedDriver {
         }
     }
 
-    /// Has somebody else chosen for what came back, until the cluster stops.
+    /// Redispatches returned deliveries until the cluster stops.
     pub(in crate::cluster) async fn run_returned_deliveries(&self) {
         loop {
             tokio::select! {
@@ -446,7 +451,7 @@ fn take_delivery(intake: &mut Intake<'_>, order: &Order<'_>) {
 /// Sends one connection the states of this node's members as they change.
 struct StateWriter<'a> {
     driver: &'a SharedDriver,
-    /// Up to where the peer was told how members of groups stand.
+    /// The version up to which the peer has been sent the member load of groups.
     told: Option<u64>,
 }
 

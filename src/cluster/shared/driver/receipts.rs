@@ -1,4 +1,4 @@
-//! What this node has to tell a peer of the orders that it was given by it.
+//! Delivery receipts: the outcomes that this node owes a peer for the peer's shared deliveries.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::message::{DeliveryOutcome, Settle};
 #[derive(Default)]
 struct CurrentReceipts(Mutex<Option<Arc<DeliveryReceipts>>>);
 
-/// Where orders of the peer's present life are settled.
+/// The delivery receipts for the peer's current incarnation.
 pub(super) fn receipts_of(link: &Link) -> Arc<DeliveryReceipts> {
     let new = || {
         let bell = link.outbox.bell();
@@ -20,12 +20,13 @@ pub(super) fn receipts_of(link: &Link) -> Arc<DeliveryReceipts> {
     Arc::clone(link.state::<CurrentReceipts>().0.lock().get_or_insert_with(new))
 }
 
-/// A new life of the peer knows nothing of the orders of the last one.
+/// Resets the receipts, since a new incarnation of the peer does not know the old one's deliveries.
 pub(super) fn renew_receipts(link: &Link) {
     *link.state::<CurrentReceipts>().0.lock() = None;
 }
 
-/// The orders of one life of one peer. Written to by whoever lets go of an order, with whatever locked.
+/// The receipts for one incarnation of one peer. Written when a delivery is released, possibly while any
+/// other lock is held.
 pub(super) struct DeliveryReceipts {
     state: Mutex<State>,
     bell: Box<dyn Fn() + Send + Sync>,
@@ -33,27 +34,28 @@ pub(super) struct DeliveryReceipts {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The highest number that came.
+    /// The highest delivery number received.
     through: u64,
-    /// Up to here nothing will be told any more.
+    /// No further outcomes are reported up to this number.
     lost: u64,
     is_loss_untold: bool,
     settled: Vec<(u64, DeliveryOutcome)>,
 }
 
 impl DeliveryReceipts {
-    /// `bell` is rung when there is something to tell; it must not wait.
+    /// `bell` is called when there is something to report; it must not block.
     pub(super) fn new(bell: impl Fn() + Send + Sync + 'static) -> Self {
         Self { state: Mutex::default(), bell: Box::new(bell) }
     }
 
-    /// An order of this number came.
+    /// Records the arrival of the delivery with this number.
     pub(super) fn on_shared_delivery(&self, number: u64) {
         let mut state = self.state.lock();
         state.through = state.through.max(number);
     }
 
-    /// What was on the way to the peer is lost: it is told that it will hear no more of the orders so far.
+    /// Handles the loss of frames queued for the peer. The peer is told to expect no further outcomes for the
+    /// deliveries so far.
     pub(super) fn on_lost(&self) {
         {
             let mut state = self.state.lock();
@@ -68,8 +70,8 @@ impl DeliveryReceipts {
         (self.bell)();
     }
 
-    /// What is to be told: up to where orders are lost, and what became of at most `max` others. `None` when there is
-    /// nothing to tell.
+    /// Takes the next report: the number up to which deliveries are lost, and at most `max` outcomes. `None`
+    /// if there is nothing to report.
     pub(super) fn take(&self, max: usize) -> Option<(u64, Vec<(u64, DeliveryOutcome)>)> {
         let mut state = self.state.lock();
         if state.settled.is_empty() && !state.is_loss_untold {
@@ -81,7 +83,7 @@ impl DeliveryReceipts {
         Some((state.lost, settled))
     }
 
-    /// It could not be told after all.
+    /// Puts back a report that could not be sent.
     pub(super) fn put_back(&self, mut settled: Vec<(u64, DeliveryOutcome)>) {
         let mut state = self.state.lock();
         settled.retain(|(number, _)| state.lost < *number);
@@ -90,7 +92,7 @@ impl DeliveryReceipts {
         state.is_loss_untold = 0 < state.lost;
     }
 
-    /// Whether there is something to tell.
+    /// Whether there is something to report.
     pub(super) fn has_news(&self) -> bool {
         let state = self.state.lock();
         !state.settled.is_empty() || state.is_loss_untold

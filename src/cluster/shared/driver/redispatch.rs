@@ -1,4 +1,5 @@
-//! What waits for members of shared subscriptions at nodes that are away goes to others as soon as there are some.
+//! Redispatches messages spooled for shared subscription members on offline nodes as soon as other members
+//! are available.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,28 +13,29 @@ use crate::metrics::Departure;
 use crate::net::clock::now;
 use crate::topic::SubscriptionFilter;
 
-/// Messages of one group that are handed out at a time. How its members stand is told every 50 ms, so more might be too many
-/// for them.
+/// Number of messages per group redispatched at a time. Member load is reported only every 50 ms, so a larger
+/// batch could overload the members.
 const PIECE: usize = 64;
-/// How long that may take each time. The next one begins at another group.
+/// Time budget of one pass. The next pass starts with a different group.
 const TIME_MAX: Duration = Duration::from_millis(5);
-/// Each so many looks it is enough when members of this node have room behind others: some groups are always busy.
+/// Once per this many passes, busy local members with queue space also qualify, because some groups are
+/// always busy.
 const LOOKS_PER_PUSH: u32 = 20;
 
 impl SharedDriver {
-    /// To be called again and again, with the number of the call.
+    /// Runs one redispatch pass. Call periodically; `look` counts the calls.
     pub(super) fn redispatch_spooled(&self, members: &dyn Members, look: u32) {
         let mut queues = self.context.queues.all();
         queues.retain(|queue| queue.waits_for_groups());
         let mut waiting: Vec<(&Arc<PeerQueue>, Arc<SubscriptionFilter>)> = Vec::new();
-        // Whoever is there gets them itself.
+        // A live peer receives its spooled messages itself.
         for queue in queues.iter().filter(|queue| !self.routing.table().is_live(queue.peer)) {
             waiting.extend(queue.spool().shared().into_iter().map(|share| (queue, share)));
         }
         if waiting.is_empty() {
             return;
         }
-        // Each has its turn to be the first, in looks of either kind.
+        // Rotate so that every group gets to be first in both kinds of pass.
         let first = (look / LOOKS_PER_PUSH + look % LOOKS_PER_PUSH) as usize % waiting.len();
         waiting.rotate_left(first);
         let least = if look.is_multiple_of(LOOKS_PER_PUSH) { Room::Queue } else { Room::Now };
@@ -69,7 +71,7 @@ impl SharedDriver {
         if !messages.is_empty() {
             members.take_kept(now(), &messages, takers, &mut let_go);
         }
-        // The peer may be back, and what was reserved was not sent.
+        // The peer may have returned while the reservation held back its messages.
         self.context.links.get(queue.peer).inspect(|link| link.outbox.wake());
     }
 
@@ -81,7 +83,7 @@ impl SharedDriver {
         live.iter().any(|node| groups.has_room(share, *node, Room::Now))
     }
 
-    /// A live node with such a member that has taken what was for the group before.
+    /// A live peer with a ready member and less than one batch spooled for the group.
     fn taker_elsewhere(&self, share: &SubscriptionFilter) -> Option<NodeId> {
         let live = self.routing.table().holders(share).live;
         let is_ready = |node: &NodeId| self.groups.lock().has_room(share, *node, Room::Now);

@@ -1,4 +1,4 @@
-//! A session that a peer sends: its pieces, and later the rest of it.
+//! Receives a session from a peer: its chunks, and later its tail.
 
 use std::time::Instant;
 
@@ -34,11 +34,11 @@ impl Takeover {
                     arrival.snapshot = Snapshot::default();
                 }
             }
-            // It has come already, by another connection.
+            // The session has already arrived on another connection.
             (Some(_), _) if self.tails.has(from, request) => {}
-            // Too late: what it sends has to stay where it is.
+            // Too late: the session must stay on the peer.
             (Some(_), _) => out.push(Action::Send { to: from, frame: SessionFrame::Refuse { request } }),
-            // Its end is answered.
+            // An unexpected tail is answered at its end frame.
             (None, _) => {}
         }
     }
@@ -56,7 +56,7 @@ impl Takeover {
         if !matches!(arrival.stage, Stage::Arriving | Stage::Tail) {
             return;
         }
-        // One that is settled waits longer than that.
+        // A settled claim already has a later deadline.
         claim.deadline = claim.deadline.max(now + self.timeout);
         arrival.bytes += bytes.len();
         let taken = arrival.snapshot.take_piece(now, bytes);
@@ -88,7 +88,8 @@ impl Takeover {
             }
             Some((Stage::Tail, arrival)) if is_last => {
                 arrival.stage = Stage::Hearing;
-                // In doubt the old node has waited for a peer in vain, and the client is not to wait for it once more.
+                // A tail marked as possibly incomplete means that the old node has already timed out on a
+                // peer. Do not make the client wait for that peer again.
                 if arrival.snapshot.queue.is_empty() || arrival.snapshot.is_doubted() {
                     self.on_heard(now, from, request, out);
                 } else {
@@ -100,7 +101,7 @@ impl Takeover {
         }
     }
 
-    /// What peers had sent this node directly when the tail came is here, or its time is up: the tail joins it.
+    /// Merges the tail once the messages that peers had sent directly have arrived or timed out.
     pub fn on_heard(&mut self, now: Instant, from: NodeId, request: u64, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get_mut(&request) else { return };
         let Some(arrival) = claim.arrivals.get_mut(&from) else { return };
@@ -120,7 +121,7 @@ impl Takeover {
         self.settle_if_closed(now, request, out);
     }
 
-    /// The client is let in now: tails that are here join without what peers have sent directly.
+    /// Merges the received tails without waiting for direct messages, because the client is being admitted.
     pub(super) fn hear_no_more(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get(&request) else { return };
         let hearing = claim.arrivals.iter().filter(|(_, arrival)| arrival.stage == Stage::Hearing);
@@ -129,7 +130,7 @@ impl Takeover {
         }
     }
 
-    /// What a peer sends is of no use: it keeps it.
+    /// Refuses an unusable transfer, so the peer keeps the session.
     fn refuse(&mut self, now: Instant, from: NodeId, request: u64, failure: Failure, out: &mut Vec<Action>) {
         out.push(Action::Failed(failure));
         out.push(Action::Send { to: from, frame: SessionFrame::Refuse { request } });

@@ -1,4 +1,4 @@
-//! Several clients that want a session of one name at the same time.
+//! Concurrent claims for the same Client Identifier.
 
 use super::Claim;
 use crate::cluster::takeover::frame::{Applicant, SessionFrame};
@@ -6,8 +6,8 @@ use crate::cluster::takeover::{Action, MoveId, Takeover, TakeoverRequest};
 use crate::session::ClientId;
 
 impl Takeover {
-    /// The claim that a client of this user takes over. A user's claim goes on beside that of another one: what it brings is not for
-    /// them, nor under their epoch.
+    /// The pending claim that a client of this user joins. An authenticated user's claim stays separate from
+    /// another user's, which must neither get its session nor change its epoch.
     pub(super) fn known_claim(&self, client: &ClientId, by: &Applicant) -> Option<u64> {
         let last = *self.connecting.get(client)?;
         let is_kept_from = |claim: &Claim| claim.by.user().is_some() && claim.by.is_another_than(by);
@@ -18,7 +18,8 @@ impl Takeover {
         self.claims.iter().find(|(_, claim)| is_theirs(claim)).map(|(request, _)| *request)
     }
 
-    /// Another node wants a session that this node is claiming. True when that is all that there is to it now.
+    /// Handles a peer's request for a session that this node is claiming. Returns true if the request was
+    /// answered or deferred.
     pub(in crate::cluster::takeover) fn meet_claim(
         &mut self,
         takeover_request: &TakeoverRequest,
@@ -29,10 +30,11 @@ impl Takeover {
             return false;
         };
         if claim.by.is_another_than(&takeover_request.by) {
-            // Of two users the first one is not disturbed by the second, whoever of them the session belongs to.
+            // Between two users, the later claim must not disturb the earlier one, whichever owns the
+            // session.
             let MoveId { to, request } = takeover_request.id;
             claim.has_sent_away = true;
-            // Unless the session is on its way here for the first one already, nobody knows whose it is.
+            // The owner is unknown unless the session is already arriving for the local claim's user.
             if takeover_request.epoch < claim.epoch
                 && (claim.by.user().is_none() || claim.arrivals.is_empty())
             {
@@ -44,7 +46,7 @@ impl Takeover {
                 return true;
             }
         }
-        // Where no client waits, one that waits elsewhere goes first.
+        // A request for a waiting client takes priority over the fetch of an offered session.
         if takeover_request.epoch < claim.epoch && !claim.is_offered {
             let MoveId { to, request } = takeover_request.id;
             out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: claim.epoch } });

@@ -15,7 +15,8 @@ use crate::metrics::{DropReason, ReasonLabel};
 use crate::net::clock::now;
 use crate::seeded_bugs::{self, Bug};
 
-/// How long a session waits for a peer that lives and does not take its routes, before the old node withdraws its own.
+/// Maximum wait for a live peer to acknowledge a moved session's routes before the old node withdraws its
+/// own.
 const ROUTES_MAX: Duration = Duration::from_secs(30);
 
 impl TakeoverDriver {
@@ -71,7 +72,7 @@ impl TakeoverDriver {
             }
             Action::HearPeers { from, request } => {
                 let Some(this) = self.this.upgrade() else { return };
-                // All have the routes of the session here by now, or had time for it.
+                // By now all peers have the session's new routes or have timed out.
                 let deadline = now() + self.context.settings.session_timeout / 2;
                 let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
                 let mut peers = self.late_messages.answering_peers();
@@ -85,7 +86,7 @@ impl TakeoverDriver {
                 let is_over =
                     self.context.with_sessions(|sessions| sessions.has_ended_before(&client, epoch));
                 if is_over.unwrap_or_default() {
-                    // Its client has begun a new one since.
+                    // The client has started a new session since.
                     self.perform(Action::GiveUp(tail));
                     if let Some((from, request)) = giver {
                         self.drive(|takeover, out| takeover.on_tail_kept(from, request, out));
@@ -98,7 +99,7 @@ impl TakeoverDriver {
                     debug!(%client, messages = left.queue.len(), "messages have come too late for their session");
                 }
                 match (giver.zip(self.this.upgrade()), left) {
-                    // Whoever has sent them keeps them, on its disk if it has one.
+                    // The sender keeps the messages, on its disk if it has one.
                     (Some(((from, request), _)), Some(_)) => self.drive(|takeover, out| {
                         takeover.on_tail_unwanted(from, request, out);
                     }),
@@ -121,7 +122,7 @@ impl TakeoverDriver {
             }
             Action::Tell { ticket, claimed } => {
                 let told = self.claimants.lock().remove(&ticket);
-                // Who waited may have gone.
+                // The waiter may be gone.
                 let _: Option<Result<(), Claimed>> = told.map(|tell| tell.send(claimed));
             }
             Action::Compare { .. } if seeded_bugs::has(Bug::SessionsKept) => {}
@@ -142,11 +143,11 @@ impl TakeoverDriver {
                         None => {}
                     }
                 }
-                // Then it is for the other node to fetch them.
+                // The other node has the higher epoch, so it must fetch these sessions.
                 for frame in SessionFrame::held(older) {
                     self.context.links.send_session_frame(at, frame);
                 }
-                // Without a link it is compared anew when there is one.
+                // Without a link, the comparison is repeated when the link returns.
                 if !newer.is_empty()
                     && self.context.links.get(at).is_some_and(|link| link.session_sender.is_open())
                 {
@@ -165,9 +166,9 @@ impl TakeoverDriver {
         }
     }
 
-    /// Asks the broker for a session, as soon as all that has arrived on its client's connection is handled, and answers the peer
-    /// when all the others have received what the client had published. The peer gives up after its `session_timeout`: a half
-    /// of that is the longest for the first, and three quarters for both.
+    /// Takes a session from the broker once the packets already received from its client are handled. Answers
+    /// the peer once all other nodes have received the client's publishes. The peer gives up after its
+    /// `session_timeout`, so the first wait is limited to half of that, and both together to three quarters.
     fn yield_session(&self, takeover_request: TakeoverRequest) {
         debug!(client = %takeover_request.client, to = %takeover_request.id.to.short(), joins = takeover_request.joins, "session asked for");
         let last_packets =
@@ -178,7 +179,7 @@ impl TakeoverDriver {
         };
         let wait_max = LAST_PACKETS_WAIT_MAX.min(self.context.settings.session_timeout / 2);
         self.context.tasks.spawn("mesh-yield", async move {
-            // When the time is up the connection is taken over all the same.
+            // The takeover proceeds even after a timeout.
             _ = tokio::time::timeout(wait_max, last_packets).await;
             if this.takeover.lock().is_wanted(&takeover_request) {
                 this.yield_session_now(takeover_request, received_by);
@@ -197,8 +198,9 @@ impl TakeoverDriver {
         self.publish_order.await_publishes(client, received_by, Box::new(answer));
     }
 
-    /// Runs `then` when every peer has the routes of a session that has arrived, but for those that seem to be dead. The old node
-    /// withdraws its own routes then: who had neither would send the session nothing.
+    /// Runs `then` once every peer that shows signs of life has the routes of an arrived session. The old
+    /// node withdraws its routes next, and a peer with neither set of routes would not forward the session's
+    /// messages.
     fn await_routes_everywhere(
         &self,
         position: LogPosition,

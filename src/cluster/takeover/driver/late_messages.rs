@@ -15,8 +15,8 @@ use crate::net::clock::now;
 use crate::session::{ClientId, Snapshot};
 
 impl TakeoverDriver {
-    /// The session is elsewhere: its routes go, then what is still on its way here is waited for, then what was collected
-    /// follows the session. What a peer without a link has yet to send follows later.
+    /// Completes a move on the old node: withdraws the session's routes, waits for in-flight messages, then
+    /// sends the collected tail. Messages from unlinked peers follow later.
     pub(super) fn withdraw_session(&self, client: ClientId, id: MoveId, epoch: Stamp) {
         let withdrawn =
             self.context.with_sessions(|sessions| sessions.withdraw_session(now(), &client, id, epoch));
@@ -24,15 +24,16 @@ impl TakeoverDriver {
             self.drive(|takeover, out| {
                 takeover.on_withdrawn(now(), id, Snapshot::of_queue([]), out);
             });
-            // The client may have come back here since: then two nodes have a session of it.
+            // The client may have reconnected here since, in which case two nodes have a session for it.
             self.announce_session(&client);
             return;
         };
-        // What they have kept for this node is not on its way.
+        // Messages that these peers have spooled for this node are not in flight yet.
         let missing = self.late_messages.missing();
         self.after_routes(position, move |this| {
             let late_messages = Arc::clone(&this.late_messages);
-            // What has come by then is there before the new node lets its client go on without it.
+            // This deadline gets the tail to the new node before that node lets the client proceed without
+            // it.
             let deadline = now() + this.context.settings.session_timeout / 2;
             let terms = Terms { position, is_patient: false, deadline };
             late_messages.raise_flush_marker(
@@ -71,7 +72,7 @@ impl TakeoverDriver {
         self.late_messages.raise_flush_marker(terms, Box::new(done));
     }
 
-    /// These messages have come for a session that was here under this epoch: they look for it, wherever it is.
+    /// Sends late messages after a session that was here with this epoch, to whichever node has it now.
     pub fn send_late_messages(&self, client: ClientId, epoch: Stamp, messages: Snapshot) {
         if !messages.queue.is_empty() {
             self.perform(Action::Failed(Failure::PeerDown));
@@ -79,7 +80,7 @@ impl TakeoverDriver {
         self.drive(|takeover, _| takeover.on_late_messages(now(), client, epoch, messages));
     }
 
-    /// Messages look for the session that they were put into, which had this epoch then.
+    /// Looks for the session of some late messages. `epoch` is the session's epoch when they were queued.
     pub(super) fn seek_session(&self, client: ClientId, epoch: Stamp) {
         let is_here = self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten().is_some();
         if is_here {
@@ -95,7 +96,7 @@ impl TakeoverDriver {
         }
     }
 
-    /// Runs `then` when every peer has the routes, whatever SUBACKs wait for, or when their time is up.
+    /// Runs `then` once every peer has the routes or the wait times out, regardless of the SUBACK mode.
     fn after_routes(&self, position: LogPosition, then: impl FnOnce(Arc<Self>) + Send + 'static) {
         let Some(this) = self.this.upgrade() else { return };
         self.membership.reach_peers(position, Box::new(move |_| then(this)));

@@ -1,4 +1,4 @@
-//! Drives the moves of sessions: frames to links, orders to the broker, and the waits between them.
+//! Drives session takeover: sends frames, calls the broker and handles the waits between the steps.
 
 mod actions;
 mod late_messages;
@@ -34,7 +34,7 @@ use crate::cluster::wills::driver::WillDriver;
 use crate::net::clock::now;
 use crate::session::ClientId;
 
-/// So long after a claim that a peer has not answered a session may have been begun without asking it.
+/// For this long after a claim has timed out, a session may have been started without a peer's answer.
 const UNANSWERED_MAX: Duration = Duration::from_secs(10);
 
 /// Moves sessions between this node and its peers.
@@ -49,11 +49,11 @@ pub struct TakeoverDriver {
     late_messages: Arc<LateMessageDriver>,
     wills: Arc<WillDriver>,
     takeover: Mutex<Takeover>,
-    /// Held alone.
+    /// Never held together with another lock.
     pulse: Mutex<Pulse>,
-    /// Who waits for a claim. Locked after `takeover` where both are.
+    /// The waiters for pending claims. Lock order: after `takeover`.
     claimants: Mutex<BTreeMap<Ticket, oneshot::Sender<Claimed>>>,
-    /// When a peer last let a claim wait in vain.
+    /// The last time that a claim timed out waiting for a peer.
     unanswered_at: Mutex<Option<Instant>>,
 }
 
@@ -99,7 +99,7 @@ impl TakeoverDriver {
         self.claim_for(client, demand, Claimant::default())
     }
 
-    /// The same for a client that does not just wait.
+    /// Claims a session for a client that may already have sent more packets or disconnected.
     #[must_use]
     pub fn claim_for(&self, client: &ClientId, demand: Demand, claimant: Claimant) -> Option<Claim> {
         let driver = self.this.upgrade()?;
@@ -115,8 +115,8 @@ impl TakeoverDriver {
             && !(self.context.links.peers_with_sessions().is_empty() && self.peers_expected_back().is_empty())
     }
 
-    /// Whether every node that has sessions can be asked for them, and has answered lately. One that has left has some if it is to
-    /// come back with them.
+    /// Whether every node with sessions is reachable and no claim has timed out recently. A node that has
+    /// left counts if it will return with persistent sessions.
     #[must_use]
     pub fn hears_everybody(&self, now: Instant) -> bool {
         let is_late = |at: Instant| now.saturating_duration_since(at) < UNANSWERED_MAX;
@@ -128,20 +128,21 @@ impl TakeoverDriver {
             })
     }
 
-    /// Whether what is found now on a connection that `came` then may be old: its client may be connected elsewhere by now.
+    /// Whether data read now from a connection accepted at `came` may be stale, so that its client may be
+    /// connected elsewhere by now.
     #[must_use]
     pub fn may_be_old(&self, now: Instant, came: Instant) -> bool {
         self.earliest(now, came) + OLD_MIN <= now
     }
 
-    /// A client has connected here, or has a session here that was elsewhere: a Will that was held for it is void.
+    /// Cancels any Will replica held for a client that has connected here or whose session has moved here.
     pub fn note_connected(&self, client: &ClientId, epoch: Stamp) {
         self.wills.on_claim(client, epoch, self.context.me());
         self.drive(|takeover, out| takeover.on_connected(now(), client, epoch, out));
     }
 
-    /// Tells every peer that this node has the client's session: who has one, too, and an older one, hands it over; who
-    /// has a newer one fetches this one.
+    /// Tells every peer that this node has the client's session. A peer with an older session hands it over;
+    /// a peer with a newer one fetches this one.
     pub fn announce_session(&self, client: &ClientId) {
         let epoch = self.context.with_sessions(|sessions| sessions.epoch_of(client)).flatten();
         let Some(epoch) = epoch else { return };
@@ -150,36 +151,36 @@ impl TakeoverDriver {
         }
     }
 
-    /// This node takes no clients any more: it is not ready, peers give it no sessions and send it no clients, and
-    /// whoever asks it for a session that has left hears where it went. Cannot be taken back.
+    /// Starts draining, irreversibly. The node reports not ready, peers send it no sessions or clients, and a
+    /// claim for a session that has moved is redirected to the new node.
     pub fn start_draining(&self) {
         self.membership.set_draining();
         self.drive(|takeover, _| takeover.on_draining());
     }
 
-    /// Offers sessions, with their epochs, to a peer, which fetches them as soon as it can. What it does not fetch stays
-    /// here.
+    /// Offers sessions, with their epochs, to a peer, which fetches them as soon as it can. Sessions that are
+    /// not fetched stay here.
     pub fn offer_sessions(&self, to: NodeId, sessions: Vec<(ClientId, Stamp)>) {
         if let Some(link) = self.context.links.get(to) {
             for frame in SessionFrame::offers(sessions) {
-                // What the link does not take is offered again.
+                // An offer that cannot be queued is repeated later.
                 let _: bool = link.session_sender.send(frame);
             }
             link.wake_control();
         }
     }
 
-    /// Whether sessions are on their way from here or to here.
+    /// Whether any takeover from or to this node is in progress.
     #[must_use]
     pub fn is_moving_sessions(&self) -> bool {
         !self.takeover.lock().is_idle() || !self.late_messages.is_idle()
     }
 
-    /// From now on peers hear that this node leaves, and nobody gets a session from here. With `force` even if one is on its way
-    /// elsewhere; without, false is returned then and nothing done.
+    /// Starts leaving: peers are told, and no further sessions are handed over. If a session is being
+    /// transferred, does nothing and returns false unless `force` is set.
     pub(in crate::cluster) fn start_leaving(&self, force: bool) -> bool {
         {
-            // A request is looked at with the same lock held.
+            // Session requests check the flag under the same lock.
             let takeover = self.takeover.lock();
             if takeover.has_departures() && !force {
                 return false;
@@ -190,7 +191,7 @@ impl TakeoverDriver {
         true
     }
 
-    /// A peer is down; or, when its life `is_over`, has left or lives anew, and what it had of sessions is gone.
+    /// Handles a peer that is down or, if `is_over`, has left or restarted and so lost its takeover state.
     pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
         self.late_messages.on_peer_gone(peer, is_over);
         self.session_registry.on_peer_gone(peer);
@@ -214,7 +215,7 @@ impl TakeoverDriver {
         }
     }
 
-    /// Starts a claim, when there is somebody to ask.
+    /// Starts a claim if there are peers to ask.
     fn begin_claim(
         &self,
         client: &ClientId,
@@ -238,14 +239,14 @@ impl TakeoverDriver {
             let Start { asks_everybody, is_locating } =
                 self.session_registry.locate(request, client, epoch, &mut asked);
             let linked = if asks_everybody { peers } else { Vec::new() };
-            // Registrars know only who has a link. The others are asked when theirs is back.
+            // The registry covers only linked peers. The others are asked when their links return.
             Search { peers: [linked, absent].concat(), is_locating }
         };
         let ticket = {
             let mut takeover = self.takeover.lock();
             let ticket = takeover.claim(now(), client, demand, epoch, search, &mut actions);
             takeover.note_claimant(now(), ticket, claimant.has_said_more, left);
-            // Before anybody can be told, with the lock held: an answer may come at once.
+            // Register the waiter under the lock, because an answer may arrive immediately.
             self.claimants.lock().insert(ticket, tell);
             ticket
         };
@@ -258,18 +259,18 @@ impl TakeoverDriver {
         self.takeover.lock().epoch_of(ticket)
     }
 
-    /// The client that waits for a claim has said more, or left.
+    /// Records that the client waiting for a claim has sent more packets or has disconnected.
     pub(in crate::cluster) fn note_claimant(&self, ticket: Ticket, claimant: Claimant) {
         let left = self.left(claimant);
         self.takeover.lock().note_claimant(now(), ticket, claimant.has_said_more, left);
     }
 
-    /// Until when a client that has closed its side was certainly here.
+    /// The last time at which a client that has closed its connection was certainly present.
     fn left(&self, claimant: Claimant) -> Option<Instant> {
         Some(self.earliest(now(), claimant.has_left?))
     }
 
-    /// When something may have arrived that is found now on a connection that `came` then.
+    /// The earliest possible arrival time of data read now from a connection that was accepted at `came`.
     fn earliest(&self, now: Instant, came: Instant) -> Instant {
         self.pulse.lock().earliest(now).min(came)
     }
@@ -286,7 +287,7 @@ impl TakeoverDriver {
                 self.late_messages.on_answer(from, number, (numbering, through));
             }
             SessionFrame::Offer(sessions) => self.on_offered_sessions(from, sessions),
-            // It went to a node that is gone.
+            // The session moved to a node that is gone.
             SessionFrame::Moved { request, to } if !self.may_answer(to) => {
                 self.on_frame(from, SessionFrame::Unknown { request });
             }
@@ -299,7 +300,8 @@ impl TakeoverDriver {
                 }
                 let is_request = matches!(frame, SessionFrame::Req { .. });
                 self.drive(|takeover, out| {
-                    // Whoever asks a node that leaves is about to hear that, and goes on without it.
+                    // A leaving node ignores requests. The requester is about to receive the goodbye and then
+                    // proceeds.
                     if !(is_request && self.membership.is_leaving()) {
                         takeover.on_frame(now(), from, frame, out);
                     }
@@ -308,7 +310,8 @@ impl TakeoverDriver {
         }
     }
 
-    /// A peer gives sessions away. Nothing is answered: what is not fetched it offers again, to somebody else.
+    /// Handles sessions offered by a draining peer. No answer is sent; the peer offers unfetched sessions to
+    /// another node.
     fn on_offered_sessions(&self, from: NodeId, sessions: Vec<(ClientId, Stamp)>) {
         if self.membership.is_draining() || self.membership.is_leaving() || !self.context.settings.sessions {
             return;
@@ -324,14 +327,15 @@ impl TakeoverDriver {
         self.drive(|takeover, out| takeover.on_offered(now(), from, epoch, clients, out));
     }
 
-    /// A control stream to or from a peer that moves sessions is new. `is_ours` when this node dialed it.
+    /// Handles a new control stream with a peer that supports takeover. `is_ours` means that this node dialed
+    /// it.
     fn on_session_link(&self, peer: NodeId, is_ours: bool) {
         if !self.context.settings.sessions {
             return;
         }
         self.late_messages.ask_again(peer);
         self.drive(|takeover, out| takeover.on_link(peer, out));
-        // Whatever happened while there was none: both ends say what they have, and the lower epoch yields.
+        // Reconcile after the outage: both ends list their sessions, and the lower epoch yields.
         if is_ours
             && let Some(held) = self.context.with_sessions(|sessions| sessions.held())
             && let Some(link) = self.context.links.get(peer)
@@ -348,14 +352,15 @@ impl TakeoverDriver {
         }
     }
 
-    /// What a broken clock has written is not acted on. Whoever asks for a session goes on without it, and at once.
+    /// Rejects a frame whose epoch is too far ahead. A request is answered immediately, so the requester
+    /// proceeds without the session.
     fn turn_down(&self, from: NodeId, frame: &SessionFrame) {
         if let SessionFrame::Req { request, .. } = frame {
             self.context.links.send_session_frame(from, SessionFrame::Unknown { request: *request });
         }
     }
 
-    /// False when a broken clock has written one of them.
+    /// Advances the clock past the frame's epochs. Returns false if one is too far ahead.
     fn observe_epochs(&self, from: NodeId, frame: &SessionFrame) -> bool {
         let epoch = match frame {
             SessionFrame::Req { epoch, .. }
@@ -375,7 +380,7 @@ impl TakeoverDriver {
         is_linked || self.peers_expected_back().contains(&peer)
     }
 
-    /// Those that may have sessions and cannot be asked in this moment, but perhaps in the next.
+    /// Peers that may have sessions and are unreachable now, but are expected back shortly.
     fn peers_expected_back(&self) -> Vec<NodeId> {
         let expected: Vec<NodeId> = self.membership.with_peers(|peers| peers.expected_back(now()).collect());
 
@@ -383,7 +388,7 @@ impl TakeoverDriver {
         expected.into_iter().filter(|peer| self.context.links.get(*peer).is_none_or(is_awaited)).collect()
     }
 
-    /// Has read what sessions on their way over this link need next and have only on the disk.
+    /// Starts disk reads for the spilled messages that this link's session transfers need next.
     fn read_missing(&self, link: &Link) {
         for Missing { reading, session, places } in link.session_sender.take_missing() {
             let Some(link) = self.context.links.get(link.peer) else { return };
@@ -438,8 +443,8 @@ impl ControlWriter for SessionWriter<'_> {
     }
 }
 
-/// A claim under way: peers are being asked for a client's session. Dropping it ends it: keep it until the client is
-/// connected, so that a node that wants the session meanwhile gets it afterwards.
+/// A claim in progress: peers are being asked for a client's session. Dropping it ends the claim. Keep it
+/// until the client is connected, so a competing request is served afterwards.
 pub struct Claim {
     driver: Arc<TakeoverDriver>,
     ticket: Ticket,
@@ -453,14 +458,14 @@ impl Claim {
         self.driver.epoch_of_claim(self.ticket)
     }
 
-    /// The client has said more, or left.
+    /// Records that the client has sent more packets or has disconnected.
     pub fn note(&self, claimant: Claimant) {
         self.driver.note_claimant(self.ticket, claimant);
     }
 
-    /// How it ends. Cancelling it loses nothing.
+    /// Waits for the claim's outcome. Cancel safe.
     pub async fn settled(&mut self) -> Claimed {
-        // Who tells is gone only when the node stops.
+        // The sender is dropped only when the node stops.
         (&mut self.told).await.unwrap_or(Claimed::Lost)
     }
 }

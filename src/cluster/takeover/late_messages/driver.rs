@@ -19,7 +19,7 @@ use crate::cluster::takeover::frame::SessionFrame;
 use crate::net::clock::now;
 use crate::session::Snapshot;
 
-/// How long messages are collected for a session that has left, from peers that have no link for so long.
+/// Maximum time to collect late messages for a moved session from peers without a link.
 pub(in crate::cluster) const STRAGGLERS_MAX: Duration = Duration::from_secs(60);
 
 /// Finds out when peers have no more messages on their way to this node.
@@ -30,7 +30,7 @@ pub(in crate::cluster) struct LateMessageDriver {
     membership: Arc<MembershipDriver>,
     routing: Arc<RoutingDriver>,
     flush_markers: Mutex<FlushMarkers>,
-    /// Peers that were missing and are being asked whether they have sent everything that they had kept.
+    /// Returned peers with a pending flush marker for the messages that they had spooled for this node.
     hearing: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -54,7 +54,7 @@ impl LateMessageDriver {
         self.raise_flush_marker_for(self.answering_peers(), terms, done);
     }
 
-    /// Those that answer a fence.
+    /// The peers that answer flush markers.
     pub(in crate::cluster) fn answering_peers(&self) -> BTreeSet<NodeId> {
         let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
         let answers =
@@ -123,7 +123,8 @@ impl LateMessageDriver {
         collected.unwrap_or_else(|| Snapshot::of_queue([]))
     }
 
-    /// Peers that are gone, and may have kept messages for this node. One that is only out of reach of this node sends others theirs.
+    /// Peers that are gone and may have spooled messages for this node. Suspect peers are excluded: they
+    /// still forward to the other nodes.
     pub(in crate::cluster) fn missing(&self) -> BTreeSet<NodeId> {
         let mut missing: BTreeSet<NodeId> = self.routing.offline_interest().ids().collect();
         self.membership.with_peers(|peers| {
@@ -132,7 +133,8 @@ impl LateMessageDriver {
         missing
     }
 
-    /// Asks those who were missing, and are back, whether they have sent everything that they had kept for this node.
+    /// Sends a flush marker to each missing peer that has returned, to learn when its spooled messages have
+    /// all arrived.
     pub(in crate::cluster) fn hear_out(&self) {
         for peer in self.context.with_sessions(|sessions| sessions.missing()).unwrap_or_default() {
             let is_known = self.membership.with_peers(|peers| peers.get(peer).is_some())
@@ -163,7 +165,7 @@ impl LateMessageDriver {
         }
     }
 
-    /// Asks whoever is to be asked and can be.
+    /// Sends pending flush markers to the peers that can be asked now.
     fn ask_for_flush_markers(&self, looks_at_all: bool) {
         if !self.flush_markers.lock().has_any(looks_at_all) {
             return;
@@ -178,7 +180,7 @@ impl LateMessageDriver {
         }
     }
 
-    /// More publishes may have been taken, or time is up: whoever waits only for that goes on.
+    /// Completes the flush markers whose publishes have arrived or that have timed out.
     fn look_at_flush_markers(&self) {
         self.take_up_flush_markers(false);
     }

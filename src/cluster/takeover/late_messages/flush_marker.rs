@@ -1,7 +1,9 @@
-//! Fences: whether everything has arrived that peers had for this node when they were asked. Sans-io.
+//! Flush markers: detect when all publishes that peers had queued for this node at the time of a request have
+//! arrived. Sans-io.
 //!
-//! A peer that has applied a withdrawal sends no more messages for it, but some may still be on their way on the data
-//! stream. It says how many publishes it has had for this node until then, and the fence is up when so many came.
+//! A peer that has applied a route withdrawal forwards no more messages for that route, but some may still be
+//! in flight on the data stream. The peer reports how many publishes it has queued for this node so far, and
+//! the marker completes once that many have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -9,56 +11,59 @@ use std::time::Instant;
 use crate::cluster::node_id::{NodeId, first_number};
 use crate::log_position::LogPosition;
 
-/// What runs when a fence is up, or has had its time: with `true` when everything has arrived.
+/// Callback for a flush marker that completes or times out. The argument is `true` if everything has arrived.
 pub(in crate::cluster) type Done = Box<dyn FnOnce(bool) + Send>;
 
-/// Fences with patience at the same time.
+/// Maximum number of pending patient markers, which also wait for unreachable peers.
 const PATIENT_MAX: usize = 1 << 14;
 
-/// How far a peer's publishes have been taken: the numbering, and the number of the last one.
+/// The receive position on a peer's data stream: the numbering, and the number of the last publish.
 pub(in crate::cluster) type Taken = (u64, u64);
 
-/// All fences that are not up yet.
+/// All pending flush markers.
 #[derive(Default)]
 pub(in crate::cluster) struct FlushMarkers {
     serial: u64,
-    /// Looked at whenever something has come.
+    /// Ordinary markers, checked whenever data arrives.
     waiting: BTreeMap<u64, FlushMarker>,
-    /// Those with patience, of which there may be many: looked at now and then.
+    /// Patient markers. There may be many, so they are checked only periodically.
     patient: BTreeMap<u64, FlushMarker>,
 }
 
 struct FlushMarker {
-    /// Whoever could be asked was. Another thread may look at the fence before that.
+    /// Whether the reachable peers have been asked. Another thread may check the marker before that.
     was_asked: bool,
-    /// Who cannot be asked yet: there is no link, or the peer does not know of the withdrawal.
+    /// Peers that cannot be asked yet: they have no link or have not acknowledged the withdrawal.
     unasked: BTreeSet<NodeId>,
-    /// Who has not answered.
+    /// Peers that were asked and have not answered.
     asked: BTreeSet<NodeId>,
-    /// What has to come from those who have.
+    /// The position still to be received from each peer that has answered.
     awaited: BTreeMap<NodeId, Taken>,
     terms: Terms,
     done: Done,
 }
 
-/// What a fence waits for.
+/// The completion conditions of a flush marker.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cluster) struct Terms {
-    /// Of this node's log: who has that sends no more for what was withdrawn.
+    /// A position in this node's route log. A peer that has applied it no longer forwards for the withdrawn
+    /// routes.
     pub(in crate::cluster) position: LogPosition,
-    /// Those that cannot be asked are waited for as well.
+    /// Whether to wait also for peers that cannot be asked.
     pub(in crate::cluster) is_patient: bool,
-    /// The end of it in any case.
+    /// The time at which the marker times out.
     pub(in crate::cluster) deadline: Instant,
 }
 
 impl FlushMarkers {
-    /// Without fences. What peers answer to an earlier life of this node fits none of them.
+    /// Creates an empty set. Marker numbers derive from the incarnation, so answers to an earlier incarnation
+    /// match no marker.
     pub(in crate::cluster) fn new(incarnation: u64) -> Self {
         Self { serial: first_number(incarnation), ..Self::default() }
     }
 
-    /// A new fence; its peers are to be asked. `None` when there are too many with patience.
+    /// Adds a flush marker for these peers. Returns `None` on success, or the callback if there are too many
+    /// patient markers.
     pub(in crate::cluster) fn raise(
         &mut self,
         peers: BTreeSet<NodeId>,
@@ -76,8 +81,9 @@ impl FlushMarkers {
         None
     }
 
-    /// Who can be asked now, and the number of the fence, by what each peer that has a link has of this node's log. They
-    /// count as asked. For those with patience only when `looks_at_all`.
+    /// Returns the peers that can be asked now, each with the marker's number, and records them as asked.
+    /// `linked` gives each linked peer's acknowledged position in this node's route log. Includes patient
+    /// markers only if `looks_at_all`.
     #[must_use]
     pub(in crate::cluster) fn ask(
         &mut self,
@@ -116,12 +122,12 @@ impl FlushMarkers {
         self.waiting.is_empty() && self.patient.is_empty()
     }
 
-    /// Whether there is something to look at.
+    /// Whether any marker needs checking.
     pub(in crate::cluster) fn has_any(&self, looks_at_all: bool) -> bool {
         !self.waiting.is_empty() || (looks_at_all && !self.patient.is_empty())
     }
 
-    /// What was said to this peer, or its answer, may be lost with a link: it is asked again.
+    /// Asks this peer again, since the request or its answer may have been lost with the link.
     pub(in crate::cluster) fn ask_again(&mut self, peer: NodeId) {
         for flush_marker in self.all() {
             if flush_marker.asked.remove(&peer) {
@@ -130,7 +136,7 @@ impl FlushMarkers {
         }
     }
 
-    /// The peer is out of reach: who has no patience does not wait for what it has yet to send.
+    /// Handles an unreachable peer. Only patient markers keep waiting for its outstanding publishes.
     pub(in crate::cluster) fn on_down(&mut self, peer: NodeId) {
         for flush_marker in self.all() {
             if flush_marker.asked.remove(&peer) || flush_marker.awaited.remove(&peer).is_some() {
@@ -139,7 +145,7 @@ impl FlushMarkers {
         }
     }
 
-    /// The peer's life is over: nobody waits for it any more.
+    /// Stops waiting for a peer whose incarnation has ended.
     pub(in crate::cluster) fn on_gone(&mut self, peer: NodeId) {
         for flush_marker in self.all() {
             flush_marker.unasked.remove(&peer);
@@ -148,8 +154,9 @@ impl FlushMarkers {
         }
     }
 
-    /// What is up now, by what was taken from each peer, or has had its time; of those with patience only when
-    /// `looks_at_all`. Who cannot be asked is waited for by them, and by the others if it can be soon: if it `is_expected`.
+    /// Takes the markers that have completed, given each peer's receive position, or have timed out. Includes
+    /// patient markers only if `looks_at_all`. A patient marker waits for every peer that cannot be asked;
+    /// other markers wait only if the peer `is_expected` to be reachable soon.
     #[must_use]
     pub(in crate::cluster) fn take_up(
         &mut self,
@@ -159,7 +166,8 @@ impl FlushMarkers {
         is_expected: impl Fn(NodeId) -> bool,
     ) -> Vec<(Done, bool)> {
         let has_come = |peer: NodeId, through: Taken| match taken(peer) {
-            // Another numbering is another life of the peer's buffer: what this one had is over.
+            // A different numbering means that the peer's outbox was replaced, so the old frames will never
+            // arrive.
             Some((numbering, number)) => numbering != through.0 || through.1 <= number,
             None => through.1 == 0,
         };
@@ -202,7 +210,7 @@ mod tests {
         NodeId::new(id)
     }
 
-    /// How a fence ended: whether everything had arrived.
+    /// The outcome of a flush marker: whether everything had arrived.
     type End = Arc<Mutex<Option<bool>>>;
 
     fn raise(flush_markers: &mut FlushMarkers, now: Instant, peers: &[u128], is_patient: bool) -> End {
@@ -215,7 +223,7 @@ mod tests {
         end
     }
 
-    /// Asks these and returns the number of the fence.
+    /// Asks these peers and returns the marker's number.
     fn ask(flush_markers: &mut FlushMarkers, peers: &[u128]) -> u64 {
         let linked = peers.iter().map(|id| (node(*id), POSITION)).collect();
         let asked = flush_markers.ask(true, &linked);
@@ -238,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_is_up_when_all_have_answered_and_so_many_have_come() {
+    fn flush_marker_completes_when_all_reported_publishes_have_arrived() {
         let (mut flush_markers, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut flush_markers, now, &[1, 2], false);
         let number = ask(&mut flush_markers, &[1, 2]);
@@ -251,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_or_counts_anew_is_not_waited_for() {
+    fn flush_marker_skips_peers_that_are_gone_or_renumbered() {
         let (mut flush_markers, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut flush_markers, now, &[1, 2, 3], true);
         let number = ask(&mut flush_markers, &[1, 2]);
@@ -266,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_not_up_before_anybody_was_asked() {
+    fn flush_marker_does_not_complete_before_peers_are_asked() {
         let (mut flush_markers, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut flush_markers, now, &[1], false);
         check(&mut flush_markers, now, &[], &end, None);
@@ -275,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn time_ends_it() {
+    fn flush_marker_times_out() {
         let (mut flush_markers, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut flush_markers, now, &[1], false);
         ask(&mut flush_markers, &[1]);
@@ -283,9 +291,9 @@ mod tests {
         check(&mut flush_markers, now + Duration::from_secs(1), &[], &end, Some(false));
     }
 
-    /// Else what was on its way when a link broke for a moment would come behind newer messages.
+    /// Otherwise messages in flight during a brief link failure would arrive after newer ones.
     #[test]
-    fn who_can_be_asked_soon_is_waited_for_by_all() {
+    fn flush_marker_waits_for_a_peer_that_is_expected_soon() {
         let (mut flush_markers, now) = (FlushMarkers::default(), clock::now());
         let end = raise(&mut flush_markers, now, &[1, 2], false);
         let number = ask(&mut flush_markers, &[1]);
@@ -297,9 +305,9 @@ mod tests {
         check(&mut flush_markers, now, &[], &end, Some(true));
     }
 
-    /// Who cannot be asked may have something all the same.
+    /// An unreachable peer may still have queued messages.
     #[test]
-    fn who_cannot_be_asked_is_waited_for_by_those_with_patience() {
+    fn patient_flush_marker_waits_for_unreachable_peers() {
         for is_patient in [false, true] {
             let (mut flush_markers, now) = (FlushMarkers::default(), clock::now());
             let end = raise(&mut flush_markers, now, &[1, 2], is_patient);

@@ -17,17 +17,17 @@ use crate::cluster::stamp::Stamp;
 use crate::message::MessageId;
 use crate::session::{ClientId, Snapshot};
 
-/// How often the other nodes are told of them.
+/// Interval for announcing late messages to the peers.
 const SEEK_PAUSE: Duration = Duration::from_secs(1);
-/// For how long. A client whose session has ended wants them no more.
+/// Time after which late messages are dropped, since their session may have ended.
 const SEEK_MAX: Duration = Duration::from_secs(300);
 
-/// Of one client.
+/// The late messages of one client.
 #[derive(Debug)]
 pub(super) struct LateMessages {
-    /// Of the session that they were put into.
+    /// The epoch of the session in which the messages were queued.
     epoch: Stamp,
-    /// Whose they are, where that is known.
+    /// The user that owns the session, if known.
     of: Applicant,
     messages: Box<Snapshot>,
     seek_at: Instant,
@@ -35,13 +35,13 @@ pub(super) struct LateMessages {
 }
 
 impl Takeover {
-    /// These messages were for a session of this epoch, which is not here any more.
+    /// Queues late messages for a session with this epoch that is no longer here.
     pub fn on_late_messages(&mut self, now: Instant, client: ClientId, epoch: Stamp, messages: Snapshot) {
         let of = messages.user.clone().map_or(Applicant::Unsaid, Applicant::User);
         self.on_late_messages_of(now, client, epoch, of, messages);
     }
 
-    /// The same for those of a session of this user.
+    /// Queues late messages for a session that belongs to this user.
     pub(super) fn on_late_messages_of(
         &mut self,
         now: Instant,
@@ -79,7 +79,7 @@ impl Takeover {
         }
     }
 
-    /// A peer has a newer session of the client and asks for what is here.
+    /// Takes a client's late messages for its newer session, unless they belong to another user.
     pub(super) fn take_late_messages(
         &mut self,
         client: &ClientId,

@@ -1,4 +1,5 @@
-//! What has come behind sessions: their old nodes offer it until they hear that it is kept.
+//! Deduplicates and acknowledges session tails, which the old node resends until they are confirmed as
+//! stored.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -7,11 +8,11 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::takeover::frame::SessionFrame;
 use crate::cluster::takeover::{Action, DEPARTURE_MAX, Takeover};
 
-/// Tails that were taken lately, by who has sent them and this node's request; with each, whether it outlives this node.
+/// Recently received tails by sender and request number, each with whether it is durable here.
 #[derive(Debug, Default)]
 pub(in crate::cluster::takeover) struct Tails {
     taken: BTreeMap<(NodeId, u64), bool>,
-    /// In the order in which they came, to be forgotten.
+    /// The entries in order of arrival, for expiry.
     order: VecDeque<(Instant, (NodeId, u64))>,
 }
 
@@ -30,7 +31,7 @@ impl Tails {
 }
 
 impl Takeover {
-    /// What has come behind a session outlives this node: its old node may forget it.
+    /// Confirms that a tail is durable here, so the old node may drop it.
     pub fn on_tail_kept(&mut self, from: NodeId, request: u64, out: &mut Vec<Action>) {
         if let Some(is_kept) = self.tails.taken.get_mut(&(from, request)) {
             *is_kept = true;
@@ -38,13 +39,13 @@ impl Takeover {
         out.push(Action::Send { to: from, frame: SessionFrame::Closed { request } });
     }
 
-    /// The session is not here any more: what has come behind it stays where it was.
+    /// Refuses a tail whose session has moved on, so the old node keeps it.
     pub fn on_tail_unwanted(&mut self, from: NodeId, request: u64, out: &mut Vec<Action>) {
         self.tails.taken.remove(&(from, request));
         out.push(Action::Send { to: from, frame: SessionFrame::Refuse { request } });
     }
 
-    /// A tail was offered for which nobody waits.
+    /// Answers a repeated or unexpected tail.
     pub(in crate::cluster::takeover) fn on_tail_again(
         &mut self,
         from: NodeId,

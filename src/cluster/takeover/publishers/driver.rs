@@ -1,4 +1,4 @@
-//! Drives the checkpoints by which this node knows that all peers have received what a client had published here.
+//! Drives the checkpoints that show when all peers have received a client's publishes from this node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,13 +24,13 @@ pub struct PublishOrder {
     session_registry: Arc<RegistryDriver>,
     /// The number of the newest checkpoint. Every publish looks at it.
     newest: AtomicU64,
-    /// Messages that had been named at that time.
+    /// The message counter at the last periodic check.
     named: AtomicU64,
     /// No other lock is taken while this one is held.
     publishers: Mutex<Publishers>,
-    /// Whether somebody waits, for those who look without the lock. Written with it.
+    /// Whether there are waiters. Written under the lock, read without it.
     is_awaited: AtomicBool,
-    /// Rung when somebody who waits may go on, and whoever knows that has no time for it.
+    /// Notified when a waiter may be ready but the current caller cannot run it.
     changed: Notify,
 }
 
@@ -56,9 +56,8 @@ impl PublishOrder {
         self.newest.load(Ordering::Relaxed) + 1
     }
 
-    /// A connection or a session of the client ends here. If the client comes to another node, that one does not let it in
-    /// before all live peers have received what it has published here, and what is published for it until
-    /// [`Self::end_parting`].
+    /// Marks the start of a client's disconnection or session end. No other node admits the client until all
+    /// live peers have received its publishes, including those made for it up to [`Self::end_parting`].
     pub fn begin_parting(&self, client: &ClientId) {
         self.change(|publishers| publishers.begin(client));
     }
@@ -89,7 +88,7 @@ impl PublishOrder {
         }
     }
 
-    /// Whether the registrars are to be told later that the client's session has ended.
+    /// Defers unregistering the client's session while its publishes are in flight. Returns true if deferred.
     fn ends_later(&self, client: &ClientId, epoch: Stamp) -> bool {
         self.change(|publishers| publishers.end_later(client, epoch))
     }
@@ -103,7 +102,7 @@ impl PublishOrder {
         self.go_on_awaiting_publishes();
     }
 
-    /// A peer has received more, or a deadline may be over.
+    /// Rechecks the waiters after an acknowledgement or a timer tick.
     pub(in crate::cluster) fn look_at_awaited_publishes(&self) {
         if self.is_awaited.load(Ordering::Acquire) {
             self.go_on_awaiting_publishes();
@@ -118,7 +117,8 @@ impl PublishOrder {
         self.look_at_publishers();
     }
 
-    /// To be called now and then: a client that has published nothing for a while is not held up by the messages of others.
+    /// Makes a checkpoint if needed. Call periodically, so an idle client's takeover does not wait for other
+    /// clients' messages.
     pub(in crate::cluster) fn keep_checkpoints(&self) {
         let named = self.context.messages_named();
         if self.named.swap(named, Ordering::Relaxed) != named || !self.publishers.lock().is_empty() {
@@ -133,9 +133,9 @@ impl PublishOrder {
         self.publishers.lock().has_reached(checkpoint)
     }
 
-    /// Covers everything that was put on the links until now.
+    /// Makes a checkpoint that covers everything queued on the links so far.
     pub(in crate::cluster) fn make_checkpoint(&self) -> u64 {
-        // Before the links are looked at: who sees the number later than that has published later.
+        // Increment before reading the links, so any publish that this checkpoint misses sees the new number.
         let number = self.newest.fetch_add(1, Ordering::AcqRel) + 1;
         let links: Vec<_> = self.context.links.all();
         let links: Vec<(NodeId, LinkProgress)> =
@@ -179,12 +179,12 @@ impl Feature for PublishOrder {
     }
 }
 
-/// `None` when the peer cannot be sent anything at present.
+/// The link's send and acknowledgement positions; `None` if nothing can be sent to the peer now.
 fn progress(link: &Link) -> Option<LinkProgress> {
     if !link.session_sender.is_open() {
         return None;
     }
-    // First: what is taken out of there is on the link then.
+    // Read the spool first, so a message that leaves it meanwhile is seen in the outbox.
     let unsent = {
         let spool = link.queue.spool();
         spool.first_unsent().map(|first| (first, spool.newest()))

@@ -1,9 +1,10 @@
-//! Clients whose last publishes may still be on their way from this node to others. Sans-io.
+//! Tracks clients whose last publishes may still be in flight from this node to its peers. Sans-io.
 //!
-//! A client that has come to another node is let in there once every live peer has received what it had published here,
-//! its Will included. So no subscriber gets an old message after a newer one. Nothing is noted for a single publish: the
-//! node makes *checkpoints*, each of which notes for every link how far its publishes go. The next checkpoint after a
-//! publish covers it, and once that checkpoint is reached on every link, all peers have received the publish.
+//! A client that reconnects to another node is admitted there once every live peer has received what it
+//! published here, including its Will. No subscriber therefore gets an old message after a newer one. Single
+//! publishes are not tracked: the node makes *checkpoints*, each recording the last queued publish on every
+//! link. A publish is covered by the next checkpoint, and all peers have it once that checkpoint is reached
+//! on every link.
 
 pub mod driver;
 
@@ -15,15 +16,15 @@ use crate::cluster::stamp::Stamp;
 use crate::log_position::LogPosition;
 use crate::session::ClientId;
 
-/// Clients that are remembered after the end of their connections. The longest gone make room for others.
+/// Maximum number of disconnected clients that are tracked. The oldest are evicted first.
 const PARTED_MAX: usize = 1 << 16;
-/// Checkpoints that are not reached yet. Fewer do as well: those that are left cover more.
+/// Maximum number of pending checkpoints. Dropping some is safe, because later ones cover them.
 const CHECKPOINTS_MAX: usize = 64;
 
-/// Runs when all peers have received a client's publishes, or have had their time.
+/// Runs when all peers have received a client's publishes, or on timeout.
 pub(in crate::cluster) type Done = Box<dyn FnOnce() + Send>;
 
-/// How far the publishes to one peer are.
+/// The progress of the publishes to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct LinkProgress {
     /// Names the numbering of the link's publishes.
@@ -41,7 +42,7 @@ pub(in crate::cluster) struct LinkProgress {
 struct Awaited {
     numbering: u64,
     through: u64,
-    /// Up to here messages have to be put on the link first.
+    /// The spool position up to which messages must first be moved to the link.
     unsent: Option<LogPosition>,
 }
 
@@ -56,9 +57,9 @@ struct Checkpoint {
 struct Parted {
     /// The checkpoint that covers its last publish.
     covered_by: u64,
-    /// How many threads may publish something more for it, such as its Will.
+    /// Number of threads that may still publish for the client, for example its Will.
     publishing: usize,
-    /// The epoch of its session, when that has ended and the registrars are still to be told.
+    /// The epoch of the client's ended session, if it has yet to be unregistered.
     ended: Option<Stamp>,
 }
 
@@ -68,25 +69,25 @@ struct Waiting {
     done: Done,
 }
 
-/// What a look at the links has brought.
+/// The result of checking the links.
 #[derive(Default)]
 pub(in crate::cluster) struct Progress {
-    /// To be called, without a lock.
+    /// Callbacks to run without a lock.
     pub(in crate::cluster) done: Vec<Done>,
-    /// Sessions that the registrars can forget.
+    /// Sessions to remove from the session registry.
     pub(in crate::cluster) ended: Vec<(ClientId, Stamp)>,
 }
 
-/// The clients that have left this node lately, and who waits for what they had published.
+/// The recently disconnected clients, and the waiters for their publishes.
 #[derive(Default)]
 pub(in crate::cluster) struct Publishers {
     checkpoints: VecDeque<Checkpoint>,
     /// All peers have received what this checkpoint covers, and all before it.
     reached: u64,
     parted: BTreeMap<ClientId, Parted>,
-    /// Those of them for whom nobody publishes any more, by the checkpoint.
+    /// The clients for which nothing more will be published, ordered by checkpoint.
     settled: BTreeSet<(u64, ClientId)>,
-    /// Covers the last publishes of all clients that had to make room.
+    /// The checkpoint that covers the last publishes of all evicted clients.
     forgotten: u64,
     waiting: Vec<Waiting>,
 }
@@ -99,7 +100,7 @@ impl Awaited {
     }
 
     fn has_come(&mut self, link: Option<LinkProgress>) -> bool {
-        // Without its link a peer is waited for by nobody.
+        // A peer that has lost its link is not waited for.
         let Some(link) = link.filter(|link| link.numbering == self.numbering) else { return true };
         if let Some(newest) = self.unsent {
             if link.unsent.is_some_and(|(first, _)| first <= newest) {
@@ -112,8 +113,8 @@ impl Awaited {
 }
 
 impl Publishers {
-    /// Somebody may publish for the client whose connection or session ends. Until [`Publishers::end`] nobody knows which
-    /// publish is its last.
+    /// Marks the start of a client's disconnection or session end. More may be published for it until
+    /// [`Publishers::end`].
     pub(in crate::cluster) fn begin(&mut self, client: &ClientId) {
         self.change(client, |known| known.publishing += 1);
     }
@@ -123,8 +124,8 @@ impl Publishers {
         self.change(client, |known| known.covered_by = known.covered_by.max(covered_by));
     }
 
-    /// The end of what [`Publishers::begin`] has begun. `covered_by` is for what the client itself has published, 0 for
-    /// nothing. Returns sessions that the registrars can forget.
+    /// Pairs with [`Publishers::begin`]. Checkpoint `covered_by` covers the client's own publishes; 0 means
+    /// none. Returns sessions to remove from the session registry.
     pub(in crate::cluster) fn end(&mut self, client: &ClientId, covered_by: u64) -> Vec<(ClientId, Stamp)> {
         self.change(client, |known| {
             known.covered_by = known.covered_by.max(covered_by);
@@ -151,8 +152,8 @@ impl Publishers {
         }
     }
 
-    /// The client's session has ended. False when the registrars are to be told at once; else a later call names it: until
-    /// then whoever looks for the client has to ask this node.
+    /// Handles the end of the client's session. Returns false if it can be unregistered immediately.
+    /// Otherwise a later call returns it, so claims keep reaching this node until then.
     pub(in crate::cluster) fn end_later(&mut self, client: &ClientId, epoch: Stamp) -> bool {
         let Some(known) = self.parted.get_mut(client) else { return false };
         known.ended = known.ended.max(Some(epoch));
@@ -187,7 +188,7 @@ impl Publishers {
         !self.waiting.is_empty()
     }
 
-    /// Whether there are clients whose publishes may be under way.
+    /// Whether there are neither tracked clients nor waiters.
     pub(in crate::cluster) fn is_empty(&self) -> bool {
         self.parted.is_empty() && self.waiting.is_empty()
     }
@@ -238,7 +239,8 @@ impl Publishers {
         self.checkpoints.iter().flat_map(|checkpoint| checkpoint.awaited.keys()).copied().collect()
     }
 
-    /// Goes on with what these peers have received: those of [`Publishers::awaited_peers`], `None` for one without a link.
+    /// Advances the checkpoints. `links` has the progress of each of [`Publishers::awaited_peers`], or `None`
+    /// for a peer without a link.
     pub(in crate::cluster) fn look(
         &mut self,
         now: Instant,
@@ -302,7 +304,7 @@ mod tests {
             self.newest + 1
         }
 
-        /// The connection of the client ends, whose last publish this checkpoint covers.
+        /// Disconnects a client whose last publish is covered by this checkpoint.
         fn part(&mut self, name: &str, covered_by: u64) {
             self.publishers.begin(&client(name));
             assert!(self.publishers.end(&client(name), covered_by).is_empty());
@@ -342,13 +344,13 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_given_away_when_all_peers_have_received_what_it_published() {
+    fn takeover_waits_until_peers_have_received_the_clients_publishes() {
         let mut node = Node::new();
         let covered_by = node.publish();
         node.part("device", covered_by);
         let answer = node.ask_for("device");
         node.check(&answer, false);
-        // What others publish after that is not waited for.
+        // Later publishes of other clients are not waited for.
         node.publish();
         node.with_link(1, |link| link.received = 1);
         node.check(&answer, false);
@@ -358,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_client_that_has_published_nothing_or_long_ago() {
+    fn takeover_of_an_idle_client_does_not_wait() {
         let mut node = Node::new();
         let old = node.publish();
         node.with_link(1, |link| link.received = 1);
@@ -376,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_will_that_is_being_published_is_waited_for() {
+    fn takeover_waits_for_a_will_being_published() {
         let mut node = Node::new();
         node.publishers.begin(&client("device"));
         let answer = node.ask_for("device");
@@ -391,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_without_its_link_is_not_waited_for_and_one_that_is_slow_not_for_long() {
+    fn checkpoint_wait_skips_unlinked_peers_and_times_out_on_slow_ones() {
         for is_gone in [true, false] {
             let mut node = Node::new();
             let covered_by = node.publish();
@@ -406,7 +408,7 @@ mod tests {
             }
             node.check(&answer, true);
         }
-        // Another numbering is another life of the link.
+        // A different numbering means that the link was replaced.
         let mut node = Node::new();
         let covered_by = node.publish();
         node.part("device", covered_by);
@@ -421,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_wait_for_room_on_a_link_are_waited_for() {
+    fn checkpoint_covers_unsent_spooled_messages() {
         let mark = |number| LogPosition { incarnation: 1, seq: number };
         let mut node = Node::new();
         node.with_link(1, |link| link.unsent = Some((mark(3), mark(5))));
@@ -435,9 +437,9 @@ mod tests {
         node.check(&answer, true);
     }
 
-    /// Else nobody would ask this node for the client: where there is a directory, claims ask those who are in it.
+    /// Otherwise no claim would reach this node, since claims ask only the nodes in the session registry.
     #[test]
-    fn registrars_hear_of_the_end_of_a_session_when_its_publishes_were_received() {
+    fn session_stays_in_the_registry_until_its_publishes_are_received() {
         let stamp = |time| Stamp { time, node: NodeId::new(9) };
         let mut node = Node::new();
         assert!(!node.publishers.end_later(&client("device"), stamp(1)));
@@ -461,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_have_to_make_room_are_waited_for_with_the_others() {
+    fn evicted_clients_are_covered_by_a_common_checkpoint() {
         let mut node = Node::new();
         let covered_by = node.publish();
         for number in 0..=PARTED_MAX {
@@ -477,7 +479,7 @@ mod tests {
         node.check(&answer, true);
     }
 
-    /// Whatever the links do: a client is given away only after everything that it had published, and checkpoints are bounded.
+    /// The number of checkpoints is bounded, and none counts as reached before its publishes are received.
     #[test]
     fn checkpoints_that_are_left_out_are_covered_by_later_ones() {
         let mut node = Node::new();

@@ -1,4 +1,4 @@
-//! Drives the directory of sessions: frames to links, and what a registrar says to the claims.
+//! Drives the session registry: sends its frames and passes lookup results to the claims.
 
 use std::sync::{Arc, Weak};
 
@@ -17,7 +17,8 @@ use crate::metrics::ReasonLabel;
 use crate::net::clock::now;
 use crate::session::ClientId;
 
-/// A registrar has this part of `cluster.session_timeout` for its answer; everybody is asked in the rest.
+/// `cluster.session_timeout` divided by this is the lookup timeout. The remaining time is for asking all
+/// nodes.
 const ANSWERS_PER_TIMEOUT: u32 = 4;
 
 /// Receives the registry's news for the features that are built on it. No lock is held during a call.
@@ -32,7 +33,7 @@ pub(in crate::cluster) trait RegistryListener: Send + Sync {
 /// Tells registry nodes which sessions are here, and asks them where others are.
 pub struct RegistryDriver {
     context: Arc<Context>,
-    /// Locked after `takeover` where both are.
+    /// Lock order: after `takeover`.
     registry: Mutex<SessionRegistry>,
     listener: Weak<dyn RegistryListener>,
 }
@@ -49,7 +50,7 @@ impl RegistryDriver {
         Arc::new(Self { context: Arc::clone(context), registry: Mutex::new(registry), listener })
     }
 
-    /// A session is here that was not, under this epoch. The registrars of its client are told.
+    /// Registers a new local session in the session registry.
     pub fn note_session(&self, client: &ClientId, epoch: Stamp) {
         self.drive(|registry, out| registry.note(client, epoch, out));
     }
@@ -80,7 +81,7 @@ impl RegistryDriver {
         self.drive(|registry, out| registry.close(request, client, is_here, out));
     }
 
-    /// Does what is due.
+    /// Starts a due registration round, times out lookups and updates the metric.
     pub(in crate::cluster) fn on_tick(&self) {
         let begun = self.registry.lock().begin_telling(now());
         if let Some(number) = begun {
@@ -127,7 +128,7 @@ impl RegistryDriver {
                 }
                 Action::Located { request, at, is_done } => {
                     let peers = match at {
-                        // Those without a link were asked at the beginning.
+                        // Peers without a link were included when the claim started.
                         Located::Everywhere => self.context.links.peers_with_sessions(),
                         Located::At(peers) => peers,
                     };

@@ -1,4 +1,4 @@
-//! Frames of the directory: who has which session, told to those who look after the client, and asked of them.
+//! Session registry frames: register sessions with a client's registry nodes, and look them up.
 
 use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
 use crate::cluster::frame::{
@@ -12,7 +12,7 @@ use crate::session::ClientId;
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::control(VIEW..=KNOWN, "directory").needing(FEATURE_SESSIONS)];
 
-/// Nodes that an answer names at most. More cannot have a client's session but by a fault.
+/// Maximum number of nodes in an answer. Only a fault can produce more owners of one session.
 const OWNERS_MAX: usize = 1_024;
 
 const VIEW: u8 = 0x30;
@@ -22,56 +22,56 @@ const SEEN: u8 = 0x33;
 const WHERE: u8 = 0x34;
 const KNOWN: u8 = 0x35;
 
-/// What nodes say to each other about where sessions are. `number` is that of the sender's present telling: each one
-/// takes the place of all that was told under lower numbers.
+/// A session registry frame. `number` is the sender's current registration round, which supersedes all
+/// records from lower rounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegistryFrame {
-    /// The receiver was told everything that concerns it among these nodes.
+    /// Completes a round: the receiver has been sent all of its records for this view.
     View {
-        /// Of the sender.
+        /// The sender's registration round.
         number: u64,
-        /// The hash of the nodes; 0: the sender is about to tell anew, and nothing holds until then.
+        /// The hash of the view's nodes. 0 invalidates the records until the sender completes a new round.
         view: u64,
     },
     /// The sender has, or claims, these sessions.
     Records {
-        /// Of the sender.
+        /// The sender's registration round.
         number: u64,
-        /// Whose, and under which epoch.
+        /// The client and epoch of each session.
         sessions: Vec<(ClientId, Stamp)>,
     },
-    /// The sender has a session no more.
+    /// The sender no longer has a session.
     Gone {
-        /// Of the sender.
+        /// The sender's registration round.
         number: u64,
-        /// Whose.
+        /// The session's client.
         client: ClientId,
-        /// The epoch that it had; a record of a higher one stays.
+        /// The session's epoch. A record with a higher epoch is kept.
         epoch: Stamp,
     },
-    /// The sender knows in which view the receiver is.
+    /// Acknowledges the receiver's view.
     Seen {
-        /// Of the receiver.
+        /// The receiver's registration round.
         number: u64,
     },
-    /// The sender claims a session: who else has it, or claims it?
+    /// Lookup: the sender claims a session and asks which other nodes have or claim it.
     Where {
-        /// Of the sender.
+        /// The sender's registration round.
         number: u64,
         /// The sender's claim.
         request: u64,
-        /// Whose session.
+        /// The session's client.
         client: ClientId,
         /// The epoch of the claim.
         epoch: Stamp,
     },
-    /// The answer.
+    /// The answer to a lookup.
     Known {
-        /// Of the receiver.
+        /// The receiver's request number.
         request: u64,
-        /// Nobody else can have it. Else everybody has to be asked.
+        /// Whether the list is complete. If not, all nodes must be asked.
         is_all: bool,
-        /// Who has it, or claims it.
+        /// The nodes that have or claim the session.
         owners: Vec<NodeId>,
     },
 }
@@ -134,7 +134,7 @@ impl ControlFrame for RegistryFrame {
 }
 
 impl RegistryFrame {
-    /// All that is told under one number, in frames of bounded length: the records, and then the view.
+    /// The frames of one registration round: the records in bounded chunks, then the view.
     pub fn telling(
         number: u64,
         view: u64,

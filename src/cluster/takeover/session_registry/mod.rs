@@ -1,14 +1,16 @@
-//! Who has which session: from `cluster.directory_min_nodes` on, two *registrars* per client know it, so that a CONNECT
-//! asks two nodes and not all. Sans-io: frames, links that open and close, and time in; frames out.
+//! The session registry. From `cluster.directory_min_nodes` nodes on, two *registry nodes* per client know
+//! where its session is, so a CONNECT queries two nodes instead of all. Sans-io: frames, link events and time
+//! in; frames out.
 //!
-//! All of it is soft state. Every node tells the registrars of its sessions what it has, and tells everything anew
-//! when a link opens or closes. What nodes are linked to a node, and itself, are its *view*; only nodes of the same view
-//! choose the same registrars. So a registrar says that it knows all only when everybody in its view has told it
-//! everything within that view, and a claim relies on registrars only while everybody in the view is known to be in it,
-//! and to know that this node is. Else everybody is asked, as without a directory; that is never wrong.
+//! The registry is soft state. Every node registers its sessions with their registry nodes, and registers all
+//! of them again in a new *round* when a link opens or closes. A node's *view* is the node itself and its
+//! linked peers; only nodes with the same view choose the same registry nodes. A registry node therefore
+//! reports its records as complete only when every node in its view has finished a round in that view. A
+//! claim relies on the registry only while every peer is known to share the view and to know that this node
+//! does. Otherwise the claim asks all nodes, which is always correct.
 //!
-//! A question is a record as well: of two nodes that claim a session at the same time, both ask both registrars, and at
-//! each the later one hears of the other.
+//! A lookup also registers the sender. When two nodes claim a session concurrently, both query both registry
+//! nodes, and each registry node tells the later one about the earlier one.
 
 pub mod driver;
 pub mod frame;
@@ -29,14 +31,15 @@ use crate::cluster::rendezvous::first_nodes;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
 
-/// Registrars per client.
+/// Registry nodes per client.
 const REGISTRY_NODES: usize = 2;
-/// How long the links have to be the same before this node tells what it has: several come and go together.
+/// Time for which the links must be stable before a registration round starts. Links tend to change in
+/// bursts.
 const SETTLE_PAUSE: Duration = Duration::from_millis(250);
-/// Records that a registrar keeps of one node; it does not know all above that.
+/// Maximum number of records that a registry node keeps per node. Beyond it, the records count as incomplete.
 const RECORDS_MAX: usize = 1 << 22;
 
-/// What is to be done, in this order.
+/// An action for the driver. Actions must be executed in order.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send a frame.
@@ -46,52 +49,52 @@ pub enum Action {
         /// The frame.
         frame: RegistryFrame,
     },
-    /// Send these sessions, and the view behind them; see [`RegistryFrame::telling`].
+    /// Send these sessions, followed by the view; see [`RegistryFrame::telling`].
     Tell {
         /// To this peer.
         to: NodeId,
-        /// The number of the telling.
+        /// The number of the registration round.
         number: u64,
         /// The view.
         view: u64,
-        /// Those that concern the peer.
+        /// The sessions for which the peer is a registry node.
         sessions: Vec<(ClientId, Stamp)>,
     },
-    /// Ask for the session that is claimed.
+    /// Request the claimed session from the located nodes.
     Located {
         /// The claim.
         request: u64,
-        /// These, or everybody.
+        /// The nodes to ask.
         at: Located,
-        /// Nothing more will be located.
+        /// Whether the lookup is complete.
         is_done: bool,
     },
-    /// Count that everybody is asked.
+    /// Count a fallback to asking all nodes.
     Fallback(Fallback),
 }
 
-/// Whom to ask for a session.
+/// The nodes to ask for a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Located {
-    /// Everybody.
+    /// All peers.
     Everywhere,
-    /// These, besides those that have been asked already.
+    /// These nodes, in addition to those already asked.
     At(Vec<NodeId>),
 }
 
-/// Why everybody is asked although there is a directory.
+/// The reason for asking all nodes although the registry is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
-    /// Links have just opened or closed: this node does not know yet that all are in its view.
+    /// Links have just opened or closed, and this node does not yet know that all peers share its view.
     Unsettled,
-    /// A registrar does not know all.
+    /// A registry node's records are incomplete.
     Incomplete,
-    /// A registrar did not answer in time, or is gone.
+    /// A registry node timed out or is gone.
     Late,
 }
 
 impl Fallback {
-    /// The word under which it is counted.
+    /// The metric label.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -102,53 +105,53 @@ impl Fallback {
     }
 }
 
-/// How a claim begins.
+/// The first step of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// Everybody is to be asked at once.
+    /// Whether to ask all peers immediately.
     pub asks_everybody: bool,
-    /// Registrars were asked: [`Action::Located`] follows.
+    /// Registry nodes were queried: [`Action::Located`] follows.
     pub is_locating: bool,
 }
 
-/// How far this node is with telling what it has.
+/// The progress of this node's registration round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Telling {
-    /// There is no directory, or it is about to begin.
+    /// The registry is not in use, or the round has not started yet.
     No,
-    /// The sessions are being collected; what changes meanwhile is told already.
+    /// The sessions are being collected. Concurrent changes are already being sent.
     Begun,
-    /// All that there was is on its way.
+    /// All collected sessions are queued for sending.
     Done,
 }
 
-/// One node's part in the directory.
+/// One node's state in the session registry.
 #[derive(Debug)]
 pub struct SessionRegistry {
     me: NodeId,
     nodes_min: usize,
     answer_max: Duration,
-    /// Linked peers: whether they know of directories, and which of this node's tellings they have seen.
+    /// Linked peers: whether each supports the registry, and the last registration round it has acknowledged.
     linked: BTreeMap<NodeId, Linked>,
-    /// What each node has told, this one too as far as it is a registrar of its own sessions.
+    /// The records from each node, including this node's own sessions for which it is a registry node.
     heard: BTreeMap<NodeId, Heard>,
-    /// The nodes of the view in their order, and its hash; without a directory none, and 0.
+    /// The sorted nodes of the view, and their hash. Empty and 0 when the registry is not in use.
     members: Vec<NodeId>,
     view: u64,
-    /// The number of the present or next telling.
+    /// The number of the current or next registration round.
     number: u64,
     telling: Telling,
-    /// When to begin with it.
+    /// Start time of the next round.
     tell_at: Option<Instant>,
     queries: BTreeMap<u64, Question>,
-    /// Clients that connect here.
+    /// Clients with a claim in progress on this node.
     claimed: BTreeMap<ClientId, Claimed>,
 }
 
 #[derive(Debug)]
 struct Claimed {
     request: u64,
-    /// The telling under which the registrars were asked.
+    /// The registration round in which the registry nodes were queried.
     number: u64,
     epoch: Stamp,
 }
@@ -160,8 +163,8 @@ struct Linked {
 }
 
 impl SessionRegistry {
-    /// `answer_max` is how long a registrar may take, `first_number` is above all that an earlier life of this node
-    /// has used.
+    /// `answer_max` is the timeout for a registry node's answer. `first_number` must exceed every round
+    /// number used by earlier incarnations of this node.
     #[must_use]
     pub fn new(me: NodeId, nodes_min: usize, answer_max: Duration, first_number: u64) -> Self {
         Self {
@@ -180,7 +183,7 @@ impl SessionRegistry {
         }
     }
 
-    /// A peer can be sent frames from now on; `takes_part` when those of the directory, too.
+    /// Handles an opened link. `takes_part` says whether the peer supports registry frames.
     pub fn on_open(&mut self, now: Instant, peer: NodeId, takes_part: bool, out: &mut Vec<Action>) {
         self.linked.insert(peer, Linked { takes_part, seen: 0 });
         if takes_part && let Some(number) = self.heard.get(&peer).and_then(Heard::told_number) {
@@ -189,7 +192,7 @@ impl SessionRegistry {
         self.on_links_changed(now, out);
     }
 
-    /// A peer can be sent nothing any more.
+    /// Handles a closed link.
     pub fn on_close(&mut self, now: Instant, peer: NodeId, out: &mut Vec<Action>) {
         if self.linked.remove(&peer).is_some() {
             self.on_registry_node_gone(peer, out);
@@ -197,7 +200,7 @@ impl SessionRegistry {
         }
     }
 
-    /// A peer is down, has left or lives anew: what it has told is void.
+    /// Discards the records of a peer that is down, has left or has restarted.
     pub fn on_gone(&mut self, peer: NodeId) {
         self.heard.remove(&peer);
     }
@@ -206,7 +209,8 @@ impl SessionRegistry {
         if self.telling != Telling::No {
             self.telling = Telling::No;
             self.number += 1;
-            // Nobody relies on what was told before; and whoever is asked later than it hears this knows that.
+            // Invalidate the previous round. A peer that receives this frame before a lookup no longer relies
+            // on that round.
             let frame = RegistryFrame::View { number: self.number, view: 0 };
             self.send_all(&frame, out);
             self.hear(self.me, frame);
@@ -230,19 +234,20 @@ impl SessionRegistry {
         out.extend(takers.map(|(to, _)| Action::Send { to: *to, frame: frame.clone() }));
     }
 
-    /// Whether it is time to tell what this node has. When it is, everything that changes is told from now on; collect
-    /// the sessions then and call [`SessionRegistry::tell`] with the number.
+    /// Starts a registration round if one is due. All changes are sent from then on; the caller collects the
+    /// sessions and calls [`SessionRegistry::tell`] with the returned number.
     #[must_use]
     pub fn begin_telling(&mut self, now: Instant) -> Option<u64> {
         self.tell_at.take_if(|at| *at <= now)?;
-        // Anew, also when the one before was never begun.
+        // Use a new number even if the previous round never started.
         self.number += 1;
         self.telling = Telling::Begun;
         self.hear(self.me, RegistryFrame::View { number: self.number, view: 0 });
         Some(self.number)
     }
 
-    /// These sessions are here. Clients that are connecting are added. Nothing when the links have changed meanwhile.
+    /// Registers these local sessions and the claims in progress. Does nothing if the links have changed
+    /// since the round began.
     pub fn tell(
         &mut self,
         number: u64,
@@ -274,7 +279,7 @@ impl SessionRegistry {
         }
     }
 
-    /// A session is here that was not.
+    /// Registers a new local session.
     pub fn note(&mut self, client: &ClientId, epoch: Stamp, out: &mut Vec<Action>) {
         let number = self.number;
         let is_told = self.claimed.get(client).is_some_and(|it| it.number == number);
@@ -285,7 +290,7 @@ impl SessionRegistry {
         self.tell_registry_nodes(client, &RegistryFrame::Records { number, sessions }, out);
     }
 
-    /// A session that was here under this epoch, or was claimed so, is not.
+    /// Unregisters the session or claim with this epoch.
     pub fn forget(&mut self, client: &ClientId, epoch: Stamp, out: &mut Vec<Action>) {
         if self.telling != Telling::No {
             let frame = RegistryFrame::Gone { number: self.number, client: client.clone(), epoch };
@@ -340,19 +345,19 @@ impl SessionRegistry {
         self.heard.entry(from).or_default().on_frame(frame);
     }
 
-    /// Who but `asker` has the session or claims it, as far as this node was told.
+    /// The nodes other than `asker` that are registered as having or claiming the session.
     fn owners(&self, client: &ClientId, asker: NodeId) -> Vec<NodeId> {
         let owners = self.heard.iter().filter(|(node, heard)| **node != asker && heard.has(client));
         owners.map(|(node, _)| *node).collect()
     }
 
-    /// Whether everybody in the view has told this node everything within the view.
+    /// Whether this node has complete records, made in the current view, from every node of the view.
     fn knows_all(&self) -> bool {
         let is_told = |node: &NodeId| self.heard.get(node).is_some_and(|heard| heard.is_whole(self.view));
         self.view != 0 && self.telling == Telling::Done && self.members.iter().all(is_told)
     }
 
-    /// Whether registrars can be relied on: everybody is in the view, and knows that this node is.
+    /// Whether the registry is reliable: every peer shares the view and knows that this node does.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let has_seen = |peer: &Linked| peer.seen == self.number;
@@ -361,13 +366,13 @@ impl SessionRegistry {
             && self.linked.values().all(has_seen)
     }
 
-    /// Records of sessions that this node keeps as a registrar.
+    /// Number of session records that this node keeps as a registry node.
     #[must_use]
     pub fn records(&self) -> usize {
         self.heard.values().map(Heard::len).sum()
     }
 
-    /// Whether this node sees enough others for a directory.
+    /// Whether this node has enough peers to use the registry.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.view != 0
@@ -376,6 +381,6 @@ impl SessionRegistry {
 
 fn hash(members: &[NodeId]) -> u64 {
     let hash = members.iter().fold(FNV_OFFSET, |hash, node| fnv(hash, &node.as_u128().to_be_bytes()));
-    // 0 says that there is none.
+    // 0 is reserved for "no view".
     mix(hash).max(1)
 }

@@ -1,4 +1,4 @@
-//! A claim of this node that asks the registrars.
+//! Registry lookups for this node's claims.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
 
-/// What the registrars were asked, and have said so far.
+/// A pending lookup and the answers so far.
 #[derive(Debug)]
 pub(super) struct Question {
     waiting: BTreeSet<NodeId>,
@@ -19,8 +19,8 @@ pub(super) struct Question {
 }
 
 impl SessionRegistry {
-    /// A client connects here and its session is claimed: asks the registrars, if there are any. Call
-    /// [`SessionRegistry::close`] when the claim has ended.
+    /// Starts the lookup for a claim, if the registry is in use. Call [`SessionRegistry::close`] when the
+    /// claim has ended.
     pub fn ask(
         &mut self,
         now: Instant,
@@ -38,7 +38,7 @@ impl SessionRegistry {
             out.push(Action::Fallback(Fallback::Unsettled));
         }
         if self.telling == Telling::No {
-            // It is told with the others, soon.
+            // The upcoming round registers this claim along with the sessions.
             return Start { asks_everybody: true, is_locating: false };
         }
         let mut question = Question {
@@ -53,7 +53,7 @@ impl SessionRegistry {
                 let sessions = vec![(client.clone(), epoch)];
                 self.hear(registry_node, RegistryFrame::Records { number, sessions });
                 question.owners.extend(self.owners(client, registry_node));
-                // Whoever is settled has heard everybody, but may have had no room for all.
+                // A settled node has heard from all peers, but may have hit the record limit.
                 question.give_up_unless(self.knows_all(), Fallback::Incomplete, request, out);
             } else {
                 question.waiting.insert(registry_node);
@@ -96,7 +96,7 @@ impl SessionRegistry {
         }
     }
 
-    /// Does what is due.
+    /// Ends lookups that have timed out.
     pub fn on_timeout(&mut self, now: Instant, out: &mut Vec<Action>) {
         let due: Vec<u64> =
             self.queries.iter().filter(|(_, it)| it.deadline <= now).map(|(id, _)| *id).collect();
@@ -111,13 +111,13 @@ impl SessionRegistry {
 
     fn end_if_answered(&mut self, request: u64, out: &mut Vec<Action>) {
         let Some(question) = self.queries.get(&request).filter(|it| it.waiting.is_empty()) else { return };
-        // Whoever cannot be asked would not be without a directory, either.
+        // Skip unlinked owners; they would not be asked without the registry either.
         let owners = question.owners.iter().filter(|owner| self.linked.contains_key(owner)).copied();
         out.push(Action::Located { request, at: Located::At(owners.collect()), is_done: true });
         self.queries.remove(&request);
     }
 
-    /// This claim is over, and the client's session `is_here` or not.
+    /// Ends a claim. `is_here` says whether the client's session is now on this node.
     pub fn close(&mut self, request: u64, client: &ClientId, is_here: bool, out: &mut Vec<Action>) {
         self.queries.remove(&request);
         let is_it = self.claimed.get(client).is_some_and(|claimed| claimed.request == request);

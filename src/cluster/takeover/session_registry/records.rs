@@ -1,4 +1,4 @@
-//! What one node has told a registrar.
+//! The records that a registry node keeps for one node.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,18 @@ use super::frame::RegistryFrame;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
 
-/// The sessions of one node, as far as they were told.
+/// The registered sessions of one node.
 #[derive(Debug, Default)]
 pub(super) struct Heard {
-    /// The telling that this is from; all earlier ones are void.
+    /// The registration round of these records. Earlier rounds are void.
     number: u64,
-    /// The view in which all of it was told; 0 before it was.
+    /// The view in which the round was completed; 0 until then.
     view: u64,
     records: BTreeMap<ClientId, Stamp>,
-    /// Sessions that ended while the others were being told, lest what was collected before brings them back.
+    /// Tombstones for sessions that ended during the round, so that records collected earlier do not restore
+    /// them.
     ended: BTreeMap<ClientId, Stamp>,
-    /// There was no room for all.
+    /// Whether records were dropped at the limit.
     is_cut: bool,
 }
 
@@ -82,22 +83,22 @@ impl Heard {
         self.records.len()
     }
 
-    /// Whether this is from that telling, in that view.
+    /// Whether the records are from this round and view.
     pub(super) fn is_in(&self, number: u64, view: u64) -> bool {
         self.number == number && self.is_told(view)
     }
 
-    /// Whether the node is in that view, and has said so after it had told everything.
+    /// Whether the node has completed a round in this view.
     pub(super) fn is_told(&self, view: u64) -> bool {
         view != 0 && self.view == view
     }
 
-    /// The same, and all of it is here.
+    /// Whether the node has completed a round in this view and no record was dropped.
     pub(super) fn is_whole(&self, view: u64) -> bool {
         self.is_told(view) && !self.is_cut
     }
 
-    /// The number of the telling, when it is complete.
+    /// The number of the round, if it is complete.
     pub(super) fn told_number(&self) -> Option<u64> {
         (self.view != 0).then_some(self.number)
     }

@@ -1,4 +1,4 @@
-//! Claims that ask registrars, in simulated flocks of many nodes whose links break and whose nodes come and go.
+//! Registry lookups in simulated clusters with link failures and nodes that join and die.
 
 use proptest::prelude::*;
 
@@ -6,14 +6,14 @@ use super::*;
 use crate::cluster::takeover::Claimed;
 use crate::cluster::takeover::tests::world::{World, client, node};
 
-/// So many nodes with a directory, and a session at node 2.
+/// A cluster of this size that uses the registry, with a session on node 2.
 fn flock(nodes: u128) -> World {
     let mut world = World::with_registry(nodes, 3);
     world.hold(2);
     world.settled()
 }
 
-/// Frames that travel because of a client that connects, until all is quiet.
+/// Counts the frames that one CONNECT causes.
 fn frames_of_a_claim(mut world: World, at: u128) -> usize {
     world.connect(at, false);
     world.run();
@@ -23,12 +23,13 @@ fn frames_of_a_claim(mut world: World, at: u128) -> usize {
     world.steps - 1
 }
 
-/// Two questions, two answers, and the move of the session or two records: whatever the number of nodes.
+/// A claim costs two lookups and two answers, plus the takeover and two record updates if a session exists,
+/// regardless of cluster size.
 #[test]
 fn a_claim_costs_the_same_in_flocks_of_every_size() {
     for nodes in [3, 10, 50] {
         let registry_nodes = first_nodes(2, &client(), (1..=nodes).map(node));
-        // Who asks itself sends no frame for that.
+        // A registry node needs no frame to query itself.
         let asker = (1..=nodes).find(|id| *id != 2 && !registry_nodes.contains(&node(*id)));
         let asker = asker.unwrap_or(1);
         let spared = if registry_nodes.contains(&node(asker)) { 2 } else { 0 };
@@ -46,7 +47,7 @@ fn a_claim_costs_the_same_in_flocks_of_every_size() {
 }
 
 #[test]
-fn a_small_flock_has_no_directory() {
+fn small_cluster_does_not_use_the_session_registry() {
     let mut world = World::with_registry(3, 4);
     world.hold(2);
     world.pass(SETTLE_PAUSE);
@@ -57,9 +58,9 @@ fn a_small_flock_has_no_directory() {
     assert_eq!(world.site(1).fallbacks, []);
 }
 
-/// Whatever has been said of a view that is coming about: everybody is asked until it is settled.
+/// A claim asks all nodes at every stage of a view change, until the view is settled.
 #[test]
-fn a_claim_before_the_directory_is_whole_finds_the_session() {
+fn claim_finds_the_session_before_the_registry_is_complete() {
     for step in 0..60 {
         let mut world = World::with_registry(4, 3);
         world.hold(2);
@@ -98,9 +99,9 @@ fn a_claim_while_a_node_joins_or_dies_finds_the_session() {
     }
 }
 
-/// A registrar that is silent costs a part of the time that a claim has, and no session.
+/// A silent registry node uses up part of the claim's timeout, but no session is lost.
 #[test]
-fn a_registrar_that_says_nothing_is_gone_without() {
+fn registry_timeout_falls_back_to_asking_all_nodes() {
     let mut world = flock(5);
     let registry_nodes = first_nodes(2, &client(), (1..=5).map(node));
     let asker = (1..=5).find(|id| *id != 2 && !registry_nodes.contains(&node(*id))).unwrap();
@@ -118,7 +119,7 @@ fn a_registrar_that_says_nothing_is_gone_without() {
 }
 
 #[test]
-fn a_registrar_keeps_no_record_of_what_is_gone() {
+fn session_registry_keeps_no_stale_records() {
     let mut world = flock(4);
     assert!(world.sites.values().any(|site| site.registry.records() == 1));
     for at in [1, 3, 4, 2, 1] {
@@ -132,9 +133,9 @@ fn a_registrar_keeps_no_record_of_what_is_gone() {
     assert!(world.sites.values().all(|site| site.registry.records() == 0));
 }
 
-/// A node that does not know of directories is asked as ever, and so is everybody while it is there.
+/// Claims ask all nodes as long as any peer lacks registry support.
 #[test]
-fn a_peer_without_a_directory_keeps_the_others_from_using_it() {
+fn peer_without_support_disables_the_session_registry() {
     let mut registry = SessionRegistry::new(node(1), 2, Duration::from_secs(1), 0);
     let mut out = Vec::new();
     let now = crate::net::clock::now();
@@ -169,16 +170,16 @@ fn event() -> impl Strategy<Value = Event> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Whatever overtakes what while links break, nodes join and clients of one name connect everywhere: a claim that
-    /// does not ask everybody asks every node that has a session of the client all the time.
+    /// A claim that uses the registry asks every node that holds the client's session throughout the claim,
+    /// under any interleaving of frames, link failures, joins and concurrent CONNECTs.
     #[test]
-    fn no_session_is_ever_missed(events in proptest::collection::vec(event(), 1..60)) {
+    fn registry_lookup_never_misses_a_session(events in proptest::collection::vec(event(), 1..60)) {
         let mut world = World::with_registry(4, 3);
         world.hold(2);
         let mut nodes = 4;
         for event in events {
             match event {
-                // The second claim of a node that is still at the first joins it: that is for takeovers.
+                // A second claim on a node joins the pending one. The takeover tests cover that.
                 Event::Connect(at) if world.is_connecting(at) || world.continues_here(at) => {}
                 Event::Connect(at) => world.connect(at, false),
                 Event::Steps(choices) => choices.into_iter().for_each(|choice| _ = world.step_on(choice)),

@@ -1,4 +1,4 @@
-//! A node that is drained offers its session, and a client comes, a node dies or a link breaks at every step.
+//! A draining node offers its session while, at every step, a client connects, a node dies or a link breaks.
 
 use super::world::Parcel;
 use super::*;
@@ -6,7 +6,7 @@ use super::*;
 /// More steps than any of these moves has.
 const STEPS: usize = 24;
 
-/// Of three nodes the first is drained and offers its session to the second.
+/// Three nodes; the first is draining and offers its session to the second.
 fn draining(steps: usize) -> World {
     let mut world = World::new(3);
     world.hold(1);
@@ -28,7 +28,7 @@ impl World {
 }
 
 #[test]
-fn an_offered_session_is_where_it_was_offered_with_all_that_came_meanwhile() {
+fn drain_moves_the_session_with_messages_published_meanwhile() {
     for steps in 0..STEPS {
         let mut world = draining(steps);
         world.publish("three");
@@ -38,9 +38,9 @@ fn an_offered_session_is_where_it_was_offered_with_all_that_came_meanwhile() {
     }
 }
 
-/// At the node that fetches it, and at one that was told nothing.
+/// The client connects to the fetching node, or to an uninvolved one.
 #[test]
-fn a_client_that_comes_meanwhile_finds_its_session_wherever_it_comes() {
+fn client_connecting_during_drain_finds_its_session_on_any_node() {
     for (at, steps) in (2..=3).flat_map(|at| (0..STEPS).map(move |steps| (at, steps))) {
         let mut world = draining(steps);
         world.connect(at, false);
@@ -54,7 +54,7 @@ fn a_client_that_comes_meanwhile_finds_its_session_wherever_it_comes() {
 }
 
 #[test]
-fn a_clean_start_that_comes_meanwhile_leaves_nothing_behind() {
+fn clean_start_during_drain_leaves_nothing_behind() {
     for (at, steps) in (2..=3).flat_map(|at| (0..STEPS).map(move |steps| (at, steps))) {
         let mut world = draining(steps);
         world.connect(at, true);
@@ -64,9 +64,9 @@ fn a_clean_start_that_comes_meanwhile_leaves_nothing_behind() {
     }
 }
 
-/// What is offered again is not fetched twice.
+/// A session that is offered again is not fetched twice.
 #[test]
-fn a_session_that_is_offered_to_two_is_at_one_of_them() {
+fn session_offered_twice_during_drain_ends_up_on_one_node() {
     for (to, steps) in (2..=3).flat_map(|to| (0..STEPS).map(move |steps| (to, steps))) {
         let mut world = draining(steps);
         world.offer(1, to);
@@ -79,7 +79,7 @@ fn a_session_that_is_offered_to_two_is_at_one_of_them() {
 }
 
 #[test]
-fn a_session_whose_taker_dies_stays_or_was_taken_whole() {
+fn drain_keeps_the_session_if_its_target_dies_before_installing_it() {
     for steps in 0..STEPS {
         let mut world = draining(steps);
         let was_taken = world.site(2).held.is_some();
@@ -93,7 +93,7 @@ fn a_session_whose_taker_dies_stays_or_was_taken_whole() {
 }
 
 #[test]
-fn a_link_that_breaks_meanwhile_loses_and_doubles_nothing() {
+fn link_failure_during_drain_loses_and_duplicates_nothing() {
     for steps in 0..STEPS {
         let mut world = draining(steps);
         world.cut(1, 2);

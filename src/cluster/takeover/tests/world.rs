@@ -1,4 +1,5 @@
-//! Simulated nodes: each has its part in takeovers, in the directory, and a broker reduced to one client's session.
+//! Simulated nodes, each with takeover and session registry state and a broker reduced to one client's
+//! session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,12 +35,12 @@ pub(in crate::cluster) fn client() -> ClientId {
 pub(in crate::cluster) struct Held {
     pub(in crate::cluster) epoch: Option<Stamp>,
     pub(in crate::cluster) messages: Vec<String>,
-    /// It is on its way elsewhere since there were so many messages.
+    /// The move in progress, and the number of messages when it began.
     pub(in crate::cluster) leaving: Option<(MoveId, usize)>,
-    /// The move is off, as far as this node knows.
+    /// Whether this node considers the move cancelled.
     pub(in crate::cluster) is_off: bool,
     pub(in crate::cluster) is_connected: bool,
-    /// It was begun by a Clean Start.
+    /// Whether the session began with a Clean Start.
     pub(in crate::cluster) is_clean: bool,
 }
 
@@ -51,14 +52,14 @@ pub(in crate::cluster) struct Site {
     pub(in crate::cluster) held: Option<Held>,
     pub(in crate::cluster) told: Vec<Claimed>,
     pub(in crate::cluster) tickets: Vec<Ticket>,
-    /// Its clients say more than their CONNECT.
+    /// Whether the node's clients send packets right after their CONNECT.
     pub(in crate::cluster) is_hasty: bool,
     pub(in crate::cluster) failures: Vec<Failure>,
     /// Messages that nobody wanted.
     pub(in crate::cluster) given_up: Vec<String>,
 }
 
-/// What travels on one link, in order.
+/// A message in flight on a link.
 pub(in crate::cluster) enum Parcel {
     Frame(SessionFrame),
     Directory(RegistryFrame),
@@ -69,24 +70,25 @@ pub(in crate::cluster) struct World {
     pub(in crate::cluster) now: Instant,
     pub(in crate::cluster) sites: BTreeMap<NodeId, Site>,
     pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Parcel>>,
-    /// Links on which everything waits.
+    /// Links that hold back all messages.
     pub(in crate::cluster) blocked: BTreeSet<(NodeId, NodeId)>,
     pub(in crate::cluster) time: u64,
     pub(in crate::cluster) steps: usize,
     nodes_min: usize,
-    /// Who had the session when a claim began that has not asked everybody.
+    /// For each claim that uses the registry, the nodes that had the session when it began.
     searches: BTreeMap<(NodeId, u64), Vec<NodeId>>,
-    /// Those of them that had it all the time and that nobody named to the claim.
+    /// Nodes that had the session throughout a lookup but were missing from its result.
     pub(in crate::cluster) missed: Vec<NodeId>,
 }
 
 impl World {
-    /// So many nodes that ask everybody.
+    /// A cluster of this size without a session registry.
     pub(in crate::cluster) fn new(nodes: u128) -> Self {
         Self::with_registry(nodes, usize::MAX)
     }
 
-    /// So many nodes that use a directory when `nodes_min` are linked, before anything was said.
+    /// A cluster of this size that uses the registry from `nodes_min` nodes on, before any frame is
+    /// exchanged.
     pub(in crate::cluster) fn with_registry(nodes: u128, nodes_min: usize) -> Self {
         let mut world = Self {
             now: clock::now(),
@@ -125,7 +127,7 @@ impl World {
         }
     }
 
-    /// Everybody has told the registrars what it has, and knows that all have.
+    /// Runs until the session registry is settled on all nodes.
     pub(in crate::cluster) fn settled(mut self) -> Self {
         self.pass(Duration::from_secs(1));
         self.run();
@@ -190,13 +192,13 @@ impl World {
         self.perform_of_registry(node(at), asked);
     }
 
-    /// Who but this node has the session.
+    /// The other nodes that have the session.
     fn holding(&self, but: NodeId) -> Vec<NodeId> {
         let holders = self.sites.iter().filter(|(id, site)| **id != but && site.held.is_some());
         holders.map(|(id, _)| *id).collect()
     }
 
-    /// Whoever had the session all the time has to be asked.
+    /// Checks that a lookup names every node that had the session throughout.
     fn check_search(&mut self, at: NodeId, request: u64, place: &Located) {
         let Some(holders) = self.searches.remove(&(at, request)) else { return };
         if let Located::At(named) = place {
@@ -245,7 +247,7 @@ impl World {
         }
     }
 
-    /// A client whose session is here asks nobody. False when it is not here, or on its way elsewhere.
+    /// Resumes a local session without a claim. Returns false if the session is absent or being transferred.
     pub(in crate::cluster) fn continues_here(&mut self, at: u128) -> bool {
         let epoch = self.stamp(at);
         let held = self.site(at).held.as_mut().filter(|held| held.leaving.is_none() || held.is_off);
@@ -254,12 +256,13 @@ impl World {
         is_here
     }
 
-    /// Whether a claim of this node has not come to rest.
+    /// Whether this node has an unreleased claim.
     pub(in crate::cluster) fn is_connecting(&mut self, at: u128) -> bool {
         self.site(at).takeover.connecting.contains_key(&client())
     }
 
-    /// Of so many nodes `owner` has the session, its client has connected at node 1, and so many steps are done.
+    /// A cluster in which `owner` has the session and its client has connected to node 1, after `steps`
+    /// steps.
     pub(in crate::cluster) fn moving(nodes: u128, owner: u128, steps: usize) -> Self {
         let mut world = Self::new(nodes);
         world.hold(owner);
@@ -434,12 +437,12 @@ impl World {
         self.links.entry((from, to)).or_default().push_back(parcel);
     }
 
-    /// Delivers the next parcel of some link; false when none is left.
+    /// Delivers the next message of some link; false if none is left.
     pub(in crate::cluster) fn step(&mut self) -> bool {
         self.step_on(0)
     }
 
-    /// The same, with a choice of the link.
+    /// Delivers the next message of the link selected by `choice`; false if none is left.
     pub(in crate::cluster) fn step_on(&mut self, choice: usize) -> bool {
         self.steps += 1;
         let is_busy = |(link, transfers): &(&(NodeId, NodeId), &VecDeque<Parcel>)| {
@@ -486,7 +489,8 @@ impl World {
         }
     }
 
-    /// The link breaks before the end of the session, or of the tail of one, that comes next on it. False when none does.
+    /// Breaks the link before the end of its next session or tail transfer. Returns false if no transfer is
+    /// next.
     pub(in crate::cluster) fn break_within(&mut self, from: u128, to: u128) -> bool {
         let transfers = self.links.remove(&(node(from), node(to)));
         let next = transfers.and_then(|mut transfers| transfers.pop_front());
@@ -499,7 +503,7 @@ impl World {
         while self.step() {}
     }
 
-    /// Time passes, until nothing waits for it any more; at first slowly, so that what is due first happens first.
+    /// Advances time until all nodes are idle, in small steps at first so that timeouts fire in order.
     pub(in crate::cluster) fn settle(&mut self) {
         for time in [[TIMEOUT; 8], [DEPARTURE_MAX; 8]].concat() {
             self.run();
@@ -534,7 +538,7 @@ impl World {
         }
     }
 
-    /// The same, after so long that both ends say what they have.
+    /// Breaks and restores the link, after which both ends list their sessions.
     pub(in crate::cluster) fn cut(&mut self, one: u128, other: u128) {
         self.flap(one, other);
         for (at, peer) in [(one, other), (other, one)] {
@@ -556,7 +560,7 @@ impl World {
         holder.unwrap().messages.push(text.to_owned());
     }
 
-    /// Where sessions are, and what is in them.
+    /// Each node that has a session, with the session's messages.
     pub(in crate::cluster) fn holders(&self) -> Vec<(u128, Vec<&str>)> {
         let held = self.sites.iter().filter_map(|(id, site)| Some((id, site.held.as_ref()?)));
         held.map(|(id, held)| (id.as_u128(), held.messages.iter().map(String::as_str).collect())).collect()

@@ -1,4 +1,5 @@
-//! The frames that other releases send: the same bytes for ever, in the code and on the protocol's page.
+//! Golden frames: the bytes that other releases send must never change, in the code or in the protocol
+//! documentation.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use crate::cluster::tests::node::{Node, Setup};
 const VERSION_1: &str = include_str!("../../frame/golden/version-1.txt");
 const PAGE: &str = include_str!("../../../../docs/internals/protocol.md");
 
-/// Kinds below are of the control stream.
+/// Lower kinds belong to the control stream.
 const FIRST_DATA_KIND: u8 = 0x41;
 
 fn unhex(text: &str) -> Vec<u8> {
@@ -29,7 +30,7 @@ fn golden() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
     })
 }
 
-/// What the frame says and what this release writes for that.
+/// Decodes a frame and returns its debug text and its re-encoded bytes.
 fn read_and_write(frame: &[u8]) -> (String, Vec<u8>) {
     let mut again = Vec::new();
     if frame[LENGTH_LEN + 1] < FIRST_DATA_KIND {
@@ -59,7 +60,7 @@ fn is_called(said: &str, name: &str) -> bool {
     if name.contains('(') { said.starts_with(name) } else { without_feature.starts_with(name) }
 }
 
-/// What a node of this version sends is understood, and it is sent the same.
+/// Version 1 frames are decoded correctly and re-encoded to the same bytes.
 #[test]
 fn every_frame_of_version_1_is_read_and_written_byte_for_byte() {
     for (name, frame) in golden() {
@@ -77,9 +78,9 @@ fn every_frame_of_version_1_is_read_and_written_byte_for_byte() {
     }
 }
 
-/// Whoever adds a kind of frame keeps its bytes, too.
+/// Every new frame kind needs golden bytes.
 #[test]
-fn every_kind_of_frame_has_its_bytes_kept() {
+fn every_frame_kind_has_golden_bytes() {
     let kept: BTreeSet<u8> = golden().map(|(_, frame)| frame[LENGTH_LEN + 1]).collect();
     let knows = |kind: u8| {
         let frame = [0, 0, 0, 2, FRAME_VERSION, kind];
@@ -105,9 +106,9 @@ async fn every_kind_of_frame_has_an_owner_in_the_list_of_features() {
     node.kill();
 }
 
-/// The page shows them all, and nothing else that looks like a frame.
+/// The protocol documentation shows all golden frames and no others.
 #[test]
-fn the_page_shows_exactly_these_bytes() {
+fn protocol_documentation_shows_exactly_the_golden_frames() {
     let shown: BTreeSet<Vec<u8>> =
         PAGE.lines().filter(|line| line.starts_with("    0000")).map(unhex).collect();
     let golden: BTreeSet<Vec<u8>> = golden().map(|(_, frame)| frame).collect();
@@ -121,7 +122,7 @@ fn the_page_shows_exactly_these_bytes() {
     assert_eq!(hex(&shown, &golden), Vec::<String>::new(), "shown and not kept");
 }
 
-/// Another version's frames are not guessed at, whichever way it differs.
+/// Frames of both older and newer versions are refused.
 #[test]
 fn frames_of_other_versions_are_refused_by_their_version() {
     for (name, mut frame) in golden() {

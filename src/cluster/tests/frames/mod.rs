@@ -1,4 +1,4 @@
-//! Tests of the frames: exact bytes, round trips, and bytes from hell.
+//! Frame tests: exact bytes, round trips and malformed input.
 
 mod any;
 mod golden;
@@ -60,7 +60,7 @@ fn encoded(control: &Control) -> Vec<u8> {
     out
 }
 
-/// Both directions. A change here is a new frame version, not a new golden value.
+/// Checks encoding and decoding. A change in the bytes needs a new frame version, not a new golden value.
 #[track_caller]
 fn check_control(control: &Control, golden: &str) {
     let golden = golden.replace("OWNER", OWNER_HEX);
@@ -313,7 +313,7 @@ fn malformed_control_frames_are_refused() {
         format!("{:08x} {}", body.len(), hex(&body))
     };
     check_bad_control(&chunk("00 05 01 02 00 01 61"), FrameError::Body("route flags"));
-    // 4 GiB promised; 512 KiB and one byte promised; one byte promised and more there.
+    // Announced lengths: 4 GiB; 512 KiB plus one byte; more than is present; less than is present.
     check_bad_control(&chunk("ffffffff0f 02 1061"), FrameError::Body("chunk too long"));
     check_bad_control(&chunk("818020 02 1061"), FrameError::Body("chunk too long"));
     check_bad_control(&chunk("808020 02 1061"), FrameError::Body("decompressed length"));
@@ -364,7 +364,7 @@ fn malformed_data_frames_are_refused() {
 }
 
 #[test]
-fn lengths_are_checked_before_anything_is_there() {
+fn frame_length_is_checked_before_the_body_arrives() {
     assert_eq!(peek(&[0, 0, 0], 100), Ok(None));
     assert_eq!(peek(&[0, 0, 0, 96], 100), Ok(Some(100)));
     assert_eq!(peek(&[0, 0, 0, 97], 100), Err(FrameError::Length(101)));
@@ -374,7 +374,7 @@ fn lengths_are_checked_before_anything_is_there() {
 }
 
 #[test]
-fn what_does_not_fit_leaves_the_buffer_as_it_was() {
+fn oversized_frame_leaves_the_buffer_unchanged() {
     let long = "x".repeat(60_000);
     let changes = (0..20).map(|n| Change::Advertise(key(None, &format!("{long}{n}"), false))).collect();
     let mut out = vec![1, 2, 3];
@@ -437,7 +437,7 @@ fn snapshots_travel_in_bounded_compressed_chunks() {
 }
 
 #[test]
-fn a_snapshot_goes_on_where_the_receiver_was() {
+fn snapshot_resumes_where_the_receiver_left_off() {
     let long = "x".repeat(10_000);
     let keys = (0..200).map(|n| key(None, &format!("{long}/{n}"), false)).collect();
     let snapshot = Snapshot { owner: OWNER, position: AT, keys };
@@ -466,7 +466,7 @@ fn a_snapshot_goes_on_where_the_receiver_was() {
 }
 
 #[test]
-fn a_snapshot_that_is_not_what_it_promised_is_refused() {
+fn snapshot_that_contradicts_its_header_is_refused() {
     let snapshot =
         Snapshot { owner: OWNER, position: AT, keys: vec![key(None, "a", false), key(None, "b", false)] };
     let begin = SnapshotBegin { owner: OWNER, digest: snapshot.digest() };
@@ -561,12 +561,12 @@ fn mutated(mut bytes: Vec<u8>, changes: &[(usize, u8)], cut: usize) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn control_frames_come_back(control in any_control()) {
+    fn control_frames_round_trip(control in any_control()) {
         prop_assert_eq!(decode_control(&encoded(&control)), Ok(control));
     }
 
     #[test]
-    fn publishes_come_back(
+    fn publish_frames_round_trip(
         seq in any::<u64>(),
         (qos, retain) in (0..3u8, any::<bool>()),
         expiry in proptest::option::of(any::<u32>()),
@@ -587,7 +587,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(kind in any::<u8>(), body in vec(any::<u8>(), 0..300)) {
+    fn decoding_arbitrary_bytes_does_not_panic(kind in any::<u8>(), body in vec(any::<u8>(), 0..300)) {
         let mut frame = Vec::new();
         append(&mut frame, kind, CONTROL_FRAME_LEN_MAX, |out| {
             out.extend_from_slice(&body);
@@ -605,7 +605,7 @@ proptest! {
     ) {
         let frame = mutated(encoded(&control), &changes, cut);
         if let Ok(decoded) = decode_control(&frame) {
-            // Whatever was taken is made of proven values, so it can be sent on.
+            // A decoded frame holds only validated values, so it can be encoded again.
             prop_assert_eq!(decode_control(&encoded(&decoded)), Ok(decoded));
         }
     }

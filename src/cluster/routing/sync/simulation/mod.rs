@@ -1,8 +1,9 @@
-//! A cluster in one thread with its own clock: pushes, pulls, gossip and links over a network that loses, doubles,
-//! reorders and cuts; nodes that crash, restart with and without routes, mask and forget each other. Same seed, same run.
+//! A deterministic, single-threaded simulation of route replication: pushes, pulls, gossip and links over a
+//! network with loss, duplication, reordering and partitions. Nodes crash, restart with and without routes,
+//! and mask and forget each other.
 //!
-//! What must hold at every moment: an owner has exactly its own routes, and whatever a table holds of an owner is what
-//! the owner held at that position. What must hold at the end: everybody has everything.
+//! Invariants: an owner has exactly its own routes, and every replica equals the owner's set at the replica's
+//! position. At the end, all tables must have converged.
 
 mod promises;
 mod receive;
@@ -11,7 +12,7 @@ mod world;
 use world::{Bug, Stats, World};
 
 #[test]
-fn every_table_becomes_what_the_owners_hold_whatever_the_network_does() {
+fn route_tables_converge_under_network_faults() {
     let mut total = Stats::default();
     for seed in 0..600 {
         let stats = World::new(seed, Bug::None).run().unwrap_or_else(|error| panic!("{error}"));
@@ -30,7 +31,7 @@ fn every_table_becomes_what_the_owners_hold_whatever_the_network_does() {
 }
 
 #[test]
-fn a_node_that_keeps_silent_about_its_new_life_is_found_out() {
+fn simulation_detects_an_unannounced_incarnation() {
     let failures = (0..60).filter(|&seed| World::new(seed, Bug::SilentStart).run().is_err()).count();
     assert!(0 < failures);
 }

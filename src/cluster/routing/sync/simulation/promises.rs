@@ -1,4 +1,4 @@
-//! What must hold at every moment, and what at the end.
+//! The simulation's invariants and its convergence check.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::cluster::routing::table::NodeSet;
 use crate::topic::TopicRef;
 
 impl World {
-    /// What must hold at every moment.
+    /// Checks the invariants that must hold after every step.
     pub(super) fn check(&self, node: usize) -> Result<(), String> {
         let Node { routes, wanted, .. } = &self.nodes[node];
         if routes.routes_of(id(node)) != wanted.len() {
@@ -25,7 +25,7 @@ impl World {
         Ok(())
     }
 
-    /// What must hold at the end, or the first thing that does not.
+    /// Returns the first difference from the converged state, if any.
     pub(super) fn difference(&self) -> Option<String> {
         let seed = self.seed;
         for (at, node) in self.nodes.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What arrives.
+//! Delivery of frames and gossip in the simulation.
 
 use super::world::{Advertised, Body, CHANGES_MAX, Message, World, id, node_of};
 use crate::cluster::frame::ControlFrame;
@@ -14,7 +14,7 @@ impl World {
             std::mem::take(&mut self.under_way).into_iter().partition(|message| message.at <= now);
         self.under_way = later;
         for Message { from, to, body, .. } in due {
-            // Also what was sent to an earlier life arrives, if the path is open.
+            // Messages sent to an earlier incarnation arrive too, if the path is open.
             if !self.is_open(from, to) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! The nodes, the network between them, and what befalls both.
+//! The simulated nodes, network and faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -27,11 +27,11 @@ const DEAD_AFTER: Duration = Duration::from_millis(1_500);
 const LOG_LEN_MAX: usize = 6;
 pub(super) const CHANGES_MAX: usize = 3;
 
-/// What can be broken on purpose, to see the simulation find it.
+/// A bug injected to prove that the simulation detects it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bug {
     None,
-    /// A restarted node says nothing of its new life before it has a route.
+    /// A restarted node does not announce its new incarnation until it has a route.
     SilentStart,
     /// Nobody pulls.
     NoPulls,
@@ -39,7 +39,7 @@ pub(super) enum Bug {
     Corruption,
 }
 
-/// What one node tells all others through gossip; others pass it on.
+/// One node's gossip state, which other nodes relay.
 #[derive(Clone)]
 pub(super) struct Advertised {
     pub(super) incarnation: u64,
@@ -64,7 +64,7 @@ pub(super) struct Node {
     pub(super) heartbeat: u64,
     pub(super) gossip_at: Instant,
     pub(super) heard: BTreeMap<NodeId, (Advertised, Instant)>,
-    /// How far each linked peer was sent the own log.
+    /// The position in this node's log that each linked peer has been sent.
     pub(super) pushed: BTreeMap<usize, LogPosition>,
     pub(super) recent: Option<Vec<u8>>,
     pub(super) assemblies: BTreeMap<(usize, NodeId), Assembly>,
@@ -83,7 +83,7 @@ pub(super) struct Message {
     pub(super) body: Body,
 }
 
-/// What the runs did, so that a simulation that exercises nothing is noticed.
+/// Event counts, used to detect a simulation that exercises nothing.
 #[derive(Debug, Default)]
 pub(super) struct Stats {
     pub(super) restarts: u64,
@@ -299,7 +299,7 @@ impl World {
         }
     }
 
-    /// Ends see a link come up or go down with some delay; until then they talk into the void.
+    /// Updates the link states with a delay. Frames sent before a failure is noticed are lost.
     fn update_links(&mut self) {
         for a in 0..self.nodes.len() {
             for b in a + 1..self.nodes.len() {
@@ -324,7 +324,7 @@ impl World {
             self.nodes[node].pushed.remove(&peer);
             self.nodes[node].assemblies.retain(|&(from, _), _| from != peer);
             if up {
-                // The hello: what the peer is, and what it has of this node's routes.
+                // The hello: the peer's digest, and its position in this node's log.
                 let own = self.own_claim(peer);
                 let have = self.nodes[peer].routes.position(id(node)).unwrap_or(LogPosition::NONE);
                 let has_spoken = own.is_some();
@@ -336,7 +336,7 @@ impl World {
         }
     }
 
-    /// What a node says about its own routes.
+    /// The digest that a node reports for its own routes.
     fn own_claim(&self, node: usize) -> Option<Digest> {
         let own = self.nodes[node].routes.digest(id(node));
         own.filter(|own| self.bug != Bug::SilentStart || 0 < own.position.seq)

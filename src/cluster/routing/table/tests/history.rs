@@ -95,7 +95,7 @@ enum Message {
 
 struct World {
     tables: Vec<Routes>,
-    /// Every operation that a node ever did in a life, in order.
+    /// All operations of each incarnation, in order.
     logs: BTreeMap<Writer, Vec<Change>>,
     under_way: Vec<Message>,
 }

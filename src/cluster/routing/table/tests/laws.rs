@@ -9,7 +9,7 @@ use super::*;
 const OWNERS: [NodeId; 3] = [A, B, C];
 const ME: NodeId = NodeId::new(0xe);
 
-/// The life of one owner that all replicas have seen some prefix of.
+/// The log of one incarnation of an owner. Every replica has a prefix of it.
 fn life(owner: NodeId, incarnation: u64) -> Vec<Change> {
     let mut rng = SmallRng::seed_from_u64(owner.as_u128() as u64 * 1_000 + incarnation);
     let mut table = Routes::new(owner, incarnation, 1_000);
@@ -27,7 +27,7 @@ fn life(owner: NodeId, incarnation: u64) -> Vec<Change> {
     }
 }
 
-/// A replica that has some prefix of some life of each owner, or nothing.
+/// A replica with a random prefix of a random incarnation's log for each owner, or nothing.
 fn replica(seed: u64) -> Routes {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut routes = Routes::new(ME, 1, 1_000);

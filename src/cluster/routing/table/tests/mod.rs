@@ -1,4 +1,4 @@
-//! Tests of the route table: what one call does here, what holds over histories in the files below.
+//! Route table tests: single calls here, properties of whole histories in the submodules.
 
 mod history;
 mod laws;
@@ -41,7 +41,7 @@ fn snapshot(owner: NodeId, position: LogPosition, keys: &[&str]) -> Snapshot {
     Snapshot { owner, position, keys: keys.iter().map(|text| key(text)).collect() }
 }
 
-/// A's table that holds `a` and `b` of B at 3:3 (`c` came and went).
+/// A's table with B's routes `a` and `b` at position 3:4 (`c` was added and withdrawn).
 fn table() -> Routes {
     let mut routes = Routes::new(A, 1, 100);
     let changes = [adv("a"), adv("c"), wit("c")];
@@ -60,7 +60,7 @@ fn filters(routes: &Routes, owner: NodeId) -> Vec<String> {
     filters
 }
 
-/// Sweeps out whatever nobody owns.
+/// Sweeps out all orphaned routes.
 fn sweep_all(routes: &mut Routes) {
     while routes.is_sweeping() {
         routes.sweep();
@@ -113,13 +113,13 @@ fn stale_duplicate_and_gapped_deltas_change_nothing() {
 }
 
 #[test]
-fn a_new_life_swaps_in_with_its_first_delta_even_an_empty_one() {
+fn new_incarnation_replaces_routes_with_its_first_delta_even_if_empty() {
     check_delta(&delta(B, at(4, 0), &[adv("z")]), Applied::Advanced(at(4, 1)), &["z"]);
     check_delta(&delta(B, at(4, 0), &[]), Applied::Advanced(at(4, 0)), &[]);
 }
 
 #[test]
-fn an_announced_life_keeps_the_old_routes_in_use_but_refuses_more_of_the_old_life() {
+fn announced_incarnation_keeps_old_routes_but_refuses_old_updates() {
     let mut routes = table();
     routes.set_live(B, true);
     routes.on_incarnation(B, 4);
@@ -152,7 +152,7 @@ fn a_snapshot_replaces_everything_or_nothing() {
     check_snapshot(&snapshot(B, at(3, 4), &["b", "a"]), Applied::Duplicate(at(3, 4)), &["a", "b"]);
     check_snapshot(&snapshot(B, at(2, 99), &["x"]), Applied::Stale, &["a", "b"]);
     check_snapshot(&snapshot(A, at(2, 99), &["x"]), Applied::Own, &["a", "b"]);
-    // The same position with other contents: the repair of a table that went wrong.
+    // Different contents at an equal position repair a diverged replica.
     check_snapshot(&snapshot(B, at(3, 4), &["a", "x"]), Applied::Advanced(at(3, 4)), &["a", "x"]);
     // A key that comes twice counts once.
     check_snapshot(&snapshot(B, at(3, 5), &["x", "x"]), Applied::Advanced(at(3, 5)), &["x"]);
@@ -204,7 +204,7 @@ fn a_tail_is_the_next_piece_of_the_log_or_a_snapshot() {
 }
 
 #[test]
-fn a_new_life_is_handed_out_in_one_piece_or_as_a_snapshot() {
+fn new_incarnation_is_sent_as_one_delta_or_a_snapshot() {
     let mut routes = Routes::new(A, 5, 100);
     assert_eq!(routes.tail(A, at(4, 9), 9), Tail::Delta(delta(A, at(5, 0), &[])));
     for n in 0..3 {
@@ -285,7 +285,7 @@ fn a_lookup_gives_each_live_remote_node_once() {
 }
 
 #[test]
-fn a_lookup_gives_each_group_once_with_its_nodes() {
+fn lookup_gives_each_shared_subscription_once_with_its_nodes() {
     let mut routes = Routes::new(A, 1, 100);
     routes.on_delta(&delta(B, at(1, 0), &[adv("t/1"), adv("g:t/1")]));
     routes.on_delta(&delta(C, at(1, 0), &[adv("g:t/#"), adv("h:t/#"), adv("g:t/1"), adv("!g:t/1")]));
@@ -329,12 +329,12 @@ fn a_forgotten_owner_comes_back_only_by_itself() {
     sweep_all(&mut routes);
     routes.set_live(C, true);
     assert_eq!(routes.index(C).map(NodeIdx::index), Some(1));
-    // Its next life needs nobody's leave, its older lives stay out.
+    // The next incarnation is accepted; older ones stay refused.
     let mut next = routes.clone();
     assert_eq!(next.on_delta(&delta(B, at(4, 0), &[adv("n")])), Applied::Advanced(at(4, 1)));
     assert_eq!(next.on_delta(&whole), Applied::Stale);
     assert!(!next.is_forgotten(B) && !next.is_live(B));
-    // Its return in the same life ends it.
+    // The owner is readmitted when it returns in the same incarnation.
     routes.set_live(B, true);
     assert_eq!(routes.on_delta(&delta(B, at(2, 0), &[adv("o")])), Applied::Stale);
     assert_eq!(routes.on_delta(&delta(B, at(3, 4), &[adv("o")])), Applied::Gap { have: LogPosition::NONE });
@@ -343,7 +343,7 @@ fn a_forgotten_owner_comes_back_only_by_itself() {
 }
 
 #[test]
-fn lives_are_forgotten_up_to_one_and_later_ones_stay() {
+fn forgetting_incarnations_up_to_a_floor_keeps_later_ones() {
     let mut routes = table();
     routes.forget_lives(B, 2);
     routes.forget_lives(A, 9);
@@ -365,13 +365,13 @@ fn lives_are_forgotten_up_to_one_and_later_ones_stay() {
         "the higher floor counts"
     );
     assert_eq!(routes.on_snapshot(&snapshot(B, at(6, 1), &["a"])), Applied::Advanced(at(6, 1)));
-    // Of a node that is not known here at all.
+    // An unknown node can be forgotten too.
     routes.forget_lives(C, 7);
     assert_eq!(routes.on_delta(&delta(C, at(7, 0), &[adv("a")])), Applied::Forgotten);
 }
 
 #[test]
-fn a_place_in_the_table_holds_nothing_of_its_former_owner() {
+fn node_index_keeps_nothing_of_its_former_owner() {
     let mut routes = table();
     routes.set_live(B, true);
     routes.forget(B);
@@ -418,7 +418,7 @@ fn hashes_are_those_of_the_protocol() {
     }
 }
 
-/// Issue 4's goal is 145 bytes; the texts are counted as the allocator gives them out.
+/// The budget is 145 bytes per filter. Strings are counted at their allocated size.
 #[test]
 fn a_route_costs_little_memory() {
     const ROUTES: usize = 50_000;

@@ -1,22 +1,22 @@
-//! What comes and goes leaves nothing behind, however much of it.
+//! Leak tests: churn of routes and owners leaves no growing state.
 
 use super::*;
 use crate::cluster::frame::ControlFrame;
 use crate::cluster::routing::frame::RouteFrame;
 
-/// What a table keeps.
+/// The sizes of a table's internal state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct Held {
     pub(in crate::cluster) owners: usize,
     pub(in crate::cluster) places: usize,
     pub(in crate::cluster) floors: usize,
-    /// Places of what is loaded or swept out.
+    /// Indexes reserved for loads and sweeps.
     pub(in crate::cluster) taken: usize,
     pub(in crate::cluster) routes: usize,
     pub(in crate::cluster) filters: usize,
-    /// Of the index, without the texts of its filters.
+    /// Heap size of the index, excluding filter text.
     pub(in crate::cluster) index_bytes: usize,
-    /// Changes in all logs, and room for how many.
+    /// Total length and capacity of all logs.
     pub(in crate::cluster) log_len: usize,
     pub(in crate::cluster) log_room: usize,
 }
@@ -65,7 +65,7 @@ fn tell(owner: &Routes, peer: &mut Routes) {
 }
 
 fn check_pairs(pairs: usize) {
-    // So many at the same time; the rest has gone by then.
+    // Number of routes that exist at the same time.
     const WIDTH: usize = 64;
     let (mut owner, mut peer) = (Routes::new(A, 1, LOG_LEN_MAX), Routes::new(B, 1, LOG_LEN_MAX));
     for n in 0..pairs + WIDTH {

@@ -1,4 +1,4 @@
-//! Collecting, taking in and sweeping out in slices: whatever happens in between, it comes to the same.
+//! Incremental scans, loads and sweeps give consistent results under concurrent changes.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -40,7 +40,7 @@ fn sorted(snapshot: Option<Snapshot>) -> Option<Snapshot> {
     })
 }
 
-/// Ends a scan; how many slices that took.
+/// Runs a scan to its end and returns the number of slices.
 fn finish(routes: &Routes, scan: &mut Scan) -> usize {
     let mut slices = 1;
     while routes.scan(scan) == Scanned::More {
@@ -107,9 +107,9 @@ proptest! {
         }
     }
 
-    /// What is known in the meantime is what was known before, and what newer changes make of it.
+    /// During a load, the table shows the old routes with newer changes applied.
     #[test]
-    fn a_load_comes_in_at_once_at_its_end_or_never(
+    fn snapshot_load_is_atomic(
         steps in vec((0..600usize, 1..300usize), 1..20),
         newer in 0..30u64,
     ) {
@@ -153,7 +153,7 @@ proptest! {
 }
 
 #[test]
-fn a_scan_that_changes_overtake_ends_all_the_same() {
+fn scan_finishes_although_changes_overflow_the_log() {
     let mut routes = filled(FILTERS, 10);
     let mut scan = routes.start_scan(B).unwrap();
     let mut slices = 0;
@@ -169,7 +169,7 @@ fn a_scan_that_changes_overtake_ends_all_the_same() {
 }
 
 #[test]
-fn a_scan_ends_with_its_owner_and_starts_over_with_its_next_life() {
+fn scan_ends_with_its_owner_and_restarts_on_a_new_incarnation() {
     let mut routes = filled(FILTERS, 100);
     let mut scan = routes.start_scan(B).unwrap();
     assert_eq!(routes.scan(&mut scan), Scanned::More);
@@ -184,7 +184,7 @@ fn a_scan_ends_with_its_owner_and_starts_over_with_its_next_life() {
 }
 
 #[test]
-fn what_is_loaded_of_an_owner_that_is_forgotten_meanwhile_is_swept_out() {
+fn snapshot_of_an_owner_forgotten_during_load_is_swept_out() {
     let mut routes = filled(100, 100);
     let newer = snapshot(B, at(3, 200), &["x", "y"]);
     let Ok(mut load) = routes.start_load(B, newer.digest()) else { panic!("it is new") };
@@ -197,7 +197,7 @@ fn what_is_loaded_of_an_owner_that_is_forgotten_meanwhile_is_swept_out() {
 
 /// An index in use is not given to a second owner, and one that is swept out is.
 #[test]
-fn an_index_is_nobodys_until_it_is_swept_out() {
+fn node_index_is_not_reused_until_it_is_swept_out() {
     let mut routes = filled(FILTERS, 100);
     let before = routes.index(B).unwrap();
     routes.on_delta(&delta(B, at(4, 0), &[adv("site/0/state")]));

@@ -184,7 +184,7 @@ impl Context {
             Err(TooFarAhead) => {
                 self.count_rejected("stamp");
                 if let Some(link) = self.links.get(from) {
-                    link.note_ahead();
+                    link.set_ahead(true);
                 }
                 if self.may_warn() {
                     let written_by = stamp.node.short();

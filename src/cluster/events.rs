@@ -30,11 +30,13 @@ impl PeerObserver for Cluster {
             PeerEvent::Dial { peer, address } => self.context.links.get_or_create(peer).dial(address),
             PeerEvent::Restarted { peer, incarnation } => {
                 info!(peer = %peer.short(), incarnation, "peer known");
-                self.context.links.get_or_create(peer).restart_connections();
+                let link = self.context.links.get_or_create(peer);
+                link.restart_connections();
+                link.set_ahead(false);
                 self.takeover.on_peer_gone(peer, true);
                 self.shared.on_peer_restarted(peer);
-                self.forwarding.on_life_over(&self.context.links.get_or_create(peer));
-                self.context.links.get_or_create(peer).queue.spool().on_restarted();
+                self.forwarding.on_life_over(&link);
+                link.queue.spool().on_restarted();
                 self.wills.on_peer_ended(peer);
                 self.retained.on_peer_restarted(peer);
                 self.routing.on_peer_restarted(peer, incarnation);

@@ -49,4 +49,6 @@ fn clock_skew_of_years_wins_no_conflict_and_raises_an_alarm() {
     flock.nodes[2].wait_ready();
     check_retained(ahead);
     assert!(Client::connect(ahead, &options).session_present);
+    let alarm = || flock.nodes[0].status().node("node3").map(|node| node.alarm.clone());
+    wait_until("the alarm ends", PATIENCE, alarm, |alarm| alarm.as_deref() == Some(""));
 }

@@ -295,8 +295,8 @@ impl Link {
         self.features.load(Ordering::Acquire) & FEATURE_FETCH != 0
     }
 
-    pub(super) fn note_ahead(&self) {
-        self.is_ahead.store(true, Ordering::Release);
+    pub(super) fn set_ahead(&self, is_ahead: bool) {
+        self.is_ahead.store(is_ahead, Ordering::Release);
     }
 
     /// Whether the peer has sent timestamps that were rejected as too far ahead.

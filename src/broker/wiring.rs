@@ -204,6 +204,14 @@ impl Broker {
         Arc::new(Self::new(Settings::default(), authenticator, metrics, cluster))
     }
 
+    /// Creates a broker that admits anonymous clients and refuses every password.
+    #[cfg(test)]
+    pub(crate) fn without_users(metrics: Arc<Metrics>) -> Arc<Self> {
+        let nobody = crate::auth::Credentials::parse("").expect("an empty password file is valid");
+        let authenticator = Authenticator::with_credentials(true, Some(nobody));
+        Arc::new(Self::new(Settings::default(), authenticator, metrics, None))
+    }
+
     /// Sets the authorization rules.
     #[must_use]
     pub fn with_rules(self, rules: RulesSettings) -> Self {

@@ -1,5 +1,6 @@
 //! Single-threaded connection tests over in-memory streams: the effect of one client's input on the others.
 
+mod login_backoff;
 mod takeover;
 
 use std::io;
@@ -158,7 +159,10 @@ struct Node {
 impl Node {
     fn new(session: Settings) -> Self {
         let metrics = Arc::new(Metrics::new());
-        let broker = Broker::for_tests(Arc::clone(&metrics), None);
+        Self::around(Broker::for_tests(Arc::clone(&metrics), None), metrics, session)
+    }
+
+    fn around(broker: Arc<Broker>, metrics: Arc<Metrics>, session: Settings) -> Self {
         let shared = Shared::start(broker, Arc::clone(&metrics), &Tasks::new());
         let acceptor = Acceptor::new(shared, Listener::new(([127, 0, 0, 1], 0).into()), &Arc::new(session));
         Self { metrics, acceptor }

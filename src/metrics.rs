@@ -153,7 +153,7 @@ pub struct Metrics {
     pub protocol_errors: Family<ReasonLabel, Counter>,
     /// Sessions, connected or not.
     pub sessions: Gauge,
-    /// Sessions whose client did not come back in time.
+    /// Sessions that expired before their client reconnected.
     pub sessions_expired: Counter,
     /// Subscriptions of all sessions on this node.
     pub subscriptions: Gauge,
@@ -374,7 +374,7 @@ impl Metrics {
         registry.register("sockets", "Network connections that were accepted", self.sockets.clone());
         registry.register(
             "connections_delayed",
-            "Network connections that waited for their turn because too many came",
+            "Network connections delayed because too many arrived at once",
             self.connections_delayed.clone(),
         );
         registry.register(
@@ -385,12 +385,12 @@ impl Metrics {
         registry.register("sessions", "Sessions, connected or not", self.sessions.clone());
         registry.register(
             "sessions_expired",
-            "Sessions whose client did not come back in time",
+            "Sessions that expired before their client reconnected",
             self.sessions_expired.clone(),
         );
         registry.register(
             "shared_subscriptions",
-            "Shared subscriptions among those",
+            "Shared subscriptions of this node's sessions",
             self.shared_subscriptions.clone(),
         );
         registry.register(
@@ -398,15 +398,19 @@ impl Metrics {
             "Copies that wait in the queues of this node's clients",
             self.queued.gauge(),
         );
-        registry.register("queued_bytes", "What these copies take", self.queued_bytes.gauge());
+        registry.register(
+            "queued_bytes",
+            "Bytes of the message copies in client queues",
+            self.queued_bytes.gauge(),
+        );
         registry.register(
             "queued_memory_bytes",
-            "How much of that is in memory; the rest is in the data directory only",
+            "Bytes of client queues that are in memory; the rest is in the data directory only",
             self.queued_memory_bytes.clone(),
         );
         registry.register(
             "outbox_bytes",
-            "What waits for the sockets of clients that read too slowly",
+            "Bytes waiting for the sockets of clients that read too slowly",
             self.outbox_bytes.gauge(),
         );
         registry.register(
@@ -467,14 +471,18 @@ impl Metrics {
         );
         registry.register(
             "storage_waiting_bytes",
-            "Memory that these changes take, in bytes",
+            "Memory of the changes that are not in the data directory yet, in bytes",
             self.storage_waiting_bytes.clone(),
         );
         registry.register("retained", "Retained messages on this node", self.retained.clone());
-        registry.register("retained_bytes", "What these messages take", self.retained_bytes.clone());
+        registry.register(
+            "retained_bytes",
+            "Bytes of the retained messages on this node",
+            self.retained_bytes.clone(),
+        );
         registry.register(
             "retained_memory_bytes",
-            "How much of that is in memory; the rest is in the data directory only",
+            "Bytes of client queues that are in memory; the rest is in the data directory only",
             self.retained_memory_bytes.clone(),
         );
         registry.register(
@@ -492,7 +500,7 @@ impl Metrics {
             "Retained messages of other nodes that this node had no room for",
             self.retained_refused.clone(),
         );
-        registry.register("delayed", "Messages that wait for their time", self.delayed.clone());
+        registry.register("delayed", "Delayed messages that are not due yet", self.delayed.clone());
         registry.register(
             "messages_received",
             "PUBLISH packets accepted from clients",
@@ -517,12 +525,12 @@ impl Metrics {
         registry.register("cluster_peers", "Peers by state", self.cluster_peers.clone());
         registry.register(
             "cluster_disagreements",
-            "Peers of which gossip and link have told different things for long",
+            "Peers whose gossip state and link state have disagreed for a long time",
             self.cluster_disagreements.clone(),
         );
         registry.register(
             "cluster_partition_suspected",
-            "Whether a peer is missing that did not say goodbye",
+            "Whether a peer is missing that did not leave gracefully",
             self.cluster_partition_suspected.clone(),
         );
         registry.register(
@@ -537,12 +545,12 @@ impl Metrics {
         );
         registry.register(
             "cluster_route_digest_agrees",
-            "Whether the routes of a peer here have the hash that the peer itself says",
+            "Whether this node's copy of a peer's routes has the hash that the peer advertises",
             self.cluster_route_digest_agrees.clone(),
         );
         registry.register(
             "cluster_spool_messages",
-            "Messages for persistent sessions of a peer that it does not keep yet",
+            "Messages for persistent sessions of a peer that it has not stored yet",
             self.cluster_spool_messages.clone(),
         );
         registry.register(
@@ -557,7 +565,7 @@ impl Metrics {
         );
         registry.register(
             "cluster_repairs",
-            "Questions to peers because routes or retained messages were missing",
+            "Requests to peers for missing routes or retained messages",
             self.cluster_repairs.clone(),
         );
         registry.register(
@@ -572,7 +580,7 @@ impl Metrics {
         );
         registry.register(
             "takeovers_failed",
-            "Takeovers between nodes that did not do what they should",
+            "Session takeovers between nodes that failed",
             self.takeovers_failed.clone(),
         );
         registry.register(
@@ -587,13 +595,13 @@ impl Metrics {
         );
         registry.register(
             "directory_records",
-            "Sessions that this node knows the place of as a registrar",
+            "Session locations that this node holds as a registry node",
             self.directory_records.clone(),
         );
         registry.register("directory_asked", "Questions to registrars", self.directory_asked.clone());
         registry.register(
             "directory_fallbacks",
-            "Claims that asked everybody although there is a directory",
+            "Session claims sent to all peers despite the session registry",
             self.directory_fallbacks.clone(),
         );
         registry.register(
@@ -613,7 +621,7 @@ impl Metrics {
         );
         registry.register(
             "cluster_group_orders_open",
-            "Messages of shared subscriptions that peers have and have not seen to",
+            "Messages of shared subscriptions that peers have received and not settled",
             self.group_orders_open.clone(),
         );
         registry.register(
@@ -628,7 +636,7 @@ impl Metrics {
         );
         registry.register(
             "held_will_ends",
-            "What became of Wills that nodes hold for each other",
+            "Outcomes of Wills replicated between nodes",
             self.held_will_fates.clone(),
         );
     }

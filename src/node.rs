@@ -262,7 +262,7 @@ impl Node {
         let report = self.drain.report();
         let is_done = report.as_ref().is_some_and(|report| report.done);
         if !is_done {
-            warn!(?report, "not everything could be given away");
+            warn!(?report, "not all state could be handed over");
         }
         is_done
     }
@@ -341,7 +341,7 @@ fn open_disk(data_dir: &Path, reserve: Option<u64>) -> Result<Disk, EngineError>
     match Reserve::open(data_dir, reserve) {
         Ok(reserve) => Disk::open_with(data_dir, reserve),
         Err(error) => {
-            warn!(%error, "no room is kept on the disk for deletions");
+            warn!(%error, "cannot reserve disk space for deletions");
             Disk::open(data_dir)
         }
     }
@@ -451,7 +451,7 @@ impl Drained {
                 () = stopping.cancelled() => return,
             }
         }
-        info!("drained: nothing is left that lives only here");
+        info!("drained: all state held only by this node was handed over");
         // Let the requester see the result before the node exits.
         tokio::select! {
             () = tokio::time::sleep(DRAINED_LINGER) => {}
@@ -508,7 +508,7 @@ async fn tick(broker: Arc<Broker>, tasks: Tasks) {
                 let (now, unix_ms) = clock::both();
                 broker.recovery().on_wall_clock(now, unix_ms);
                 while broker.on_tick(clock::now()) {
-                    tokio::task::yield_now().await; // Others have their turn in between.
+                    tokio::task::yield_now().await; // Let other tasks run.
                 }
             }
             () = tasks.stopping().cancelled() => return,

@@ -470,7 +470,7 @@ fn invalid_auth_rule_is_reported_with_key_and_line() {
         "topic = [\"$delayed/5/a\"]",
         "topic.0: rules see the topic without $delayed/ and the seconds: leave them out",
     );
-    check_rule("user = [\"\"]", "user.0: nobody has an empty name");
+    check_rule("user = [\"\"]", "user.0: a name cannot be empty");
     check_rule("user = []", "user: the list is empty and would fit nothing: leave it out to fit everything");
     check_rule(
         "address = [\"10.0.0.0/33\"]",
@@ -479,7 +479,7 @@ fn invalid_auth_rule_is_reported_with_key_and_line() {
     check_rule("qos = [3]", "qos.0: 3 is out of range: from 0 to 2");
     check_rule(
         "retain = true",
-        "retain: only what is published can be retained: the rule needs action = \"publish\"",
+        "retain: retain applies only to publishing: the rule needs action = \"publish\"",
     );
     check_rule("topics = [\"a\"]", "topics: unknown key, did you mean \"topic\"?");
     check("[[auth.rule]]\ntopic = [\"a\"]", "node.toml:1: auth.rule.0.permission: has to be set");
@@ -488,7 +488,7 @@ fn invalid_auth_rule_is_reported_with_key_and_line() {
         "[auth]\nno_match = \"no\"",
         "node.toml:2: auth.no_match: expected \"allow\" or \"deny\", found \"no\"",
     );
-    let unproven = "nobody can prove a user name: set auth.password_file";
+    let unproven = "user names cannot be verified: set auth.password_file";
     check(
         "[[auth.rule]]\npermission = \"deny\"\nuser = [\"fin\"]",
         &format!("node.toml:3: auth.rule.0.user: {unproven}"),

@@ -137,7 +137,7 @@ fn check_mode(path: &Path, metadata: &Metadata) -> Result<(), PasswordFileError>
 
 #[cfg(not(unix))]
 fn check_mode(_: &Path, _: &Metadata) -> Result<(), PasswordFileError> {
-    Ok(()) // Access lists are the administrator's there.
+    Ok(()) // On this platform the administrator manages access lists.
 }
 
 /// A password file that is being changed. Comments and the order of lines stay. Nothing is changed until

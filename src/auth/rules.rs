@@ -366,7 +366,7 @@ pub struct NamePattern(Box<str>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NamePatternError {
     /// The pattern is empty.
-    #[error("nobody has an empty name")]
+    #[error("a name cannot be empty")]
     Empty,
 }
 

@@ -154,7 +154,7 @@ impl Scope {
         let mut levels = filter.split('/');
         for (n, own) in self.levels.iter().enumerate() {
             if *own == Level::Rest {
-                return found; // It also stands for its parent level.
+                return found; // `#` also matches its parent level.
             }
             match (own, levels.next()) {
                 (_, None) => return Overlap::Nothing,

@@ -248,7 +248,7 @@ impl Broker {
         if self.ledger_told.swap(difference, Ordering::Relaxed) < difference {
             error!(
                 copies = difference,
-                "the ledger does not balance: please report what `flockmq ledger --json` says"
+                "the ledger does not balance: please report the output of `flockmq ledger --json`"
             );
         }
     }
@@ -269,7 +269,7 @@ impl Broker {
             self.lifecycle.on_shutdown(now, client, &mut burst);
         }
         self.wills.publish_all_last_wills(now, &mut burst);
-        self.delayed.shutdown(); // Wills may have come to them.
+        self.delayed.shutdown(); // Wills may have added delayed messages.
         burst.flush(&self.context);
         coming
     }

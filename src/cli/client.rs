@@ -34,7 +34,7 @@ pub(super) struct Session<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
     #[error(
-        "cannot connect to {address}: {error}; is a broker running there? --broker HOST:PORT names another, of a bench --nodes"
+        "cannot connect to {address}: {error}; is a broker running there? --broker HOST:PORT names another (--nodes for a bench)"
     )]
     Unreachable { address: String, error: std::io::Error },
     #[error("the connection broke: {0}")]

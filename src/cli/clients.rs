@@ -11,10 +11,10 @@ use crate::net::ask::encode_segment;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq clients                                  who is connected, at whatever node
+  flockmq clients                                  connected clients of all nodes
   flockmq clients --id 'meter-*' --user shop
-  flockmq clients meter-7                          all that is known of one client, connected or not
-  flockmq clients meter-7 --kick                   disconnect it, with --session for good
+  flockmq clients meter-7                          details of one client, connected or not
+  flockmq clients meter-7 --kick                   disconnect it; --session also ends its session
   flockmq clients --on node2 --json | jq '.clients[].client'
 
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
@@ -37,7 +37,7 @@ pub(super) struct Arguments {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq sessions
-  flockmq sessions --offline                       kept for clients that are away
+  flockmq sessions --offline                       sessions of disconnected clients
   flockmq sessions --id 'meter-*' --limit 10000 --json
 
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]

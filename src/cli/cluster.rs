@@ -64,7 +64,7 @@ The exit code is 0 only when everything asked for holds, as the asked node sees 
   flockmq cluster verify
   flockmq cluster verify --node 10.0.0.5:8080 --json
 
-The asked node asks the others. What changes meanwhile is looked at again. The exit code \
+The given node queries the others. State that changes during the check is checked again. The exit code \
 is 0 only when all nodes could be asked and all agree; nodes that have left are not asked.")]
     Verify,
     /// Join the node to the cluster that has a member at this address
@@ -83,16 +83,16 @@ list the address in its cluster.node_address.")]
     #[command(after_help = "Examples:
   flockmq cluster leave --node 10.0.0.5:8080
 
-The same as SIGTERM. The others drop its routes at once and count it as left. The command ends when the node has let go \
-of its HTTP port, which is the last thing that can be seen of it from outside.")]
+The same as SIGTERM. The others drop its routes at once and count it as left. The command ends when the node has \
+closed its HTTP port, the last step visible from outside.")]
     Leave,
     /// Move the node's clients and unreplicated data to other nodes, then shut it down
     #[command(after_help = "Examples:
   flockmq cluster drain --node 10.0.0.5:8080
   flockmq cluster drain --node 10.0.0.5:8080 --timeout 10m --json
 
-The exit code is 0 only when nothing is left that lives only on that node; then it leaves. When the time is up the node \
-goes on: the same command shows how far it is, and `cluster leave` lets it end in any case.")]
+The exit code is 0 only when the node has handed over all state that it alone held; then it leaves. After a \
+timeout the node continues to drain: the same command shows its progress, and `cluster leave` stops it regardless.")]
     Drain {
         /// Longest time to wait: seconds, or a duration such as 500ms or 2m
         #[arg(long, value_name = "S", default_value = "5m", value_parser = parse_seconds)]
@@ -104,7 +104,7 @@ goes on: the same command shows how far it is, and `cluster leave` lets it end i
   flockmq cluster forget 0f3a92c1 --node 10.0.0.5:8080
   flockmq cluster forget node3 --force
 
-Any node can be asked, all hear of it. The forgotten node is refused from then on, until it is started anew.")]
+Any node accepts the command and informs the others. The forgotten node is refused until it is restarted.")]
     Forget {
         /// The node's id, or its short id or name if unique
         #[arg(value_name = "NODE")]

@@ -80,7 +80,7 @@ pub(super) async fn run(address: &str, timeout: Duration, json: bool) -> Result<
 async fn look(address: &str) -> Result<Value, Failure> {
     get(address, PATH).await.map_err(|failure| match failure {
         Failure::Message(message) => {
-            Failure::new(format!("the node went away before it said that it is drained: {message}"))
+            Failure::new(format!("the node went away before it reported the end of the drain: {message}"))
         }
         closed @ Failure::OutputClosed => closed,
     })

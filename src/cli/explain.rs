@@ -18,7 +18,8 @@ const PATH_BYTES_MAX: usize = 15 << 10;
   flockmq explain orders --publisher shop --qos 0 --json
 
 Nothing is published. The first line is the answer for a message that is published at the asked node now; below it \
-is every matching subscription of every node with what would become of its copy. The exit code is 0 whoever gets it.")]
+is every matching subscription of every node with the predicted outcome for its copy. The exit code is 0 even if \
+no client would get the message.")]
 pub(super) struct Arguments {
     /// The topic that the message would be published to
     #[arg(value_name = "TOPIC")]

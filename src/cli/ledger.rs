@@ -10,8 +10,8 @@ use super::serve::runtime;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq ledger                        what became of the copies of the local node
-  flockmq ledger --node 10.0.0.5:8080   the same of another one
+  flockmq ledger                        outcomes of the local node's message copies
+  flockmq ledger --node 10.0.0.5:8080   the ledger of another node
 
 The exit code is 0 when the ledger balances.")]
 pub(super) struct Arguments {

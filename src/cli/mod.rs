@@ -47,7 +47,7 @@ use console::{Failure, complain};
   flockmq sub -t 'sensors/#' -v                    show what is published
   flockmq pub -t sensors/1 -m 21.5                 publish
   flockmq cluster status                           the nodes as one of them sees them
-  flockmq clients                                  who is connected, at whatever node
+  flockmq clients                                  connected clients of all nodes
   flockmq explain sensors/1                        who would get a message, and why not the others")]
 struct Arguments {
     #[command(subcommand)]

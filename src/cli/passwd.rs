@@ -13,8 +13,8 @@ use crate::auth::{ITERATIONS, Password, PasswordFile, UserName, Verifier};
   pwgen 20 1 | tee fin.txt | flockmq passwd passwords fin
   flockmq passwd passwords fin --delete
 
-A new file can be read by its owner alone; a file that is there keeps its owner and mode. What is \
-stored allows to check a password, by CONNECT or by SCRAM-SHA-256, not to learn it. Names and \
+A new file can be read by its owner alone; an existing file keeps its owner and mode. The stored hash can verify \
+a password, by CONNECT or by SCRAM-SHA-256, but does not reveal it. Names and \
 passwords are the UTF-8 bytes as typed; control characters are refused. Nodes read the file of \
 auth.password_file when they start, and again by `flockmq reload`.")]
 pub(super) struct Arguments {

@@ -106,7 +106,9 @@ struct Unseen;
 #[cfg(not(unix))]
 impl Unseen {
     fn begin() -> Result<Self, Failure> {
-        Err(Failure::new("there is no way here to type a password unseen: give it as one line on stdin"))
+        Err(Failure::new(
+            "the password cannot be hidden while it is typed here: give it as one line on stdin",
+        ))
     }
 }
 

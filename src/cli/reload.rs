@@ -13,7 +13,7 @@ use crate::visible::visible;
   flockmq passwd /etc/flockmq/passwords fin && flockmq reload
   flockmq reload --config /etc/flockmq/node.toml
 
-Users and rules ([auth]) are in force at once; whoever is connected and may not be any more is disconnected. Other keys that have \
+Users and rules ([auth]) are in force at once; clients that are no longer allowed are disconnected. Other keys that have \
 changed are named: they are read at the next start. When anything is wrong nothing changes. SIGHUP does the same.")]
 pub(super) struct Arguments {
     /// Print JSON

@@ -11,11 +11,11 @@ use super::serve::runtime;
 #[command(after_help = "Examples:
   flockmq retained
   flockmq retained --filter 'sensors/+/temperature' --payload 40
-  flockmq retained --filter '$SYS/#' --on node2    what a node says of itself
-  flockmq retained --remove sensors/7              forget it at every node; nobody is sent anything
+  flockmq retained --filter '$SYS/#' --on node2    the status topics of one node
+  flockmq retained --remove sensors/7              remove it at every node, without notifying subscribers
 
 Every live node is asked. One that does not answer, and may have others than these, is named, and then the exit code is \
-not 0. Payloads are shown, and messages removed, where http.allow_changes says so.")]
+not 0. Payloads are shown, and messages removed, only where http.allow_changes allows it.")]
 pub(super) struct Arguments {
     /// Only topics that match this Topic Filter; by default all except those that begin with $
     #[arg(short, long, value_name = "FILTER")]

@@ -200,7 +200,7 @@ async fn serve(
     tokio::select! {
         whole = node.stop() => match (whole, drained) {
             (true, true) => Ok(None),
-            (true, false) => Err(Failure::new("stopped before everything was given away: the log says what was left")),
+            (true, false) => Err(Failure::new("stopped before all state was handed over: the log lists the remainder")),
             (false, _) => Err(Failure::new(FAILED)),
         },
         // A second signal forces an immediate exit.

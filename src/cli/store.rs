@@ -47,7 +47,7 @@ struct CheckArguments {
   flockmq store export /var/lib/flockmq node1.jsonl
   flockmq store export /var/lib/flockmq - | zstd > node1.jsonl.zst
 
-The node has to be stopped; nothing is changed. What is damaged is left out and told on stderr; the exit code is 0 when \
+The node has to be stopped; nothing is changed. Damaged entries are skipped and reported on stderr; the exit code is 0 when \
 the rest was written. The file has the payloads of all messages, so it can be read by its owner alone.")]
 struct ExportArguments {
     /// The data directory of a stopped node

@@ -13,8 +13,8 @@ use super::serve::runtime;
   flockmq subscriptions --filter 'sensors/*' --id meter
   flockmq subscriptions --share workers --json
 
-Every live node is asked. One that does not answer is named, and then the exit code is not 0. What would become of a \
-message, and not only who has subscribed, is said by flockmq explain.")]
+Every live node is asked. One that does not answer is named, and then the exit code is not 0. To see how a \
+message would be delivered, use flockmq explain.")]
 pub(super) struct Arguments {
     /// Only subscriptions that match this topic
     #[arg(short, long, value_name = "TOPIC")]

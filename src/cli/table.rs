@@ -113,7 +113,7 @@ fn narrow(columns: &mut [Vec<String>], width: usize, narrowest: usize) {
         }
         widest.iter_mut().skip(1).for_each(|cell| shorten(cell, wanted));
         if width_of(widest) == own {
-            return; // Its head is what is wide.
+            return; // The header determines the width.
         }
     }
 }

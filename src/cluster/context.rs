@@ -31,8 +31,8 @@ const JOIN_MAX: Duration = Duration::from_secs(30);
 /// Clock skew above which a warning is logged.
 const SKEW_MAX: Duration = Duration::from_secs(60);
 /// Operator advice for a peer whose timestamps are rejected.
-const AHEAD_ADVICE: &str = "times that it sends are more than a year ahead, and what has them is not taken: set its clock, then restart \
-                            it";
+const AHEAD_ADVICE: &str = "its timestamps are more than a year ahead, and data that carries them is rejected: \
+set its clock, then restart it";
 
 /// The parts of a node that every feature of the cluster uses.
 pub struct Context {
@@ -155,7 +155,7 @@ impl Context {
         self.message_seq.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// The number of messages that have got an id in this life.
+    /// The number of message ids assigned in this incarnation.
     pub(super) fn messages_named(&self) -> u64 {
         self.message_seq.load(Ordering::Relaxed)
     }
@@ -195,10 +195,11 @@ impl Context {
         }
     }
 
-    /// A stamp of this node's earlier life, corrected if a broken clock has written it. Stamps are above it from now on.
+    /// Advances the clock past a timestamp from the data directory. Returns the timestamp, corrected if
+    /// needed.
     ///
-    /// A stamp that this node's data directory has. One that is too far ahead was taken by an earlier release, or written while the
-    /// clock was wrong. When that was nobody knows, so it is older than everything else from now on.
+    /// A timestamp that is too far ahead was accepted by an earlier release or written with a wrong clock.
+    /// Its real time is unknown, so it is replaced by the oldest possible timestamp.
     #[must_use]
     pub fn recover_stamp(&self, stamp: Stamp) -> Stamp {
         match self.stamps.observe(stamp, unix_ms()) {

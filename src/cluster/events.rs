@@ -80,7 +80,7 @@ impl PeerObserver for Cluster {
                 self.routing.drop_routes(peer);
             }
             PeerEvent::Expired { peer } => {
-                info!(peer = %peer.short(), "peer gone for so long that it is cleaned away");
+                info!(peer = %peer.short(), "peer removed after a long absence");
                 self.on_ended(peer);
                 self.routing.drop_routes(peer);
             }

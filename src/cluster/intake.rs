@@ -106,7 +106,7 @@ impl<'a> Intake<'a> {
             return false;
         }
         if !self.link.queue.takes(mark, before) && !seeded_bugs::has(Bug::NoDeduplication) {
-            return false; // What was taken before may still be on its way to the disk.
+            return false; // An earlier copy may not be on disk yet.
         }
         self.has_spooled = true;
         self.messages += 1;

@@ -1,10 +1,11 @@
-//! The flock: membership, replicated routes, and the links that carry publishes between nodes.
+//! The cluster: membership, replicated routes, and the links that carry publishes between nodes.
 //!
-//! [`Cluster`] is what the broker calls; it knows no client connection and calls up only through
-//! [`Inbound`].
+//! [`Cluster`] is the broker's interface to this module. The module knows no client connection and calls up
+//! only through [`Inbound`].
 //!
-//! Each feature is a folder with its state machine, its `frame` module and its `driver`, which has the locks and the clock.
-//! This file builds the drivers and lists them; `events` says in which order they hear of a peer's death.
+//! Each feature is a folder with its state machine, its `frame` module and its `driver`, which owns the locks
+//! and the clock. This file builds and lists the drivers; `events` defines the order in which they handle a
+//! peer's failure.
 
 pub mod admin;
 pub mod bans;

@@ -80,14 +80,14 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
         "yes" | "on" | "true" => Some("write true"),
         "no" | "off" | "false" => Some("write false"),
         _ if value.starts_with('"') && value.get(2..4) == Some(":\\") => {
-            Some("a path with backslashes stands in single quotation marks: key = 'C:\\data'")
+            Some("a path with backslashes must be in single quotation marks: key = 'C:\\data'")
         }
         _ if value.starts_with(['"', '\'', '[', '{']) => None,
         // A number with a unit, an address, a name, a path.
         _ if value.chars().any(|c| c.is_alphabetic() || matches!(c, ':' | '/' | '~' | '$'))
             || 1 < value.matches('.').count() =>
         {
-            Some("text stands in quotation marks: key = \"value\"")
+            Some("text must be in quotation marks: key = \"value\"")
         }
         _ => None,
     }

@@ -248,7 +248,7 @@ fn check_host_port(text: &str) -> Result<(), &'static str> {
     let (host, port) = text.rsplit_once(':').ok_or("the port is missing")?;
     let bracketed = host.starts_with('[') && host.ends_with(']');
     if host.contains(':') && !bracketed {
-        return Err("an IPv6 address stands in brackets");
+        return Err("an IPv6 address must be in brackets");
     }
     if host.is_empty() || host == "[]" {
         return Err("the host is missing");

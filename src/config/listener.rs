@@ -124,7 +124,7 @@ impl Listeners {
     pub(super) fn settle_auth(&self, draft: AuthDraft) -> Result<AuthSettings, ConfigError> {
         let AuthDraft { allow_anonymous, password_file, binds_sessions, rules, asking } = draft;
         if let (None, Some(place)) = (&password_file, asking.first()) {
-            return Err(place.error("nobody can prove a user name: set auth.password_file"));
+            return Err(place.error("user names cannot be verified: set auth.password_file"));
         }
         let password_file = password_file.map(|placed| placed.value);
         let mut settings = AuthSettings { password_file, binds_sessions, rules, ..AuthSettings::default() };

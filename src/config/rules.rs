@@ -70,7 +70,7 @@ fn add_auth_rule(
     if let Some(retain) = retain.filter(|_| !rule.is_for_publishing()) {
         return Err(retain
             .place
-            .error("only what is published can be retained: the rule needs action = \"publish\""));
+            .error("retain applies only to publishing: the rule needs action = \"publish\""));
     }
     let asks = [
         (user, !rule.users.is_empty()),

@@ -215,7 +215,7 @@ pub(super) async fn drain(
     let order = &state.changes.drain;
     if order.report().is_none() && cluster.membership().heirs().is_empty() {
         let error =
-            "there is no live peer that takes over what this node has: wait for one, or let the node leave";
+            "there is no live peer to take over this node's state: wait for one, or let the node leave";
         return Err(Refusal(StatusCode::CONFLICT, error.to_owned()));
     }
     order.give();

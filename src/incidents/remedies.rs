@@ -15,7 +15,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "UnsupportedProtocolVersion" => "set the client to MQTT 3.1, 3.1.1 or 5.0",
         "BadAuthenticationMethod" => "use a user name and a password, or SCRAM-SHA-256",
         "NotAuthorized" => {
-            "the user or what it asks for is not allowed: `flockmq passwd` sets users, `flockmq explain` names rules"
+            "the user or the request is not allowed: `flockmq passwd` sets users, `flockmq explain` names rules"
         }
         "shared_name" => "give each device a client identifier of its own",
         "Banned" => "`flockmq bans` lists and lifts bans",
@@ -28,11 +28,11 @@ pub fn remedy(reason: &str) -> &'static str {
         "KeepAliveTimeout" => "the network was away, or the client does not send within its keep alive",
         "ReceiveMaximumExceeded" => "the client sends more unacknowledged messages than the CONNACK allows",
         "QuotaExceeded" => {
-            "a limit is reached, or the data directory takes nothing: see the lines around this one"
+            "a limit is reached, or the data directory accepts no writes: see the lines around this one"
         }
         "RetainNotSupported" => "mqtt.retain_available is false",
         "QosNotSupported" => "mqtt.max_qos is lower",
-        "ServerBusy" => "too many clients come at the same time: they are let in one after the other",
+        "ServerBusy" => "too many clients connect at the same time: they are admitted one after the other",
         "AdministrativeAction" => "an operator has disconnected or banned it",
         "MalformedPacket" | "ProtocolError" => {
             "the client's software breaks the rules of MQTT: look for a newer version"
@@ -49,7 +49,9 @@ pub fn remedy(reason: &str) -> &'static str {
             "the rules do not let the client publish its Will: `flockmq explain` names the rule"
         }
         "connections_max" => "raise listener.max_connections, or the limit of open files of the process",
-        "handshakes_max" | "handshake_put_out" => "too many connections say nothing: look for who opens them",
+        "handshakes_max" | "handshake_put_out" => {
+            "too many connections send nothing: find out which host opens them"
+        }
         "connect_timeout" => {
             "it connected and sent no CONNECT: a health check, or another protocol than MQTT"
         }
@@ -67,10 +69,10 @@ pub fn remedy(reason: &str) -> &'static str {
             "mosquitto_sub reconnects for ever on such a topic: `flockmq retained --remove $'TOPIC'` removes it; mqtt.refuse_control_characters refuses them"
         }
         "topic_refused" => {
-            "topics that begin with $ are the node's own; a bridge of mosquitto stops saying its state there with `notifications false`"
+            "topics that begin with $ are the node's own; a mosquitto bridge stops publishing its state there with `notifications false`"
         }
         "large_message" => {
-            "other brokers take 1 or 2 MB: clients with little memory should say their Maximum Packet Size, or not subscribe to it"
+            "other brokers take 1 or 2 MB: clients with little memory should set their Maximum Packet Size, or not subscribe to it"
         }
         // Messages that are dropped.
         "queue_full" => {

@@ -157,12 +157,20 @@ impl Ledger {
                 difference: gauge(&difference),
             }
         });
-        registry.register("ledger_came", "Message copies that came to a place at this node", came);
-        registry.register("ledger_left", "Message copies that left a place at this node", left);
-        registry.register("ledger_held", "Message copies that are in a place at this node", held);
+        registry.register(
+            "ledger_came",
+            "Message copies that entered a place of the ledger at this node",
+            came,
+        );
+        registry.register("ledger_left", "Message copies that left a place of the ledger at this node", left);
+        registry.register(
+            "ledger_held",
+            "Message copies that are in a place of the ledger at this node",
+            held,
+        );
         registry.register(
             "ledger_difference",
-            "Message copies that are missing in a place, or too many: it has to be 0",
+            "Message copies that are missing or surplus in a place of the ledger: must be 0",
             difference,
         );
         Self { pages }
@@ -290,7 +298,7 @@ mod tests {
         check(1, 1);
         account.settle(1);
         check(1, 1);
-        account.settle(3); // Two from nowhere do not make up for the one that has vanished.
+        account.settle(3); // Two surplus copies do not offset the missing one.
         check(3, 3);
         drop(account);
         check(0, 6);

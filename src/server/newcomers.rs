@@ -74,7 +74,7 @@ impl Newcomer {
     pub(super) fn is_behind(&self, client: &str) -> bool {
         self.known.client.get_or_init(|| client.into());
         if client.is_empty() {
-            return false; // The node will choose a name.
+            return false; // The node will assign a Client Identifier.
         }
         let mut unknown = Vec::new();
         {

@@ -324,7 +324,7 @@ mod tests {
         outbox.hold(1, DurabilityWait::default());
         outbox.bytes_mut().extend_from_slice(b"de");
         outbox.hold(2, DurabilityWait::default());
-        outbox.hold(1, DurabilityWait::default()); // What came later cannot be over earlier.
+        outbox.hold(1, DurabilityWait::default()); // A later hold cannot end earlier.
         outbox.bytes_mut().extend_from_slice(b"f");
         assert_eq!(outbox.take_free(|_| false).into_bytes(), b"");
         let taken = outbox.take_free(|event| event <= 1).into_bytes();

@@ -36,7 +36,7 @@ impl Session {
     pub fn room(&self, qos: Qos, message_bytes: usize, out: &Outbox) -> Room {
         let connected = open(&self.connected);
         if connected.is_none() && !self.is_persistent() {
-            return Room::Full; // It is about to end.
+            return Room::Full; // The session is about to end.
         }
         let window = connected.map(|connected| &connected.window);
         self.outbound.room(qos, message_bytes, window, &self.settings, out)

@@ -386,7 +386,7 @@ fn receive_maximum_window_opens_with_each_acknowledgement() {
     assert_eq!(peer.sent(), ["PUBLISH a q1 #1", "PUBLISH b q1 #2", "PUBLISH free q0"]);
     peer.send(puback(2)).unwrap();
     assert_eq!(peer.sent(), ["PUBLISH c q1 #3"]);
-    peer.send(puback(2)).unwrap(); // Twice acknowledged opens nothing.
+    peer.send(puback(2)).unwrap(); // A duplicate PUBACK frees no slot.
     assert_eq!(peer.sent(), [""; 0]);
     peer.send(puback(1)).unwrap();
     assert_eq!(peer.sent(), ["PUBLISH d q1 #4"]);

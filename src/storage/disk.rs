@@ -186,7 +186,7 @@ fn open_torn(data_dir: &Path, error: EngineError) -> Result<Opened, EngineError>
     }
     drop(opened);
     copy.cut_journals(journal_bytes)?;
-    warn!(%error, journal_bytes, "the last commit was written in part, and is left out: nobody was promised it");
+    warn!(%error, journal_bytes, "the last commit was written in part, and is left out: it was never acknowledged");
     Opened::open(&data_dir.join(STORE_DIRECTORY), TABLE_BYTES_MAX, WORKERS)
 }
 

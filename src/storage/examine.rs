@@ -122,7 +122,7 @@ pub(super) fn examine(
         let Findings { last_commit, acknowledged_commit, .. } = findings;
         findings.report(format!(
             "it ends with commit {last_commit}, and commit {acknowledged_commit} was acknowledged ({MARK_FILE}): \
-             what came between is lost"
+             the commits in between are lost"
         ));
     }
     let mut reading = Reading { moment, bodies: HashSet::new(), findings, show, failed: None };
@@ -179,7 +179,7 @@ impl Reading<'_> {
 
     fn take(&mut self, key: &[u8], value: &[u8]) {
         if [MARK_KEY, FRONTIER_KEY].contains(&key) || self.failed.is_some() {
-            return; // These are the store's own.
+            return; // These keys are internal to the store.
         }
         match self.look_at(key, value) {
             Ok(what) => {

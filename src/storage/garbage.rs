@@ -55,10 +55,10 @@ impl Disk {
         let is_short = 0 < room.missing(self.garbage.is_short);
         if is_short != self.garbage.is_short {
             self.garbage = Garbage { is_short, bytes: None };
-            self.close(); // It is opened with other threads.
+            self.close(); // The engine reopens with different thread settings.
         }
         let is_busy = self.give_back(room).unwrap_or_else(|error| {
-            debug!(%error, "the room of removed messages cannot be given back yet");
+            debug!(%error, "the disk space of removed messages cannot be reclaimed yet");
             self.close();
             self.garbage.bytes = Some(0);
             self.reserve.as_mut().is_some_and(Reserve::give_up)

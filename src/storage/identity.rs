@@ -189,7 +189,7 @@ impl DataDir {
             file.sync_all()
         });
         if written.is_err() {
-            _ = fs::remove_file(&new_path); // It may be there, and have no room.
+            _ = fs::remove_file(&new_path); // A full disk may have left a partial file.
         }
         written?;
         fs::rename(&new_path, path)?;

@@ -133,7 +133,7 @@ impl Keyspace {
             Some(levels) => levels,
             None => {
                 damage.push(format!(
-                    "the manifest of `{name}` is damaged: what was removed lately may be back"
+                    "the manifest of `{name}` is damaged: recently removed entries may reappear"
                 ));
                 vec![self.runs(&numbers)]
             }

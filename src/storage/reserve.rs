@@ -79,7 +79,7 @@ impl Reserve {
         let file_bytes = (bytes / 4).min(FILE_BYTES_MAX);
         let has_file = file.metadata().is_ok_and(|metadata| 0 < file_bytes && metadata.len() == file_bytes);
         if !has_file && file.exists() {
-            fs::remove_file(&file)?; // It is that of another configuration.
+            fs::remove_file(&file)?; // The file was sized for another configuration.
         }
         let mut reserve = Self { data_dir, file, bytes, file_bytes, has_file };
         reserve.room()?;
@@ -122,8 +122,8 @@ impl Reserve {
         }
         let removed = fs::remove_file(&self.file);
         match &removed {
-            Ok(()) => info!(bytes = self.file_bytes, "the disk is full: the reserve is given up"),
-            Err(error) => warn!(%error, "the reserve cannot be given up"),
+            Ok(()) => info!(bytes = self.file_bytes, "the disk is full: the reserve is released"),
+            Err(error) => warn!(%error, "the disk reserve cannot be released"),
         }
         removed.is_ok()
     }

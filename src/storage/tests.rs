@@ -161,7 +161,7 @@ fn a_retained_message_under_a_damaged_topic_is_reported() {
     assert!(recovery::load(&mut disk, moment, &mut Scribe::default()).is_err());
 }
 
-/// FAULTS.md P11: fjall silently truncates its journal at a flipped bit.
+/// fjall silently truncates its journal at a flipped bit.
 #[test]
 fn missing_acknowledged_commit_is_reported() {
     let directory = tempfile::tempdir().unwrap();

@@ -275,7 +275,7 @@ impl Writer {
 
     fn commit(&mut self) -> Result<(), EngineError> {
         if self.batch.is_empty() && !self.is_failing && self.doubted.is_empty() {
-            return Ok(()); // It came and went.
+            return Ok(()); // The changes cancelled each other out.
         }
         let outcome = self.engine.commit(&self.batch, self.store.syncs());
         if outcome.is_err() {

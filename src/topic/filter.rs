@@ -43,7 +43,7 @@ pub enum FilterError {
     #[error("a share cannot stand inside a Topic Filter")]
     MisplacedShare,
     /// `$exclusive/…` after a share prefix, or before a filter that begins with `$`.
-    #[error("$exclusive/ stands at the front and is followed by a Topic Filter that does not begin with $")]
+    #[error("$exclusive/ must come first and be followed by a Topic Filter that does not begin with $")]
     MisplacedExclusive,
 }
 

@@ -412,7 +412,7 @@ mod tests {
         );
     }
 
-    /// PERFORMANCE.md, W6: at most 150 bytes per route, with an eight-byte value.
+    /// Memory budget: at most 150 bytes per route, with an eight-byte value.
     #[test]
     fn a_filter_costs_at_most_150_bytes() {
         check_bytes(20_000);

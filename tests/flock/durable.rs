@@ -22,7 +22,7 @@ fn alone(name: &str) -> Spec {
     Spec { in_cluster: false, ..Spec::new(name) }
 }
 
-/// FAULTS.md P1 and N7: repeated SIGKILL during a stream of QoS 1 and QoS 2 messages, with one connected and
+/// Repeated SIGKILL during a stream of QoS 1 and QoS 2 messages, with one connected and
 /// one offline subscriber.
 #[test]
 fn sessions_outlive_a_node_that_is_killed_under_load() {
@@ -172,7 +172,7 @@ fn with_long_queues(spec: Spec) -> Spec {
     Spec { auth_lines: limits.to_owned(), ..spec }
 }
 
-/// FAULTS.md N11.
+/// A node reports a full disk, and recovers once space is free.
 #[test]
 #[expect(clippy::print_stderr, reason = "a test that could not run must not pass in silence")]
 fn a_node_with_a_full_disk_says_so_and_recovers_by_itself() {

@@ -366,7 +366,7 @@ fn listen_until(
     rover.got
 }
 
-/// FAULTS.md P1 and P2: all nodes are killed at once, repeatedly. Publishers resume their sessions at a node
+/// All nodes are killed at once, repeatedly. Publishers resume their sessions at a node
 /// that may have recorded a message whose copy for the other node was lost.
 #[test]
 fn acknowledged_messages_survive_a_crash_of_all_nodes() {

@@ -111,7 +111,7 @@ fn restarted_node_spools_for_the_offline_interest_of_down_peers() {
     assert_eq!(by_topic(&got), BTreeMap::from([("spool/0", all.clone()), ("spool/1", all)]));
 }
 
-/// FAULTS.md P2. One of the spooling nodes is killed too, then all nodes restart.
+/// One of the spooling nodes is killed too, then all nodes restart.
 #[test]
 fn spool_delivers_to_persistent_sessions_when_their_node_returns() {
     let mut flock = Flock::start(3);
@@ -251,7 +251,7 @@ fn spool_delivers_to_persistent_sessions_after_a_graceful_restart() {
     assert_eq!(by_topic(&all_of(&flock, 1, &sleeper))["spool/x"], (0..30).collect::<Vec<_>>());
 }
 
-/// FAULTS.md P2: messages stream to a persistent session at another node while that node, the publisher's
+/// Messages stream to a persistent session at another node while that node, the publisher's
 /// node, or both are killed. Every acknowledged message is on at least one disk.
 #[test]
 fn acknowledged_messages_survive_a_crash_of_either_node_under_load() {

@@ -151,8 +151,7 @@ pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"]
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] = &["net", "incidents", "metrics", "tasks", "visible"];
 
-/// Modules that are plain functions of what they are given. All files below are meant, but for the `driver` of a
-/// feature of the cluster.
+/// Sans-io modules, including all their submodules except the `driver` of a cluster feature.
 pub(crate) const SANS_IO: &[&str] = &[
     "codec",
     "topic",
@@ -197,7 +196,7 @@ pub(crate) const SANS_IO_WORDS: &[(&str, &str)] = &[
 /// Modules that a sans-io file inside a driver's module does not import, though its neighbours may.
 pub(crate) const NOT_FOR_SANS_IO: &[&str] = &["net", "metrics", "tasks"];
 
-/// STYLE.md asks for 150 to 400 lines. Tables and tests may make a file longer, but above this limit it
+/// A file should have 150 to 400 lines. Tables and tests may make a file longer, but above this limit it
 /// covers more than one subject.
 pub(crate) const LINES_MAX: usize = 800;
 

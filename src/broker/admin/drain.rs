@@ -44,7 +44,7 @@ pub struct DrainOrder {
 /// The progress of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DrainReport {
-    /// Nothing is left that lives only on this node.
+    /// All state held only by this node has been handed over.
     pub done: bool,
     /// Number of live peers that can take over state.
     pub peers: usize,

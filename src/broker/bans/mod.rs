@@ -261,7 +261,7 @@ impl cluster::Bans for Bans {
             }
             let until = left.and_then(|left| now.checked_add(left));
             if let Err(error) = self.set_ban(who.clone(), BanEntry { stamp, until, reason, is_lifted }) {
-                warn!(%who, %error, "a ban of another node is not kept");
+                warn!(%who, %error, "a ban from another node is not stored");
                 continue;
             }
             has_news = true;

@@ -1,12 +1,10 @@
-//! Connections that this node closes, with the reason for the client and for people.
+//! Closing connections from the server side, with a reason for the client and for the log, and the work left
+//! over afterwards.
 //!
-//! What the end of a client's connection leaves to do.
-//!
-//! Packets that have arrived on a client's connection when another connection comes to take its place: they are
-//! handled before the newcomer is let in.
-//!
-//! The connection's owner handles them; see [`Duty::TakeLastPackets`](super::Duty::TakeLastPackets). The newcomer waits,
-//! for [`LAST_PACKETS_WAIT_MAX`](crate::broker::LAST_PACKETS_WAIT_MAX) at most.
+//! Packets that have already arrived on a connection when another one takes over are handled before the new
+//! connection is admitted. The old connection's task handles them; see
+//! [`Duty::TakeLastPackets`](super::Duty::TakeLastPackets). The new connection waits for at most
+//! [`LAST_PACKETS_WAIT_MAX`](crate::broker::LAST_PACKETS_WAIT_MAX).
 
 use std::fmt;
 use std::net::SocketAddr;

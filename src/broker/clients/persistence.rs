@@ -1,8 +1,8 @@
-//! What of the clients outlives the node: each change of a persistent session goes to the store, and what promises
-//! something to a client waits until the store has it.
+//! Session persistence: every change of a persistent session goes to the store, and packets that promise
+//! durability to a client are held until the commit.
 //!
-//! Queues that are larger than their share of memory. What is behind that is only in the data directory, and is read ahead of
-//! its client's need: the store's thread reads, the connection's owner sends.
+//! Queues that exceed their share of memory spill. The excess stays only on disk and is read ahead for the
+//! client: the store's thread reads, the connection task sends.
 
 use std::fmt;
 use std::sync::Arc;
@@ -181,7 +181,7 @@ impl ClientState {
         let copies = kept.reading.as_ref()?.lock().take()?;
         kept.reading = None;
         if self.session.queued_here() == 0 {
-            kept.read_ahead *= 2; // The client has waited for it.
+            kept.read_ahead *= 2; // The client had to wait for this read.
         }
         Some(copies)
     }

@@ -158,7 +158,7 @@ impl WallClock {
         let jump = self.known.lock().as_mut().and_then(|known| known.take_jump(now, unix_ms))?;
         if SET_MIN <= jump.by {
             let Jump { by, is_ahead } = jump;
-            info!(?by, is_ahead, "the clock was set: what waits in the data directory is planned anew");
+            info!(?by, is_ahead, "the clock was set: deadlines in the data directory are recalculated");
         }
         Some(jump)
     }

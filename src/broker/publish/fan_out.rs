@@ -161,7 +161,7 @@ impl FanOut {
         LocalCopies { reached: targets.len(), named: targets.named, copies }
     }
 
-    /// Delivers a message of a peer to this node's clients. What groups get of it is that peer's to say.
+    /// Delivers a peer's message to this node's clients. The peer dispatches to shared subscriptions itself.
     pub(in crate::broker) fn publish_from_peer(
         &self,
         now: Instant,

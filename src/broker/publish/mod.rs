@@ -95,8 +95,7 @@ impl PublishHandler {
             let version = client.with_connection(generation, |session, _| session.version());
             // Before MQTT 5, any acknowledgement means success.
             if version.flatten() != Some(ProtocolVersion::V5) {
-                let detail =
-                    "the data directory takes nothing, and this version of MQTT has no way to say so";
+                let detail = "the data directory accepts no writes, and this version of MQTT has no reason code for that";
                 client.close_because(generation, ReasonCode::QuotaExceeded, &detail);
                 return;
             }

@@ -112,7 +112,7 @@ impl Recovery {
             retained = retained_len,
             delayed = delayed_len,
             wills = wills_len,
-            "read what the data directory has"
+            "loaded the data directory"
         );
     }
 

@@ -36,6 +36,6 @@ impl Recovery {
             self.context.metrics.dropped(DropReason::OutOfDate).inc_by(delayed as u64);
             wills = self.wills.void_recovered_wills(now);
         }
-        warn!(retained, delayed, wills, "let go of what is out of date in the data directory");
+        warn!(retained, delayed, wills, "discarded outdated entries of the data directory");
     }
 }

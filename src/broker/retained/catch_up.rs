@@ -7,7 +7,7 @@ use std::time::Instant;
 /// Whether this node has caught up with the cluster, so that retained messages may be replayed and delayed ones published.
 pub(in crate::broker) struct CatchUp {
     is_done: AtomicBool,
-    /// Since when the node has caught up with its cluster.
+    /// The time at which the node caught up with its cluster.
     done_at: OnceLock<Instant>,
 }
 

@@ -159,7 +159,7 @@ impl Retained {
         message: Option<StoredMessage>,
     ) {
         let mut store = self.store.write();
-        let disk = store.disk.take(); // It has this.
+        let disk = store.disk.take(); // The message is already on disk.
         match message {
             Some(message) => {
                 if let StoredMessage::OnDisk(outline) = &message {

@@ -66,7 +66,7 @@ impl Lifecycle {
     /// The connection is gone; does nothing when another one has taken its place.
     pub fn on_closed(&self, now: Instant, client: &Arc<Client>, generation: Generation) {
         if client.generation() != generation {
-            return; // Whoever has taken the connection away has seen to everything.
+            return; // The code that detached the connection has already cleaned up.
         }
         let _last_publishes = self.clients.last_publishes(client);
         let _transaction = self.context.transaction();

@@ -62,7 +62,7 @@ impl Dispatcher {
         let copies = match answer {
             Some(read) => match read.lock().take() {
                 Some(copies) => copies,
-                None => return true, // The disk is still at it.
+                None => return true, // The disk read is still in progress.
             },
             None => Vec::new(),
         };

@@ -211,7 +211,7 @@ impl Members for Dispatcher {
     fn dispatch_again(&self, now: Instant, orders: Vec<SharedDelivery>) {
         let Some(cluster) = &self.context.cluster else { return };
         let mut burst = Burst::default();
-        burst.links().promise_room(); // The node's memory has had them all the time.
+        burst.links().promise_room(); // These messages are already in memory.
         for SharedDelivery { share, message, tried, receipt } in orders {
             let returned = Returned { share, message, receipt };
             self.redispatch_in_cluster(now, cluster, returned, tried, &mut burst);

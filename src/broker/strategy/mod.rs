@@ -53,7 +53,7 @@ trait Candidates {
     /// A random one.
     fn random(&self) -> Self::Chosen;
 
-    /// The same one for as long as it stays connected.
+    /// Repeats the previous choice for as long as it stays connected.
     fn sticky(&self) -> Self::Chosen;
 
     /// The one that `key` maps to by consistent hashing.

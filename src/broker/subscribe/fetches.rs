@@ -133,7 +133,7 @@ impl Fetcher {
             let is_done = asking.lock().on_asked(asked);
             drop(asking);
             if is_done {
-                self.end_fetch(id); // And not those behind it: they are this loop's.
+                self.end_fetch(id); // This loop handles the fetches queued behind it.
             }
         }
     }

@@ -158,7 +158,7 @@ impl Sessions for Takeover {
             };
             state.moving = Some(Box::new(Moving::Withdrawn { since, remains: None }));
             state.hand_over(since);
-            self.wills.take_pending(state); // It has gone with the session.
+            self.wills.take_pending(state); // The Will has moved with the session.
             Some(state.session.subscriptions().map(|it| it.filter).collect::<Vec<_>>())
         })?;
         // From here on the client can begin another session here, or come back with this one.
@@ -218,7 +218,7 @@ impl Sessions for Takeover {
                 let is_foreign =
                     |snapshot: &Snapshot| self.access.is_kept_from(snapshot.user.as_ref(), user.as_deref());
                 if snapshots.as_slice().iter().any(is_foreign) {
-                    return Err(NotInstalled); // It stays with whoever has sent it.
+                    return Err(NotInstalled); // The session stays with the sending node.
                 }
                 self.stay_under(&client, epoch);
                 (client, None)

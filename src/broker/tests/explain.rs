@@ -276,7 +276,7 @@ fn explain_applies_rewrites_and_reserved_topics_without_counting() {
     check(
         question("mine/a"),
         None,
-        "nobody would get it: a rewrite rule applies and makes no topic: it asks who publishes",
+        "nobody would get it: a rewrite rule applies and makes no topic: the rule needs the publisher's identity",
     );
     check(question("mine/a").by_publisher("f/n").unwrap(), None, "cannot be a level of a topic");
     let later = check(question("$delayed/5/a"), Some("a"), "in 5 s, not now; 1 client here");

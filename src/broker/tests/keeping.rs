@@ -385,7 +385,7 @@ fn suffer_everywhere(scripts: std::ops::Range<u64>, errors: Option<usize>) {
     assert!(1_000 < points, "only {points} commits of all scripts had trouble");
 }
 
-/// FAULTS.md P1: holds for a kill at any commit, whether or not that commit reaches the disk.
+/// Holds for a kill at any commit, whether or not that commit reaches the disk.
 #[test]
 fn acknowledged_messages_survive_a_crash_at_any_commit() {
     suffer_everywhere(0..40, None);

@@ -52,7 +52,7 @@ impl TopicRules {
             Err(RewriteRefusal::Unfilled(Unfilled::UnfitName | Unfilled::Nameless))
                 if client_id.is_none() =>
             {
-                Err("it asks who publishes".to_owned())
+                Err("the rule needs the publisher's identity".to_owned())
             }
             Ok(name) if settings.is_none_or(|settings| takes(&settings, name.as_str())) => Ok(Some(name)),
             Ok(_) => Err("the result is too long or has too many levels".to_owned()),

@@ -74,7 +74,7 @@ impl Wills {
             self.context.metrics.dropped(DropReason::NotAuthorized).inc();
             return;
         }
-        burst.links().promise_room(); // Nobody can be made to wait, and the node's memory has it already.
+        burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
         let outcome = self.topics.destination(publication.topic).map(|destination| {
             self.publish.publish(now, &destination, &publication, || will.author().cloned(), burst)
         });

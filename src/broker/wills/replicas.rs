@@ -34,7 +34,7 @@ impl Wills {
         let mut snapshot = Snapshot::default();
         let will = snapshot.take_piece(now, bytes).ok().and(snapshot.will);
         let Some((will, _)) = will else {
-            warn!(%client, "a Will that another node entrusted is malformed");
+            warn!(%client, "a Will replica from another node is malformed");
             return;
         };
         let mut burst = Burst::default();

@@ -58,7 +58,7 @@ fn missing(statuses: &[Status], routes_min: u64) -> Option<String> {
     let mut owned = 0;
     for status in statuses {
         let Some(own) = status.nodes.iter().find(|node| node.is_self) else {
-            return Some(format!("{} says nothing of itself", status.name));
+            return Some(format!("{} does not report its own status", status.name));
         };
         owned += own.routes;
         for other in statuses {
@@ -101,6 +101,6 @@ mod tests {
         check(&[("b", 2, "y"), ("a", 5, "z")], 0, Some("b holds 5 of a's 5"));
         check(&[("b", 2, "y")], 0, Some("b holds 0 of a's 5"));
         check(&[("b", 3, "z"), ("a", 5, "x")], 0, Some("a holds 2 of b's 3"));
-        check(&[("a", 5, "x")], 0, Some("b says nothing of itself"));
+        check(&[("a", 5, "x")], 0, Some("b does not report its own status"));
     }
 }

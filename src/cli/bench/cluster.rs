@@ -28,7 +28,7 @@ const CLIENTS_MAX: u64 = 10_000;
       --routes 1000000 --rate 1000 --duration 30 --json
 
 Each filter is a route of its own; half of them have a wildcard. The time of a SUBACK is that of the routes to every \
-live peer, unless the nodes have cluster.suback = \"local\". What was subscribed to ends with the command.")]
+live peer, unless the nodes have cluster.suback = \"local\". The subscriptions end with the command.")]
 pub(super) struct Arguments {
     /// MQTT addresses of the nodes that clients connect to, in turn
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]

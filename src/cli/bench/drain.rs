@@ -16,7 +16,7 @@ use crate::codec::{ProtocolVersion, Qos};
   flockmq bench drain --clients 1 --queued 50000 -q 2
 
 Each client subscribes and leaves; then the messages are published, and then all clients come back to the nodes where they \
-were. What is lost may have been more than the broker lets a session keep.")]
+were. Messages may be lost if they exceed the broker's queue limit for a session.")]
 pub(super) struct Arguments {
     /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=20_000))]

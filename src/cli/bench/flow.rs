@@ -52,7 +52,7 @@ pub(super) struct Traffic {
   flockmq bench pub --publishers 100 -q 1
   flockmq bench pub --rate 1000 --duration 60 --pid $(pidof flockmq)
 
-Nobody subscribes: what counts is how fast the broker takes the messages.")]
+Nobody subscribes: this measures how fast the broker accepts messages.")]
 pub(super) struct PubArguments {
     /// Publishers, each with a topic of its own
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX as i64))]

@@ -37,7 +37,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
       --http 127.0.0.1:8081,127.0.0.1:8082 --clients 10000 --kill $(pidof -s flockmq)
 
 All clients are at the first node, with sessions that outlive their connections. As soon as its process is killed each \
-connects to the others in turn: at once, and after a refusal when that says so. It ends when all are back.")]
+connects to the others in turn: at once, and again after a refusal that asks for a retry. It ends when all are back.")]
 pub(super) struct Arguments {
     /// MQTT addresses: of the node that is killed, then of those that survive
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]

@@ -24,8 +24,8 @@ const FILTERS_PER_PACKET: usize = 500;
 #[command(after_help = "Example:
   flockmq bench wildcard --subscriptions 1000000 --hold 20 --pid $(pidof flockmq)
 
-The subscriptions belong to idle clients and match nothing that the pairs send each other, so what a message costs more than \
-with `bench p2p` is the search among them.")]
+The subscriptions belong to idle clients and match nothing that the pairs send each other, so the extra cost per \
+message over `bench p2p` is the cost of searching them.")]
 pub(super) struct Arguments {
     /// Subscriptions, each with a filter of its own that has a wildcard
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=16_777_216))]

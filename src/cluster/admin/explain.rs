@@ -164,7 +164,7 @@ fn why(node: &NodeStatus, matches: &Matches, chances: Chances) -> String {
     let mut why = if is_sys {
         "$SYS is never forwarded".to_owned()
     } else if is_kept && is_full {
-        format!("dropped (spool_full): {unacked} for it wait here, as many as cluster.max_spool_bytes takes")
+        format!("dropped (spool_full): {unacked} for it wait here, and cluster.max_spool_bytes is reached")
     } else if is_kept && !matches.is_live {
         format!(
             "peer {state}, spooled: kept here for its persistent sessions until it is back, behind {unacked}"
@@ -183,7 +183,7 @@ fn why(node: &NodeStatus, matches: &Matches, chances: Chances) -> String {
     } else if matches.routes.iter().all(|route| route.share.is_some()) {
         "members of shared subscriptions only, and another node is chosen".to_owned()
     } else if is_full {
-        format!("dropped (link_full): {unacked} not acknowledged by it, as many as cluster.link_buffer takes")
+        format!("dropped (link_full): {unacked} not acknowledged by it, and cluster.link_buffer is full")
     } else if node.link == "up" && node.unacked == 0 {
         "forwarded".to_owned()
     } else if node.link == "up" {

@@ -188,7 +188,7 @@ async fn write_dialed(
     }
 }
 
-/// Tells a node that was forgotten so.
+/// Tells a node that it has been forgotten.
 pub(super) async fn send_away(
     peer: &Hello,
     reader: &mut Reader<impl AsyncRead + Unpin>,

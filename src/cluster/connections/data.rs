@@ -74,7 +74,7 @@ async fn write_publishes(
             connections.features.iter().fold(false, |any, feature| feature.write_data(link) | any);
         match (chunk, has_answered) {
             (Some(_), false) => {}
-            (_, true) => tokio::task::yield_now().await, // Others have their turn in between.
+            (_, true) => tokio::task::yield_now().await, // Let other tasks run.
             (None, false) => link.outbox.woken().await,
         }
     }
@@ -108,7 +108,7 @@ async fn read_acks(
             link.outbox.congestion.on_sign();
             connections.forwarding.relieve(link);
             if connections.features.iter().any(|feature| feature.has_data(link)) {
-                link.outbox.wake(); // There may be room for more of it.
+                link.outbox.wake(); // The buffer may have room for more data.
             }
         }
         let (waiting_for, first_bytes) =

@@ -144,7 +144,7 @@ async fn run_connection(
     };
     let error = tokio::select! {
         error = ended => error,
-        () = life.cancelled() => return "the peer's life ended".to_owned(),
+        () = life.cancelled() => return "the peer's incarnation ended".to_owned(),
     };
     report(connections, &error)
 }

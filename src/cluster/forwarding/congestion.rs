@@ -88,7 +88,7 @@ impl Congestion {
 
     fn set(&self, is_on: bool) {
         if self.is_on.load(Ordering::Relaxed) == is_on {
-            return; // Only whoever has the queue's lock changes it.
+            return; // The value changes only under the queue's lock.
         }
         match (self.is_on.swap(is_on, Ordering::SeqCst), is_on) {
             (false, true) => _ = self.all.fetch_add(1, Ordering::SeqCst),

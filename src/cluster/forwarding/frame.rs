@@ -26,11 +26,11 @@ pub enum ForwardData<'a> {
     /// Cumulative acknowledgement: the number of frames received over the link's lifetime, excluding
     /// acknowledgements.
     Ack(u64),
-    /// A message that the receiver has to keep.
+    /// A spooled message, which the receiver must store.
     Entrust(Entrust<'a>),
-    /// The same for a member of a group.
+    /// A spooled message for a member of a shared subscription.
     EntrustShared(EntrustShared<'a>),
-    /// How far the sender keeps such messages.
+    /// The sender's watermarks for spooled messages.
     Kept(Kept),
 }
 
@@ -38,7 +38,7 @@ impl<'a> ForwardData<'a> {
     /// Reads the body of a frame, without copying.
     ///
     /// # Errors
-    /// The peer's fault, whatever it is: the link is to be closed.
+    /// Any error is a protocol violation by the peer; the caller must close the link.
     pub fn decode(kind: u8, body: &'a [u8]) -> Result<Self, FrameError> {
         match kind {
             PUBLISH => decode_publish(BodyReader::new(body)).map(Self::Publish),

@@ -307,7 +307,7 @@ impl Buffer {
     /// Whether a frame of this size finds room.
     pub(in crate::cluster) fn has_room(&self, frame_len: usize, claim: Claim) -> bool {
         if self.bytes_max == 0 {
-            return false; // It is closed.
+            return false; // The buffer is closed.
         }
         match claim {
             Claim::Promised => true,

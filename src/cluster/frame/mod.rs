@@ -1,7 +1,8 @@
-//! The bytes on a mesh link, inside its encryption; docs/internals/protocol.md has them one by one. Sans-io.
+//! The frames of a mesh link, before encryption; docs/internals/protocol.md specifies every byte. Sans-io.
 //!
-//! A frame is a length, a version, a kind and a body. Control frames have postcard bodies, made of structs that only
-//! live in the `frame` module of their feature; PUBLISH is laid out by hand. Decoding checks everything: what comes out is made of proven types.
+//! A frame is a length, a version, a kind and a body. Control frames have postcard bodies, defined by structs
+//! private to their feature's `frame` module; PUBLISH is encoded by hand. Decoding checks every field and
+//! returns validated types.
 
 pub(super) mod feature_bits;
 pub mod heartbeat;
@@ -173,7 +174,7 @@ pub(super) fn get<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, FrameErro
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
         Ok(_) => Err(FrameError::Body("followed by something")),
-        Err(_) => Err(FrameError::Body("not what its kind has")),
+        Err(_) => Err(FrameError::Body("malformed for its kind")),
     }
 }
 

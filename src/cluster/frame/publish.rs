@@ -1,4 +1,4 @@
-//! The PUBLISH frame, and the parts that other data frames share with it. Laid out by hand, big end first.
+//! The PUBLISH frame, and the parts that other data frames share with it. Encoded by hand, big-endian.
 
 use std::time::{Duration, Instant};
 

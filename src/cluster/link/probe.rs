@@ -43,6 +43,6 @@ pub(in crate::cluster) enum DialError {
     Handshake(#[from] HandshakeError),
     #[error("no answer within {HANDSHAKE_MAX:?}")]
     Timeout,
-    #[error("an older life of the node answers there")]
+    #[error("an older incarnation of the node answers there")]
     OlderLife,
 }

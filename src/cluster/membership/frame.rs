@@ -27,8 +27,8 @@ pub enum MemberFrame {
     EarlierLife(Option<EarlierLife>),
     /// The sender leaves the cluster for good or for a restart; its routes may be masked at once.
     Bye,
-    /// Every node that the sender knows to be forgotten, with its last life that is refused; at most
-    /// 1,024 nodes.
+    /// Every node that the sender knows to be forgotten, with its last refused incarnation; at most 1,024
+    /// nodes.
     Forgotten(Vec<Floor>),
 }
 

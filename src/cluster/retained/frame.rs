@@ -30,7 +30,7 @@ const PRIVATE_FETCH: u8 = 0x2c;
 /// A control frame about retained messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RetainedFrame {
-    /// What the sender has of the flock's retained messages.
+    /// The digest of the sender's retained messages.
     RetainedDigest(RetainedDigest),
     /// Asks for retained messages; the answer comes on the data stream that the receiver dialed.
     PrivateSubscribe(PrivateSubscribe),
@@ -77,7 +77,7 @@ impl<'a> RetainedData<'a> {
     /// Reads the body of a frame, without copying.
     ///
     /// # Errors
-    /// The peer's fault, whatever it is: the link is to be closed.
+    /// Any error is a protocol violation by the peer; the caller must close the link.
     pub fn decode(kind: u8, body: &'a [u8]) -> Result<Self, FrameError> {
         match kind {
             RETAIN => decode_retain(BodyReader::new(body)).map(Self::Retain),

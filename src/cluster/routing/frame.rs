@@ -67,7 +67,7 @@ pub enum RouteFrame {
         /// The owner of the routes.
         owner: NodeId,
     },
-    /// Said before [`Self::HelloReply`] by whoever had a part of the dialer's snapshot.
+    /// Sent before [`Self::HelloReply`] by a node that has received part of the dialer's snapshot.
     SnapshotResume(SnapshotResume),
     /// Asks for an owner's log after a position. The answer is one [`Self::Delta`], a snapshot, or
     /// [`Self::PullRefused`].

@@ -40,7 +40,7 @@ impl Ended {
     pub(in crate::cluster) fn run(self) {
         for (done, reach) in self.0 {
             if catch_unwind(AssertUnwindSafe(|| done(reach))).is_err() {
-                error!("who waited for a route panicked");
+                error!("a callback that waited for a route panicked");
             }
         }
     }

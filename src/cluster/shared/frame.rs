@@ -18,7 +18,7 @@ const GROUP_STATES: u8 = 0x22;
 /// The control frame of shared subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SharedFrame {
-    /// How the sender's members of shared subscriptions stand.
+    /// The load of the sender's shared subscription members.
     GroupStates(GroupStates),
 }
 
@@ -45,7 +45,7 @@ const SETTLED: u8 = 0x46;
 pub enum SharedData<'a> {
     /// A message for a member of a group.
     Order(Order<'a>),
-    /// What became of orders.
+    /// Outcomes of shared deliveries.
     Settled(SettledOrders),
 }
 
@@ -53,7 +53,7 @@ impl<'a> SharedData<'a> {
     /// Reads the body of a frame, without copying.
     ///
     /// # Errors
-    /// The peer's fault, whatever it is: the link is to be closed.
+    /// Any error is a protocol violation by the peer; the caller must close the link.
     pub fn decode(kind: u8, body: &'a [u8]) -> Result<Self, FrameError> {
         match kind {
             ORDER => decode_order(BodyReader::new(body)).map(Self::Order),

@@ -220,7 +220,7 @@ impl States {
     /// state.
     pub fn on_refused(&mut self, share: &SubscriptionFilter, node: NodeId, best: Room, qos: Qos) {
         if qos == Qos::AtMostOnce {
-            return; // That says little of other messages.
+            return; // A QoS 0 refusal says little about other messages.
         }
         self.change(share, node, |state| {
             if best < Room::Now {

@@ -130,7 +130,7 @@ impl Takeover {
     ) {
         let known = self.departures.get(&takeover_request.id).map(|departure| &departure.state);
         if matches!(known, Some(State::Withdrawing(_) | State::Tail(..))) {
-            return; // The new owner has the session: this is an older copy of its question.
+            return; // The new owner has the session: this is a stale duplicate of its request.
         }
         if self.meet_claim(&takeover_request, out) {
             return;

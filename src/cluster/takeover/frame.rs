@@ -157,14 +157,14 @@ pub enum SessionFrame {
         /// The number of the last publish on it, sent or not.
         through: u64,
     },
-    /// Sessions that the sender has and wants to give away, since it is drained, and their epochs.
+    /// Sessions that the draining sender wants to hand over, with their epochs.
     Offer(Vec<(ClientId, Stamp)>),
     /// The session belongs to a different user. Answers only requests that state the client's identity.
     NotTheirs {
         /// The receiver's request number.
         request: u64,
     },
-    /// The sender had the session, was drained and has given it to another node: ask there. In place of `Unknown`.
+    /// Redirect: the draining sender has handed the session to another node. Replaces `Unknown`.
     Moved {
         /// The receiver's request number.
         request: u64,
@@ -247,8 +247,8 @@ impl ControlFrame for SessionFrame {
                 Self::Begin { request, epoch }
             }
             PIECE => {
-                let (request, bytes) =
-                    postcard::take_from_bytes(body).map_err(|_| FrameError::Body("not what its kind has"))?;
+                let (request, bytes) = postcard::take_from_bytes(body)
+                    .map_err(|_| FrameError::Body("malformed for its kind"))?;
                 if PIECE_BYTES_MAX < bytes.len() {
                     return Err(FrameError::Body("too long a piece"));
                 }

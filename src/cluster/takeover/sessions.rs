@@ -49,8 +49,9 @@ pub trait Sessions: Send + Sync {
     /// Takes the messages collected since the session was yielded or since the last call.
     fn take_collected(&self, id: MoveId) -> Snapshot;
 
-    /// The same for the last time. Nothing comes any more but what these peers may have kept for this node: that is left behind by the
-    /// session, which had this epoch, and [follows](super::driver::TakeoverDriver::send_late_messages) it.
+    /// Takes the collected messages and stops collecting. Only messages that the `missing` peers have spooled
+    /// for this node can still arrive; each [follows](super::driver::TakeoverDriver::send_late_messages) the
+    /// session, which had this epoch.
     fn end_collecting(&self, id: MoveId, epoch: Stamp, missing: BTreeSet<NodeId>) -> Snapshot;
 
     /// The peers whose spooled messages are awaited for moved sessions.

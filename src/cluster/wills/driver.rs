@@ -78,7 +78,7 @@ impl WillDriver {
         self.drive(|wills, _| wills.on_down(now(), peer, since));
     }
 
-    /// A peer that was down is back in the same life.
+    /// Handles a peer that was down and is back with the same incarnation.
     pub(in crate::cluster) fn on_peer_back(&self, peer: NodeId) {
         self.drive(|wills, out| wills.on_back(peer, out));
     }
@@ -88,7 +88,7 @@ impl WillDriver {
         self.drive(|wills, _| wills.on_left(peer));
     }
 
-    /// A peer's life has ended without a goodbye.
+    /// Handles a peer whose incarnation ended without a graceful leave.
     pub(in crate::cluster) fn on_peer_ended(&self, peer: NodeId) {
         self.drive(|wills, _| wills.on_ended(now(), peer));
     }
@@ -150,7 +150,7 @@ impl WillDriver {
                 link.wake_control();
             }
             Action::Publish { client, bytes } => {
-                info!(%client, "the Will of a client is published whose node is gone");
+                info!(%client, "publishing the Will of a client whose node is gone");
                 // Register the client, so claims are directed here until all peers have received the Will.
                 let epoch = self.context.stamp();
                 self.session_registry.note_session(&client, epoch);

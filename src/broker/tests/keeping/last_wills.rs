@@ -128,7 +128,7 @@ fn a_clean_session_costs_the_disk_nothing_without_a_will_and_one_record_with_one
     );
 }
 
-/// FAULTS.md P1: holds for a kill at any commit, whether or not it reaches the disk. A connected client that
+/// Holds for a kill at any commit, whether or not it reaches the disk. A connected client that
 /// got its CONNACK has its Will published; one whose DISCONNECT was committed does not.
 #[test]
 fn no_will_is_lost_whenever_the_node_is_killed() {

@@ -36,7 +36,7 @@ impl QueryDriver {
         let _: Result<(), Arc<dyn QueryHandler>> = self.handler.set(handler);
     }
 
-    /// Whether a peer can be asked over its link: it may be without sessions.
+    /// Whether a peer answers remote queries. A node without session takeover does not.
     #[must_use]
     pub fn can_ask(&self, peer: NodeId) -> bool {
         self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open())

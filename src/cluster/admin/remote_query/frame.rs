@@ -70,8 +70,8 @@ impl ControlFrame for QueryFrame {
                 Ok(Self::Ask { number, query: RemoteQuery { removes, may_change, path: path.to_owned() } })
             }
             ANSWER => {
-                let ((number, status, is_last), bytes) =
-                    postcard::take_from_bytes(body).map_err(|_| FrameError::Body("not what its kind has"))?;
+                let ((number, status, is_last), bytes) = postcard::take_from_bytes(body)
+                    .map_err(|_| FrameError::Body("malformed for its kind"))?;
                 if PIECE_BYTES_MAX < bytes.len() {
                     return Err(FrameError::Body("too long a piece"));
                 }

@@ -253,11 +253,11 @@ impl ForwardingDriver {
             || self.routing.remote_groups(topic, qos).iter().any(|group| group.away.is_some())
     }
 
-    /// The same for a message that this node has retained, or whose deletion it has noted, with this stamp: every live
-    /// peer gets it, whatever its routes. Returns the number of copies that routes ask for.
+    /// Forwards a retained message or deletion with this timestamp to every live peer, regardless of routes.
+    /// Returns the number of copies that match a route.
     ///
-    /// A peer that has no route and cannot be sent it misses no message, and asks for it later. Where each node keeps its own
-    /// messages, those without a route only hear that what they keep for the topic is out of date.
+    /// Failing to send it to a peer without a route is not a drop: anti-entropy repairs it later. In retained
+    /// fetch mode, peers without a route get only an invalidation for the topic.
     pub fn forward_retained(
         &self,
         id: MessageId,

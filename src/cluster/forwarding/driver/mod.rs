@@ -61,11 +61,11 @@ impl ForwardingDriver {
         0 < self.context.queues.congested().load(Ordering::SeqCst)
     }
 
-    /// The peer to which one more message would make a queue fuller that is too full: its publisher is to wait for
-    /// [`crate::cluster::Inbound::on_relief`].
+    /// Returns the first peer whose congested queue this message would enter. The publisher must then wait
+    /// for [`crate::cluster::Inbound::on_relief`].
     ///
-    /// The first of the peers to which such a message goes by a queue that is too full. Of a group, all nodes that have
-    /// members have to be such: else one of the others gets the message.
+    /// A shared subscription counts only if all its nodes are congested, since otherwise another node gets
+    /// the message.
     #[must_use]
     pub fn congested(&self, topic: TopicRef<'_>, qos: Qos, retain: bool) -> Option<NodeId> {
         let (mut live, mut durable) = (NodeSet::new(), NodeSet::new());
@@ -141,7 +141,7 @@ impl ForwardingDriver {
         self.relieve(link);
         if let Some(messages) = link.outbox.congestion.losses_to_tell(now) {
             let peer = link.peer.short();
-            warn!(%peer, messages, reason = "link_full", "messages dropped: the peer takes none, and cluster.link_buffer is full");
+            warn!(%peer, messages, reason = "link_full", "messages dropped: the peer accepts none, and cluster.link_buffer is full");
         }
     }
 
@@ -155,7 +155,7 @@ impl ForwardingDriver {
         self.relieve_queue(queue);
         if let Some(messages) = queue.congestion.losses_to_tell(now) {
             let peer = queue.peer.short();
-            warn!(%peer, messages, reason = "spool_full", "messages dropped: the peer keeps none, and cluster.max_spool_bytes are in use");
+            warn!(%peer, messages, reason = "spool_full", "messages dropped: the peer stores none, and cluster.max_spool_bytes is reached");
         }
     }
 

@@ -103,7 +103,7 @@ impl ForwardingDriver {
             let Ok(publish) = Publish::new(*seq, &publication, || now) else { break };
             let mark = *mark;
             if !link.outbox.with(|buffer| buffer.has_room(publish.encoded_len(), LASTING)) {
-                break; // Its writer goes on when the peer has taken some.
+                break; // The link's writer resumes when the peer acknowledges.
             }
             frame.clear();
             let is_encoded = match purpose {
@@ -268,12 +268,12 @@ impl ForwardingDriver {
         };
         self.see_off(queue, gone);
         if 0 < dropped {
-            warn!(peer = %queue.peer.short(), messages = dropped, "messages that waited for a peer given up");
+            warn!(peer = %queue.peer.short(), messages = dropped, "messages spooled for a peer were dropped");
             self.context.metrics.dropped(reason).inc_by(dropped);
         }
     }
 
-    /// Has what a peer does not keep in time written to the disk, until the cluster stops.
+    /// Persists messages that peers do not store in time, until the cluster stops.
     ///
     /// Calls `give_up` with each offline peer that this node has waited for long enough.
     pub(in crate::cluster) async fn run_queues(&self, give_up: impl Fn(NodeId)) {

@@ -1,4 +1,5 @@
-//! This node's own life: its past as peers remember it, catching up at the start, draining, leaving and starting anew.
+//! This node's lifecycle: its earlier incarnations as peers recorded them, catching up at startup, draining,
+//! leaving and restarting.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,9 +26,9 @@ impl MembershipDriver {
         let out_of_date = self.past.lock().on_told(peer, life, born_ms);
         if let Some(out_of_date) = out_of_date {
             if out_of_date.is_restored {
-                warn!(peer = %peer.short(), "the data directory is an earlier copy: what the others have counts");
+                warn!(peer = %peer.short(), "the data directory is an earlier copy: the peers' state takes precedence");
             } else {
-                warn!(peer = %peer.short(), "this node was away for long or given up: what the others have counts");
+                warn!(peer = %peer.short(), "this node was away for long or given up: the peers' state takes precedence");
             }
             let ago = Duration::from_millis(unix_ms.saturating_sub(out_of_date.until_ms));
             if let Some(inbound) = self.context.inbound() {
@@ -115,7 +116,7 @@ impl MembershipDriver {
     pub(super) fn start_anew(&self, renewal: Renewal) {
         let is_first = self.renewal.send_if_modified(|known| known.replace(renewal).is_none());
         if is_first {
-            error!(?renewal, "this node starts anew to be in its flock again");
+            error!(?renewal, "this node restarts to rejoin its cluster");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The gossip round: what membership knows goes to the features, what this node has to say goes out.
+//! The gossip task: each round passes the member list to the features and advertises this node's state.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -278,7 +278,7 @@ fn newer_incarnation_resets_the_peer_and_older_is_ignored() {
     case.peers.on_link_down(case.now, PEER, "closed".to_owned());
     case.member = member(PEER, 3, "a:2");
     case.round(true);
-    case.check(PeerState::Suspect, &[]); // It may be an echo of something that was over before.
+    case.check(PeerState::Suspect, &[]); // The signal may be stale.
     case.round(true);
     case.check(
         PeerState::Joining,

@@ -64,10 +64,10 @@ impl RetainedDriver {
         })
     }
 
-    /// Asks every peer that has a link for the retained messages that a new subscription matches, where each node keeps
-    /// its own. `begun` gets the number of the question before anybody can answer it; then who was asked is returned.
+    /// In fetch mode, requests the retained messages that match a new subscription from every linked peer.
+    /// `begun` gets the request number before any answer can arrive. Returns the peers that were asked.
     ///
-    /// A peer without a link is not asked: it has not been told what to forward either.
+    /// Unlinked peers are skipped; they have not been sent the subscription's route either.
     pub fn fetch_retained(&self, filter: &TopicFilter, begun: impl FnOnce(u64)) -> BTreeSet<NodeId> {
         let id = FETCH_BIT | self.fetch_seq.fetch_add(1, Ordering::Relaxed);
         begun(id);
@@ -105,7 +105,7 @@ impl RetainedDriver {
     fn retained_digest(&self) -> Option<RetainedDigest> {
         let mut digest = None;
         if self.context.settings.retained_fetch {
-            return None; // No two nodes keep the same.
+            return None; // In fetch mode, nodes store different messages.
         }
         self.store()?.look_at(&mut |replica, _| {
             // Take the timestamp under the lock, so the hashes include all earlier local writes.
@@ -233,7 +233,7 @@ impl RetainedDriver {
         if differs {
             warn!(peer = %peer.short(), "{RETAINED_MODE_ADVICE}");
         } else {
-            info!(peer = %peer.short(), "it keeps retained messages as this node does");
+            info!(peer = %peer.short(), "the peer now uses the same retained mode as this node");
         }
     }
 

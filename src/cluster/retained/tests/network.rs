@@ -153,7 +153,7 @@ impl World {
         }
         let at = self.random.random_range(0..self.under_way.len());
         let (from, to, frame) = if self.random.random_bool(self.loss) {
-            self.under_way[at].clone() // Once more, later.
+            self.under_way[at].clone() // Delivered again later.
         } else {
             self.under_way.swap_remove(at)
         };

@@ -139,9 +139,10 @@ impl RoutingDriver {
         self.context.spool_store().filter(|_| !self.context.links.get(peer).is_some_and(is_lost))
     }
 
-    /// What the persistent sessions of peers wanted when an earlier life ended. To be called before [`crate::cluster::Cluster::start`].
+    /// Restores the offline interest that an earlier incarnation persisted. Call before
+    /// [`crate::cluster::Cluster::start`].
     ///
-    /// The list holds until the peers advertise their routes again.
+    /// The list is valid until the peers advertise their routes again.
     pub fn recover_wanted(&self, wanted: BTreeMap<NodeId, Vec<SubscriptionFilter>>) {
         let mut offline = OfflineInterest::default();
         wanted.into_iter().for_each(|(peer, filters)| offline.insert(peer, filters));
@@ -170,7 +171,7 @@ impl RoutingDriver {
         let offline: Vec<NodeId> = self.offline.load().ids().collect();
         let unmet = |peer: &NodeId| self.membership.with_peers(|peers| peers.get(*peer).is_none());
         for peer in offline.into_iter().filter(unmet) {
-            info!(peer = %peer.short(), after = ?autoclean, "peer not met since the start: nothing is kept for it");
+            info!(peer = %peer.short(), after = ?autoclean, "peer not seen since the start: no messages are spooled for it");
             give_up(peer);
         }
     }

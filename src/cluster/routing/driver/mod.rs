@@ -115,7 +115,7 @@ impl RoutingDriver {
         self.membership.on_acked(peer, position, ours);
     }
 
-    /// A peer runs in a new life.
+    /// Handles a peer's restart with a new incarnation.
     pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId, incarnation: u64) {
         self.routes.write().on_incarnation(peer, incarnation);
         self.set_live(peer, true);

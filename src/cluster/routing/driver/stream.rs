@@ -247,7 +247,7 @@ impl<'a> RouteReceiver<'a> {
     pub(in crate::cluster) fn on_frame(&mut self, frame: RouteFrame) -> Result<Option<Snapshot>, LinkError> {
         match frame {
             RouteFrame::Delta(delta) if delta.owner == self.link.peer => {
-                *self.partial = None; // The dialer does without the rest.
+                *self.partial = None; // The dialer will not resume the snapshot.
                 self.routing.on_delta(&delta);
                 self.repeat_ack();
             }

@@ -186,7 +186,7 @@ impl SharedDriver {
         taker.is_some()
     }
 
-    /// Keeps a message until a node has it for its members. False when there is no room.
+    /// Spools a message for a node's members of a group. Returns false if the spool is full.
     pub fn spool_for_group(
         &self,
         node: NodeId,
@@ -212,7 +212,7 @@ impl SharedDriver {
         self.take_back_deliveries(peer);
     }
 
-    /// A peer runs in a new life.
+    /// Handles a peer's restart with a new incarnation.
     pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId) {
         self.on_peer_gone(peer);
         renew_receipts(&self.context.links.get_or_create(peer));
@@ -270,7 +270,7 @@ impl SharedDriver {
     fn count_lost(&self, peer: NodeId, lost: Lost) {
         if lost != Lost::default() {
             let Lost { returned, given_up } = lost;
-            debug!(peer = %peer.short(), returned, given_up, "messages of shared subscriptions come back");
+            debug!(peer = %peer.short(), returned, given_up, "messages of shared subscriptions are redispatched");
         }
         self.context.metrics.group_orders_lost.inc_by(lost.returned as u64);
         self.context.metrics.dropped(DropReason::PeerDown).inc_by(lost.given_up as u64);

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::cluster::link::Link;
 use crate::message::{DeliveryOutcome, Settle};
 
-/// The receipts for the present life of a link's peer.
+/// The receipts for the current incarnation of a link's peer.
 #[derive(Default)]
 struct CurrentReceipts(Mutex<Option<Arc<DeliveryReceipts>>>);
 

@@ -75,7 +75,7 @@ impl SharedDriver {
         self.context.links.get(queue.peer).inspect(|link| link.outbox.wake());
     }
 
-    /// Whether any of the other nodes has said that a member could be sent a message at once.
+    /// Whether a live peer has reported a ready member of this group.
     #[must_use]
     pub fn has_ready(&self, share: &SubscriptionFilter) -> bool {
         let live = self.routing.table().holders(share).live;

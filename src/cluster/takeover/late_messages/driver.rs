@@ -89,7 +89,7 @@ impl LateMessageDriver {
         self.flush_markers.lock().ask_again(peer);
     }
 
-    /// A peer is down, or its life `is_over`.
+    /// Handles a peer that is down, or whose incarnation `is_over`.
     pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
         match is_over {
             true => self.flush_markers.lock().on_gone(peer),

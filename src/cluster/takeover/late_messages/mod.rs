@@ -1,8 +1,8 @@
-//! Messages that a session has left behind: it went on before they came, to another node even. They look for it and join
-//! it, as a session joins a newer one of its client.
+//! Late messages: messages that arrived after their session had moved on. They are announced until the
+//! session is found, and then merged into it like an older session of the same client.
 //!
-//! [`flush_marker`] tells when no more messages are on their way, and [`tails`] remembers which of them have followed a session.
-//! docs/internals/late-messages.md says which rule covers which time window.
+//! [`flush_marker`] detects when no more messages are in transit, and [`tails`] records which have followed a
+//! session. docs/internals/late-messages.md says which rule covers which time window.
 
 pub(in crate::cluster) mod driver;
 pub(in crate::cluster) mod flush_marker;

@@ -54,7 +54,7 @@ impl Takeover {
     ) {
         match self.tails.taken.get(&(from, request)) {
             Some(true) => out.push(Action::Send { to: from, frame: SessionFrame::Closed { request } }),
-            Some(false) => {} // The answer comes when it is kept.
+            Some(false) => {} // The reply is sent once the tail is stored.
             None => out.push(Action::Send { to: from, frame: SessionFrame::Refuse { request } }),
         }
     }

@@ -68,10 +68,10 @@ impl PublishOrder {
         self.change(|publishers| publishers.note(client, covered_by));
     }
 
-    /// The end of what [`Self::begin_parting`] has begun. `covered_by` is what [`Self::next_checkpoint`] was after the
-    /// client's last publish; 0 when there was none.
+    /// Pairs with [`Self::begin_parting`]. `covered_by` is the value of [`Self::next_checkpoint`] after the
+    /// client's last publish, or 0 if there was none.
     ///
-    /// May be called inside a transaction of the broker.
+    /// May be called inside a broker transaction.
     pub fn end_parting(&self, client: &ClientId, covered_by: u64) {
         let (ended, is_awaited) =
             self.change(|publishers| (publishers.end(client, covered_by), publishers.is_awaited()));

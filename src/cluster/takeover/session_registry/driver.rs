@@ -70,7 +70,7 @@ impl RegistryDriver {
         self.registry.lock().ask(now(), request, client, epoch, out)
     }
 
-    /// Voids the records of a peer that is down or whose life is over.
+    /// Voids the records of a peer that is down or whose incarnation has ended.
     pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId) {
         self.registry.lock().on_gone(peer);
     }
@@ -96,7 +96,7 @@ impl RegistryDriver {
     fn on_frame(&self, from: NodeId, frame: RegistryFrame) {
         if let RegistryFrame::Where { client, epoch, .. } = &frame {
             if !self.context.observe(from, *epoch) {
-                return; // It asks everybody when its time is up.
+                return; // The claimant asks all peers after its timeout.
             }
             if let Some(listener) = self.listener.upgrade() {
                 listener.on_claim_seen(client, *epoch, from);

@@ -296,7 +296,7 @@ fn malformed_control_frames_are_refused() {
     check_bad_control("00000003 01 41 07", FrameError::Kind(0x41));
     check_bad_control("00000004 01 08 07 00", FrameError::Body("followed by something"));
     check_bad_control("00000003 01 0c 00", FrameError::Body("followed by something"));
-    check_bad_control("00000002 01 08", FrameError::Body("not what its kind has"));
+    check_bad_control("00000002 01 08", FrameError::Body("malformed for its kind"));
     let delta = |route: &str| {
         let body = unhex(&format!("01 03 {OWNER_HEX} 01 00 01 {route}"));
         format!("{:08x} {}", body.len(), hex(&body))
@@ -304,10 +304,10 @@ fn malformed_control_frames_are_refused() {
     check_bad_control(&delta("00 00 00"), FrameError::Body("topic filter"));
     check_bad_control(&delta("00 00 02 6123"), FrameError::Body("topic filter"));
     check_bad_control(&delta("00 00 01 00"), FrameError::Body("topic filter"));
-    check_bad_control(&delta("00 00 01 ff"), FrameError::Body("not what its kind has"));
+    check_bad_control(&delta("00 00 01 ff"), FrameError::Body("malformed for its kind"));
     check_bad_control(&delta("00 01 01 2b 01 61"), FrameError::Body("share name"));
     check_bad_control(&delta("04 00 01 61"), FrameError::Body("route flags"));
-    check_bad_control(&delta("00 02 01 61"), FrameError::Body("not what its kind has"));
+    check_bad_control(&delta("00 02 01 61"), FrameError::Body("malformed for its kind"));
     let chunk = |rest: &str| {
         let body = unhex(&format!("01 06 {OWNER_HEX} 00 {rest}"));
         format!("{:08x} {}", body.len(), hex(&body))
@@ -320,7 +320,7 @@ fn malformed_control_frames_are_refused() {
     check_bad_control(&chunk("01 03 206162"), FrameError::Body("compression"));
     check_bad_control("00000007 01 20 01 00 01 00 00", FrameError::Body("followed by something"));
     check_bad_control("00000006 01 20 01 00 01 00", FrameError::Body("number of buckets"));
-    check_bad_control("00000006 01 20 02 00 01 00", FrameError::Body("not what its kind has"));
+    check_bad_control("00000006 01 20 02 00 01 00", FrameError::Body("malformed for its kind"));
     check_bad_control("00000004 01 21 00 00", FrameError::Body("number of the question"));
     check_bad_control(
         "00000016 01 21 01 01 00 02 0000000000000002 0000000000000001",

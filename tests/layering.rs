@@ -41,7 +41,7 @@ fn the_sources_keep_to_the_table() {
         })
         .collect();
     assert!(sources.iter().any(|source| source.path == "lib.rs"), "no lib.rs among {} files", sources.len());
-    let broken = violations(&sources);
+    let broken = violations(&sources, impls::EXCEPTIONS);
     assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
 }
 
@@ -87,7 +87,7 @@ fn is_root(module: &[String]) -> bool {
 }
 
 /// One line for each broken rule.
-fn violations(sources: &[Source]) -> Vec<String> {
+fn violations(sources: &[Source], impl_exceptions: &[(&str, usize)]) -> Vec<String> {
     let scans: Vec<(Vec<Token>, Scan)> = sources
         .iter()
         .map(|source| {
@@ -130,7 +130,7 @@ fn violations(sources: &[Source]) -> Vec<String> {
             files.push(impls::File { module, tokens, scan });
         }
     }
-    broken.extend(impls::violations(&files));
+    broken.extend(impls::violations(&files, impl_exceptions));
     broken
 }
 
@@ -222,7 +222,7 @@ mod tests {
 
     /// Asserts that there is one violation per `expected` text, in order, and that each contains its text.
     fn check(path: &str, text: &str, expected: &[&str]) {
-        let found = violations(&sources(&[(path, text)]));
+        let found = violations(&sources(&[(path, text)]), &[]);
         let fits = found.len() == expected.len()
             && found.iter().zip(expected).all(|(found, expected)| found.contains(expected));
         assert!(fits, "{path}: {text}\nfound {found:#?}\nexpected {expected:#?}");
@@ -351,9 +351,9 @@ mod tests {
         check("session/mod.rs", upward, &["session -> broker"]);
         let own_file =
             [("session/mod.rs", "#[cfg(test)]\nmod tests;"), ("session/tests.rs", "use tokio::x;")];
-        assert_eq!(violations(&sources(&own_file)), Vec::<String>::new());
+        assert_eq!(violations(&sources(&own_file), &[]), Vec::<String>::new());
         let declared_for_all = [("session/mod.rs", "mod tests;"), ("session/tests.rs", "use tokio::x;")];
-        assert_eq!(violations(&sources(&declared_for_all)).len(), 1);
+        assert_eq!(violations(&sources(&declared_for_all), &[]).len(), 1);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::tokens::{Token, tokens};
 const FILES_MAX: usize = 3;
 
 /// Types that are older than the rule, each with its number of files. A number may only shrink, and no type may be added.
-const EXCEPTIONS: &[(&str, usize)] = &[
+pub(crate) const EXCEPTIONS: &[(&str, usize)] = &[
     ("cluster::routing::table::Routes", 4),
     ("cluster::takeover::Takeover", 7),
     ("server::conversation::Conversation", 4),
@@ -26,14 +26,15 @@ pub(crate) struct File<'a> {
     pub(crate) scan: &'a Scan,
 }
 
-/// Returns one line for each type that is in too many files, or in fewer than its exception says.
-pub(crate) fn violations(files: &[File<'_>]) -> Vec<String> {
-    violations_but(files, EXCEPTIONS)
-}
-
-fn violations_but(files: &[File<'_>], exceptions: &[(&str, usize)]) -> Vec<String> {
+/// Returns one line for each type that is in too many files, or in fewer than its exception says, and for each exception
+/// whose type is gone.
+pub(crate) fn violations(files: &[File<'_>], exceptions: &[(&str, usize)]) -> Vec<String> {
     let mut broken = Vec::new();
-    for (name, modules) in modules_by_type(files) {
+    let types = modules_by_type(files);
+    for (name, _) in exceptions.iter().filter(|(name, _)| !types.contains_key(*name)) {
+        broken.push(format!("{name}: no such type has an impl block: remove its exception"));
+    }
+    for (name, modules) in types {
         let count = modules.len();
         let exception = exceptions.iter().find(|(it, _)| *it == name).map(|(_, max)| *max);
         let max = exception.unwrap_or(FILES_MAX);
@@ -115,7 +116,7 @@ fn check(fourth: &str, exceptions: &[(&str, usize)], expected: Option<&str>) {
         });
     let files =
         scanned.each_ref().map(|(scan, module, tokens)| File { module: module.clone(), tokens, scan });
-    let found = violations_but(&files, exceptions).join("\n");
+    let found = violations(&files, exceptions).join("\n");
     assert!(expected.map_or(found.is_empty(), |it| found.contains(it)), "{fourth}: {found}");
 }
 
@@ -144,4 +145,9 @@ fn impl_blocks_of_tests_and_of_other_types_do_not_count() {
 fn impl_exception_has_the_exact_number_of_files() {
     check("impl T {}", &[("a::T", 4)], None);
     check("impl T {}", &[("a::T", 5)], Some("lower or remove"));
+}
+
+#[test]
+fn impl_exception_for_a_missing_type_is_found() {
+    check("", &[("a::Gone", 4)], Some("a::Gone: no such type"));
 }

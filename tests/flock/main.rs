@@ -44,6 +44,7 @@ mod pauses;
 mod procedures;
 mod process;
 mod refusals;
+mod released;
 mod reloading;
 mod retained;
 mod rolling;

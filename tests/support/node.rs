@@ -189,8 +189,14 @@ impl Node {
     /// Starts the process; its files live below `directory`.
     #[track_caller]
     pub(crate) fn spawn(spec: Spec, directory: &Path) -> Self {
-        fs::write(config_path(directory, &spec.name), spec.config(&directory.join(&spec.name)))
-            .expect("the config can be written");
+        let config = spec.config(&directory.join(&spec.name));
+        Self::spawn_with(spec, directory, &config)
+    }
+
+    /// As `spawn`, with the given config file. The ports in force must be those of `spec`.
+    #[track_caller]
+    pub(crate) fn spawn_with(spec: Spec, directory: &Path, config: &str) -> Self {
+        fs::write(config_path(directory, &spec.name), config).expect("the config can be written");
         let child = start(&spec, directory);
         Self { spec, directory: directory.to_owned(), child }
     }

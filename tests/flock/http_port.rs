@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::refusals::start;
 use crate::support::flock::Flock;
-use crate::support::mqtt::{Client, Options, Version};
+use crate::support::mqtt::{Client, Options, Version, is_timeout};
 use crate::support::{PATIENCE, http, wait_for};
 use crate::terminal::{Terminal, assert_has};
 
@@ -88,9 +88,12 @@ fn idle_connections_give_way_to_a_health_check() {
     let at = flock.nodes[0].http();
     let idle = [(); 256].map(|()| TcpStream::connect(at).unwrap());
     wait_for("the health check is answered", PATIENCE, || {
-        http::get(at, "/health/ready").ok().filter(|it| it.status == 200)
+        let answer = http::get(at, "/health/ready");
+        // A request may be turned away while the idle connections are new, but it is never left waiting.
+        assert!(!answer.as_ref().is_err_and(is_timeout), "{answer:?}");
+        answer.ok().filter(|it| it.status == 200)
     });
-    let is_open =
-        |stream: &&TcpStream| stream.set_nonblocking(true).is_ok() && stream.peek(&mut [0]).is_err();
-    assert!(idle.len() / 2 < idle.iter().filter(is_open).count(), "the answer came only after their timeout");
+    let is_closed =
+        |stream: &&TcpStream| stream.set_nonblocking(true).is_ok() && stream.peek(&mut [0]).is_ok();
+    assert!(idle.iter().filter(is_closed).count() < 8, "the answer came only after their timeout");
 }

@@ -18,6 +18,7 @@ mod bridges;
 mod check_config;
 mod clocks;
 mod copies;
+mod crowds;
 mod defaults;
 mod doubled;
 mod drain;

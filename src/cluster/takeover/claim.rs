@@ -67,8 +67,9 @@ pub(super) struct Claim {
     pub(super) blocked: Vec<TakeoverRequest>,
     /// Other nodes that may have a session of the client, discovered too late for this claim.
     held: Vec<(NodeId, Stamp)>,
-    /// A request for another user was turned away without checking who owns the session.
-    has_sent_away: bool,
+    /// Another user's claim, request or session overlapped with this claim. A frame for one user may have
+    /// been consumed for the other, so this node announces its session when the claim is released.
+    has_met_another_user: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +134,7 @@ impl Claim {
             winner: None,
             blocked: Vec::new(),
             held: Vec::new(),
-            has_sent_away: false,
+            has_met_another_user: false,
         }
     }
 
@@ -299,12 +300,12 @@ impl Takeover {
         if let Some(known) = self.known_claim(client, &demand.by)
             && let Some(claim) = self.claims.get_mut(&known)
         {
-            self.connecting.insert(client.clone(), known);
             let ticket = claim.attend(known, demand, epoch, out);
             claim.search_too(known, search, out);
             if claim.phase == Phase::Settled {
                 out.push(Action::Tell { ticket, claimed: Claimed::Settled });
             }
+            self.make_current(client, known);
             return ticket;
         }
         self.moved.forget(client);
@@ -315,7 +316,7 @@ impl Takeover {
         claim.is_locating = is_locating;
         peers.into_iter().for_each(|peer| claim.ask(request, peer, out));
         self.claims.insert(request, claim);
-        self.connecting.insert(client.clone(), request);
+        self.make_current(client, request);
         self.settle_if_answered(now, request, out);
         ticket
     }
@@ -493,6 +494,8 @@ impl Takeover {
     pub(super) fn on_not_theirs(&mut self, now: Instant, from: NodeId, request: u64, out: &mut Vec<Action>) {
         if let Some(claim) = self.claims.get_mut(&request) {
             claim.is_anothers |= claim.waiting.contains(&from);
+            // Not for a fetch: the announcement would start the same fetch again.
+            claim.has_met_another_user |= !claim.joins;
         }
         self.on_answered(now, from, request, out);
     }
@@ -597,8 +600,8 @@ impl Takeover {
     fn release(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get_mut(&request) else { return };
         let client = claim.client.clone();
-        let is_late_messages = !claim.is_attached && !claim.is_offered && !claim.arrivals.is_empty();
-        let is_to_be_told = is_late_messages || claim.has_sent_away;
+        let is_unattended = !claim.is_attached && !claim.is_offered && !claim.arrivals.is_empty();
+        let has_met_another_user = claim.has_met_another_user;
         // The claim may be released a second time, when its last tail arrives.
         let was_replaced = 0 < std::mem::take(&mut claim.attendants);
         let held = std::mem::take(&mut claim.held);
@@ -614,7 +617,7 @@ impl Takeover {
             out.push(Action::Released { request, client: client.clone() });
         }
         // The client may be on an unknown node by now, so announce the session to all peers.
-        if (is_to_be_told || !held.is_empty()) && wishes.is_empty() {
+        if has_met_another_user || (is_unattended || !held.is_empty()) && wishes.is_empty() {
             out.push(Action::Announce { client: client.clone() });
         }
         for (at, epoch) in held {

@@ -229,6 +229,34 @@ fn claims_of_two_users_at_one_node_do_not_touch_each_other() {
     assert!(out.iter().any(is_told), "{out:?}");
 }
 
+/// A peer's report of a second session reaches only the latest claim, which may be a stranger's. Without an
+/// announcement afterwards the user's two sessions never merge.
+#[test]
+fn takeover_announces_the_session_after_claims_of_two_users_overlapped() {
+    for does_owner_finish_first in [true, false] {
+        let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
+        let [owner, stranger] = [("ann", 5), ("bob", 6)].map(|(user, time)| {
+            let demand = Demand { clean: false, by: Applicant::User(user.into()) };
+            let search = |_| Search { peers: vec![node(2)], is_locating: false };
+            takeover.claim(now, &client(), demand, Stamp { time, node: node(1) }, search, &mut out)
+        });
+        takeover.on_frame(now, node(2), SessionFrame::Unknown { request: owner.request }, &mut out);
+        if does_owner_finish_first {
+            takeover.finish(now, owner, &mut out);
+        }
+        let second_session = SessionFrame::Held(vec![(client(), Stamp { time: 1, node: node(2) })]);
+        takeover.on_frame(now, node(2), second_session, &mut out);
+        out.clear();
+        takeover.on_frame(now, node(2), SessionFrame::NotTheirs { request: stranger.request }, &mut out);
+        if !does_owner_finish_first {
+            out.clear();
+            takeover.finish(now, owner, &mut out);
+        }
+        assert!(out.iter().any(|action| matches!(action, Action::Announce { .. })), "{out:?}");
+        assert!(takeover.is_idle());
+    }
+}
+
 /// Another user's older claim must be refused once the session is arriving for its owner.
 #[test]
 fn takeover_by_another_user_is_refused_while_the_session_arrives() {

@@ -18,6 +18,16 @@ impl Takeover {
         self.claims.iter().find(|(_, claim)| is_theirs(claim)).map(|(request, _)| *request)
     }
 
+    /// Makes this claim the one that meets peers' requests and announcements for the client. A claim of
+    /// another user that it displaces goes on without them.
+    pub(super) fn make_current(&mut self, client: &ClientId, request: u64) {
+        let displaced = self.connecting.insert(client.clone(), request).filter(|last| *last != request);
+        let Some(displaced) = displaced else { return };
+        for rival in [displaced, request] {
+            self.claims.entry(rival).and_modify(|claim| claim.has_met_another_user = true);
+        }
+    }
+
     /// Handles a peer's request for a session that this node is claiming. Returns true if the request was
     /// answered or deferred.
     pub(in crate::cluster::takeover) fn meet_claim(
@@ -33,7 +43,7 @@ impl Takeover {
             // Between two users, the later claim must not disturb the earlier one, whichever owns the
             // session.
             let MoveId { to, request } = takeover_request.id;
-            claim.has_sent_away = true;
+            claim.has_met_another_user = true;
             // The owner is unknown unless the session is already arriving for the local claim's user.
             if takeover_request.epoch < claim.epoch
                 && (claim.by.user().is_none() || claim.arrivals.is_empty())

@@ -12,7 +12,7 @@ use super::serve::runtime;
   flockmq retained
   flockmq retained --filter 'sensors/+/temperature' --payload 40
   flockmq retained --filter '$SYS/#' --on node2    the status topics of one node
-  flockmq retained --remove sensors/7              remove it at every node, without notifying subscribers
+  flockmq retained --remove sensors/7              remove it everywhere; subscribers get nothing
 
 Every live node is asked. One that does not answer, and may have others than these, is named, and then the exit code is \
 not 0. Payloads are shown, and messages removed, only where http.allow_changes allows it.")]

@@ -2,7 +2,7 @@
 //! connections.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use flockmq::cluster::Sessions as _;

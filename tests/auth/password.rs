@@ -1,12 +1,33 @@
 //! User Name and Password of CONNECT.
 
-use super::node;
+use std::time::Duration;
+
 use super::packets::{Connect, Publish, V5, V31, V311, Version, subscribe};
+use super::{Peer, TestNode, node, node_with};
+
+/// A node on which no handshake times out while [`receive_in_time`] advances the clock.
+fn patient_node(allow_anonymous: bool) -> TestNode {
+    node_with(allow_anonymous, |config| {
+        config.server.listeners[0].connect_timeout = Duration::from_secs(86_400);
+    })
+}
+
+/// Receives a packet while the node's clock runs, because repeated refusals follow a pause.
+fn receive_in_time(node: &TestNode, peer: &mut Peer) -> String {
+    std::thread::scope(|scope| {
+        let receiving = scope.spawn(|| peer.receive());
+        while !receiving.is_finished() {
+            node.advance(Duration::from_millis(100));
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        receiving.join().unwrap()
+    })
+}
 
 /// Checks each case: user, password, and the expected CONNACK for MQTT 3 and MQTT 5.
 #[track_caller]
 fn check(allow_anonymous: bool, cases: &[(Option<&str>, Option<&str>, [&str; 2])]) {
-    let node = node(allow_anonymous);
+    let node = patient_node(allow_anonymous);
     for (user, password, [answer_v3, answer_v5]) in cases {
         for version in [V31, V311, V5] {
             if version != V5 && user.is_none() && password.is_some() {
@@ -17,7 +38,7 @@ fn check(allow_anonymous: bool, cases: &[(Option<&str>, Option<&str>, [&str; 2])
             connect.password = password.map(|password| password.as_bytes().to_vec());
             let answer = if version == V5 { answer_v5 } else { answer_v3 };
             let mut peer = node.connecting(&connect);
-            let line = peer.receive();
+            let line = receive_in_time(&node, &mut peer);
             assert!(line.starts_with(answer), "{line}, not {answer}: {version:?} {user:?} {password:?}");
             if *answer == "CONNACK 0x00" {
                 peer.expect_silence();
@@ -103,7 +124,7 @@ fn packets_after_a_refused_connect_are_discarded() {
 /// answered.
 #[test]
 fn many_password_checks_do_not_block_connected_clients() {
-    let node = node(true);
+    let node = patient_node(true);
     let mut bystander = node.client(V5, "bystander");
     let mut waiting: Vec<_> = (0..100)
         .map(|n| {
@@ -115,7 +136,7 @@ fn many_password_checks_do_not_block_connected_clients() {
     waiting.truncate(80);
     bystander.expect_silence();
     for (n, peer) in waiting.iter_mut().enumerate() {
-        let line = peer.receive();
+        let line = receive_in_time(&node, peer);
         let expected = if n % 10 == 0 { "CONNACK 0x00" } else { "CONNACK 0x86" };
         assert!(line.starts_with(expected), "{n}: {line}");
     }

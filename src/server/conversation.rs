@@ -581,10 +581,7 @@ impl Conversation {
             }
             (Stage::Proving(candidate), Packet::Auth(auth)) => {
                 let admission = self.shared.broker.gatekeeper().on_auth(*candidate, &auth);
-                if matches!(admission, Err(ReasonCode::NotAuthorized)) {
-                    return Err(self.refuse_connect(ReasonCode::NotAuthorized, "enhanced_authentication"));
-                }
-                self.on_admission(now, admission, burst)
+                self.on_admission(now, admission, true, burst)
             }
             (Stage::Proving(_), Packet::Disconnect(_)) => {
                 self.shared.count_refused("gave_up");
@@ -619,7 +616,8 @@ impl Conversation {
         let address = self.entrance.as_ref().map(|entrance| entrance.address.ip());
         let admission =
             self.shared.broker.gatekeeper().admit(connect, &self.settings, rand::random(), address);
-        let outcome = self.on_admission(now, admission, burst);
+        let is_exchange = connect.properties.authentication_method.is_some();
+        let outcome = self.on_admission(now, admission, is_exchange, burst);
         // From here on, other connections find this client through the broker or the connect queue.
         self.entrance.as_mut().map(|entrance| entrance.newcomer.take());
         outcome
@@ -653,8 +651,12 @@ impl Conversation {
         &mut self,
         now: Instant,
         admission: Result<Admission, ReasonCode>,
+        is_exchange: bool,
         burst: &mut Burst,
     ) -> Result<(), End> {
+        if is_exchange && matches!(admission, Err(ReasonCode::NotAuthorized)) {
+            return Err(self.refuse_connect(ReasonCode::NotAuthorized, "enhanced_authentication"));
+        }
         match admission.map_err(|reason| self.refuse_connect(reason, ""))? {
             Admission::Granted(negotiated) => self.on_granted(now, negotiated, None, burst)?,
             Admission::Password(negotiated, check) => {

@@ -612,6 +612,9 @@ impl Takeover {
         let is_current = self.connecting.get(&client) == Some(&request);
         if is_current {
             self.connecting.remove(&client);
+            if has_met_another_user {
+                self.restore_displaced(&client);
+            }
         }
         if is_current || was_replaced {
             out.push(Action::Released { request, client: client.clone() });

@@ -229,17 +229,32 @@ fn claims_of_two_users_at_one_node_do_not_touch_each_other() {
     assert!(out.iter().any(is_told), "{out:?}");
 }
 
+/// Starts a claim of node 1 that asks node 2.
+fn claim_as(takeover: &mut Takeover, user: &str, time: u64) -> super::Ticket {
+    let demand = Demand { clean: false, by: Applicant::User(user.into()) };
+    let search = |_| Search { peers: vec![node(2)], is_locating: false };
+    takeover.claim(clock::now(), &client(), demand, Stamp { time, node: node(1) }, search, &mut Vec::new())
+}
+
+#[test]
+fn takeover_claim_is_found_by_its_user_during_and_after_a_strangers_claim() {
+    let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
+    let (owner, stranger) = (claim_as(&mut takeover, "ann", 5), claim_as(&mut takeover, "bob", 6));
+    let (epoch, by) = (Stamp { time: 4, node: node(3) }, Applicant::User("ann".into()));
+    let older = SessionFrame::Req { request: 1, client: client(), clean: false, joins: false, epoch, by };
+    takeover.on_frame(now, node(3), older, &mut out);
+    assert!(matches!(out[..], [Action::Send { frame: SessionFrame::Newer { .. }, .. }]), "{out:?}");
+    takeover.on_frame(now, node(2), SessionFrame::NotTheirs { request: stranger.request }, &mut out);
+    assert_eq!(claim_as(&mut takeover, "ann", 7).request, owner.request);
+}
+
 /// A peer's report of a second session reaches only the latest claim, which may be a stranger's. Without an
 /// announcement afterwards the user's two sessions never merge.
 #[test]
 fn takeover_announces_the_session_after_claims_of_two_users_overlapped() {
     for does_owner_finish_first in [true, false] {
         let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
-        let [owner, stranger] = [("ann", 5), ("bob", 6)].map(|(user, time)| {
-            let demand = Demand { clean: false, by: Applicant::User(user.into()) };
-            let search = |_| Search { peers: vec![node(2)], is_locating: false };
-            takeover.claim(now, &client(), demand, Stamp { time, node: node(1) }, search, &mut out)
-        });
+        let (owner, stranger) = (claim_as(&mut takeover, "ann", 5), claim_as(&mut takeover, "bob", 6));
         takeover.on_frame(now, node(2), SessionFrame::Unknown { request: owner.request }, &mut out);
         if does_owner_finish_first {
             takeover.finish(now, owner, &mut out);

@@ -14,12 +14,25 @@ impl Takeover {
         if !self.claims.get(&last).is_some_and(is_kept_from) {
             return Some(last);
         }
-        let is_theirs = |claim: &Claim| claim.client == *client && 0 < claim.attendants && claim.by == *by;
-        self.claims.iter().find(|(_, claim)| is_theirs(claim)).map(|(request, _)| *request)
+        self.pending_claim(client, |claim| claim.by == *by)
     }
 
-    /// Makes this claim the one that meets peers' requests and announcements for the client. A claim of
-    /// another user that it displaces goes on without them.
+    /// Finds a claim that a connection of this client began and that is not released yet.
+    fn pending_claim(&self, client: &ClientId, fits: impl Fn(&Claim) -> bool) -> Option<u64> {
+        let is_pending = |claim: &Claim| claim.client == *client && 0 < claim.attendants;
+        self.claims.iter().find(|(_, claim)| is_pending(claim) && fits(claim)).map(|(request, _)| *request)
+    }
+
+    /// Makes a displaced claim current again. Otherwise its user's next connection would start a second
+    /// claim, and be admitted before the session's tail has arrived.
+    pub(super) fn restore_displaced(&mut self, client: &ClientId) {
+        if let Some(request) = self.pending_claim(client, |_| true) {
+            self.connecting.insert(client.clone(), request);
+        }
+    }
+
+    /// Makes this claim the one that gets peers' announcements for the client. A claim of another user that
+    /// it displaces goes on without them.
     pub(super) fn make_current(&mut self, client: &ClientId, request: u64) {
         let displaced = self.connecting.insert(client.clone(), request).filter(|last| *last != request);
         let Some(displaced) = displaced else { return };
@@ -35,7 +48,8 @@ impl Takeover {
         takeover_request: &TakeoverRequest,
         out: &mut Vec<Action>,
     ) -> bool {
-        let request = self.connecting.get(&takeover_request.client).copied();
+        let TakeoverRequest { client, by, .. } = takeover_request;
+        let request = self.known_claim(client, by).or_else(|| self.connecting.get(client).copied());
         let Some((request, claim)) = request.and_then(|id| Some((id, self.claims.get_mut(&id)?))) else {
             return false;
         };

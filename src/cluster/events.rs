@@ -35,6 +35,10 @@ impl PeerObserver for Cluster {
                 link.set_ahead(false);
                 self.takeover.on_peer_gone(peer, true);
                 self.shared.on_peer_restarted(peer);
+                let has_resent = link.queue.spool().has_resent();
+                if has_resent {
+                    self.connections.give_up_outbox(peer);
+                }
                 self.forwarding.on_life_over(&link);
                 link.queue.spool().on_restarted();
                 self.wills.on_peer_ended(peer);

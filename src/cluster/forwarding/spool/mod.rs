@@ -115,6 +115,8 @@ pub(in crate::cluster) struct Spool {
     last: u64,
     /// Whether the peer has reported its position on the current connection, so sending is allowed.
     is_open: bool,
+    /// The last position that a new connection sent again although the outbox still had its frame.
+    resent: LogPosition,
     gone: Gone,
 }
 
@@ -144,6 +146,7 @@ impl Spool {
             shared: BTreeMap::new(),
             last: 0,
             is_open: false,
+            resent: LogPosition::default(),
             gone: Gone::default(),
         }
     }
@@ -252,8 +255,17 @@ impl Spool {
 
     /// Starts sending on a new connection, after the peer's receive position `taken`.
     pub(in crate::cluster) fn open(&mut self, taken: LogPosition) {
-        self.sent = self.entries.partition_point(|entry| entry.message.mark <= taken);
-        self.is_open = true;
+        let received = self.entries.partition_point(|entry| entry.message.mark <= taken);
+        if received < self.sent {
+            self.resent = self.resent.max(self.entries[self.sent - 1].message.mark);
+        }
+        (self.sent, self.is_open) = (received, true);
+    }
+
+    /// Whether the outbox may hold a message twice, the second time behind newer publishes. The peer skips
+    /// the second frame, but its next incarnation could skip the first and take the second out of order.
+    pub(in crate::cluster) fn has_resent(&self) -> bool {
+        self.entries.front().is_some_and(|entry| entry.message.mark <= self.resent)
     }
 
     /// The connection is gone.
@@ -263,7 +275,7 @@ impl Spool {
 
     /// Handles the loss of the messages in flight to the peer.
     pub(in crate::cluster) fn on_lost(&mut self) {
-        (self.is_open, self.sent) = (false, 0);
+        (self.is_open, self.sent, self.resent) = (false, 0, LogPosition::default());
     }
 
     /// Handles a restart of the peer: all entries were published for its previous incarnation.

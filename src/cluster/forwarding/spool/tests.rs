@@ -71,6 +71,23 @@ fn spool_resumes_at_the_peers_position_on_each_connection() {
     assert_eq!((spool.size(), spool.gone_through()), ((0, 0), 4));
 }
 
+#[test]
+fn spool_reports_resent_messages_until_they_are_stored_or_their_frames_are_dropped() {
+    let now = clock::now();
+    let ends: [fn(&mut Spool); 2] = [|spool| _ = spool.on_kept(mark(3)), Spool::on_lost];
+    for end in ends {
+        let mut spool = filled(now, 1..=3);
+        for (received, has_resent) in [(0, false), (3, false), (1, true)] {
+            spool.open(mark(received));
+            sent(&mut spool, now);
+            assert_eq!(spool.has_resent(), has_resent, "after {received}");
+        }
+        spool.append(now, message(now, 4, None), false).unwrap();
+        end(&mut spool);
+        assert!(!spool.has_resent());
+    }
+}
+
 /// Otherwise a flush marker, and the session waiting for it, would never complete under steady traffic.
 #[test]
 fn spool_flush_is_not_delayed_by_later_messages() {

@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::forwarding::peer_queue::SpoolStore;
+use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
+use super::forwarding::spool_store::SpoolStore;
 use super::inbound::Inbound;
 use super::link::handshake::Credentials;
 use super::link::table::{Connect, Links};
@@ -63,15 +64,9 @@ impl Context {
         connect: Connect,
     ) -> Arc<Self> {
         let stop = tasks.stopping().child_token();
-        let queues =
-            Arc::new(PeerQueues::new(identity.incarnation, settings.spool_bytes_max, Arc::clone(&metrics)));
-        let links = Links::new(
-            Arc::clone(&queues),
-            settings.link_buffer_bytes,
-            Arc::clone(&metrics),
-            stop.clone(),
-            connect,
-        );
+        let limits = QueueLimits { volatile: settings.link_buffer_bytes, durable: settings.spool_bytes_max };
+        let queues = Arc::new(PeerQueues::new(identity.incarnation, limits, Arc::clone(&metrics)));
+        let links = Links::new(Arc::clone(&queues), stop.clone(), connect);
         Arc::new(Self {
             stamps: StampClock::new(identity.id),
             settings,

@@ -35,12 +35,8 @@ impl PeerObserver for Cluster {
                 link.set_ahead(false);
                 self.takeover.on_peer_gone(peer, true);
                 self.shared.on_peer_restarted(peer);
-                let has_resent = link.queue.spool().has_resent();
-                if has_resent {
-                    self.connections.give_up_outbox(peer);
-                }
                 self.forwarding.on_life_over(&link);
-                link.queue.spool().on_restarted();
+                link.queue.with(|queue| queue.spool.on_restarted());
                 self.wills.on_peer_ended(peer);
                 self.retained.on_peer_restarted(peer);
                 self.routing.on_peer_restarted(peer, incarnation);
@@ -65,8 +61,7 @@ impl PeerObserver for Cluster {
                 self.takeover.on_peer_gone(peer, false);
                 self.shared.on_peer_gone(peer);
                 self.wills.on_peer_down(peer);
-                self.connections.give_up_outbox(peer);
-                self.forwarding.on_peer_down(&self.context.links.get_or_create(peer));
+                self.connections.give_up_volatile(peer);
                 self.context.links.get_or_create(peer).restart_connections();
             }
             PeerEvent::Left { peer } => {
@@ -214,7 +209,6 @@ impl Cluster {
         }
         if let Some(link) = link {
             link.stop();
-            link.outbox.with(|buffer| buffer.close());
             self.connections.drop_buffered(&link);
         }
         self.retained.on_link_gone(peer);

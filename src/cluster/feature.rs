@@ -34,12 +34,12 @@ pub(super) trait Feature: Send + Sync {
         Err(FrameError::Kind(kind).into())
     }
 
-    /// Puts waiting data frames into the link's outbox, as far as there is room. Returns true to be called again soon.
+    /// Puts waiting data frames into the peer's queue, as far as there is room. Returns true to be called again soon.
     fn write_data(&self, _link: &Link) -> bool {
         false
     }
 
-    /// Whether data frames wait for room in the link's outbox.
+    /// Whether data frames wait for room in the peer's queue.
     fn has_data(&self, _link: &Link) -> bool {
         false
     }
@@ -74,7 +74,7 @@ pub(super) trait Feature: Send + Sync {
     /// A long data frame of the peer is still arriving.
     fn on_data_arriving(&self, _now: Instant, _peer: NodeId) {}
 
-    /// The unacknowledged frames in the link's outbox have been given up.
+    /// The unacknowledged frames in the peer's queue have been given up.
     fn on_data_lost(&self, _link: &Link) {}
 }
 

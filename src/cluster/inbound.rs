@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::bans::Bans;
-use super::forwarding::peer_queue::SpoolStore;
-use super::forwarding::spool::SpooledMessage;
+use super::forwarding::queue::spool::SpooledMessage;
+use super::forwarding::spool_store::SpoolStore;
 use super::membership::past::OutOfDate;
 use super::node_id::NodeId;
 use super::retained::{Arrival, RetainedStore};

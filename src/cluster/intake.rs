@@ -7,7 +7,6 @@ use std::time::Instant;
 use tracing::error;
 
 use super::context::Context;
-use super::forwarding::peer_queue::PeerQueue;
 use super::inbound::{Inbound, InboundBurst};
 use super::link::Link;
 use super::link::handshake::Hello;
@@ -105,7 +104,7 @@ impl<'a> Intake<'a> {
         if self.has_refused {
             return false;
         }
-        if !self.link.queue.takes(mark, before) && !seeded_bugs::has(Bug::NoDeduplication) {
+        if !self.link.queue.incoming.takes(mark, before) && !seeded_bugs::has(Bug::NoDeduplication) {
             return false; // An earlier copy may not be on disk yet.
         }
         self.has_spooled = true;
@@ -128,7 +127,7 @@ impl<'a> Intake<'a> {
         let ticket = burst.as_ref().map_or(0, |(_, burst)| burst.ticket());
         self.guard(|| drop(burst));
         if std::mem::take(&mut self.has_spooled) {
-            self.await_kept(&self.link.queue, ticket);
+            self.await_kept(ticket);
         }
     }
 
@@ -142,9 +141,12 @@ impl<'a> Intake<'a> {
     }
 
     /// Acknowledges the spooled messages received so far once this ticket's commit is on disk.
-    fn await_kept(&self, queue: &Arc<PeerQueue>, ticket: u64) {
+    fn await_kept(&self, ticket: u64) {
         if let Some(inbound) = self.context.inbound().map(Arc::clone) {
-            queue.on_taken(ticket, Arc::new(move |ticket, then| inbound.when_written(ticket, then)));
+            self.link
+                .queue
+                .incoming
+                .on_taken(ticket, Arc::new(move |ticket, then| inbound.when_written(ticket, then)));
         }
     }
 

@@ -75,8 +75,8 @@ pub use self::admin::status::{Concern, FORGOTTEN_ADVICE, NodeStatus, Status};
 pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
 pub use self::context::Context;
 pub use self::forwarding::driver::forward::Touched;
-pub use self::forwarding::peer_queue::SpoolStore;
-pub use self::forwarding::spool::{Purpose, SpooledMessage};
+pub use self::forwarding::queue::spool::{Purpose, SpooledMessage};
+pub use self::forwarding::spool_store::SpoolStore;
 pub use self::inbound::{Inbound, InboundBurst, Members, Takers};
 pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
 pub use self::membership::past::OutOfDate;
@@ -389,12 +389,11 @@ impl Cluster {
         let up: BTreeSet<NodeId> = self
             .membership
             .with_peers(|peers| peers.iter().filter(|(_, peer)| peer.link_up).map(|(id, _)| id).collect());
-        // Check the answer first, since its entries move into the outbox.
+        // Check the answer first, since its entries move into the peer's queue.
         let has_said_everything = |link: &Arc<Link>| {
             link.has_said_bye()
                 && self.retained.has_answered(link)
-                && self.forwarding.spool_size(link.peer).0 == 0
-                && link.outbox.with(|buffer| buffer.unacked()) == 0
+                && link.queue.read(|queue| queue.unacknowledged()) == 0
         };
         links.iter().filter(|link| up.contains(&link.peer)).all(has_said_everything)
     }

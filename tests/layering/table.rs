@@ -165,7 +165,7 @@ pub(crate) const SANS_IO: &[&str] = &[
     "cluster::wills",
     "cluster::bans",
     "cluster::forwarding::frame",
-    "cluster::forwarding::spool",
+    "cluster::forwarding::queue",
     "cluster::membership::frame",
     "cluster::admin::remote_query::frame",
     "cluster::rendezvous",

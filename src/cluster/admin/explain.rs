@@ -83,7 +83,7 @@ impl Admin {
                 let is_kept = (qos != Qos::AtMostOnce && matches.is_durable()) || is_awaited;
                 let is_full = match is_kept {
                     true => self.forwarding.is_spool_full(node.id, topic_len),
-                    false => self.forwarding.is_outbox_full(node.id, topic_len),
+                    false => self.forwarding.is_link_full(node.id, topic_len),
                 };
                 hop(node, matches, Chances { is_kept, is_full, is_sys })
             })

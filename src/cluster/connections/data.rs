@@ -1,6 +1,6 @@
 //! The data stream: publishes from the dialer, cumulative acknowledgements from the acceptor.
 //!
-//! The dialer's outbox numbers the publishes. A connection's opening gives the first number, and both ends
+//! The dialer's queue numbers the publishes. A connection's opening gives the first number, and both ends
 //! count from there. The acceptor remembers the last number it received and skips duplicates, so nothing is
 //! lost or processed twice when a new connection resends from a slightly earlier point.
 
@@ -15,7 +15,8 @@ use tokio::sync::Notify;
 use super::Connections;
 use crate::cluster::feature::Feature;
 use crate::cluster::forwarding::frame::{ForwardData, Kept, encode_data_ack};
-use crate::cluster::forwarding::peer_queue::PeerQueue;
+use crate::cluster::forwarding::incoming::Incoming;
+use crate::cluster::forwarding::queue::Queue;
 use crate::cluster::frame::publish::PUBLISH;
 use crate::cluster::frame::{DATA_FRAME_LEN_MAX, FrameError, open, peek};
 use crate::cluster::intake::Intake;
@@ -31,12 +32,12 @@ const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
 /// Interval at which a node whose disk is falling behind checks whether it may resume reading.
 const SLOW_DISK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Builds the opening of a dialed data connection: the outbox's numbering and the number of the first frame.
+/// Builds the opening of a dialed data connection: the link's numbering and the number of the first frame.
 pub(super) fn opening(link: &Link) -> Vec<u8> {
     if seeded_bugs::has(Bug::NoResend) {
-        link.outbox.with(|buffer| buffer.clear());
+        link.queue.with(Queue::drop_volatile);
     }
-    let first = link.outbox.with(|buffer| buffer.rewind());
+    let first = link.queue.with(Queue::rewind);
     let mut opening = Vec::with_capacity(OPENING_BYTES);
     opening.extend_from_slice(&link.numbering().to_be_bytes());
     opening.extend_from_slice(&first.to_be_bytes());
@@ -62,20 +63,17 @@ async fn write_publishes(
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> Result<Infallible, LinkError> {
     loop {
-        let chunk = link.outbox.with(|buffer| buffer.take());
-        if let Some(chunk) = &chunk {
-            writer.send(chunk).await?;
+        let batch = connections.forwarding.take(link)?;
+        if let Some(batch) = &batch {
+            writer.send(batch).await?;
         }
-        if link.outbox.with(|buffer| buffer.is_cut()) {
-            return Err(LinkError::Cut);
-        }
-        // Run these after each chunk, so a steady stream of publishes cannot starve them.
+        // Run these after each batch, so a steady stream of publishes cannot starve them.
         let has_answered =
             connections.features.iter().fold(false, |any, feature| feature.write_data(link) | any);
-        match (chunk, has_answered) {
+        match (batch, has_answered) {
             (Some(_), false) => {}
             (_, true) => tokio::task::yield_now().await, // Let other tasks run.
-            (None, false) => link.outbox.woken().await,
+            (None, false) => link.queue.woken().await,
         }
     }
 }
@@ -85,34 +83,24 @@ async fn read_acks(
     link: &Link,
     reader: &mut Reader<impl AsyncRead + Unpin>,
 ) -> Result<Infallible, LinkError> {
-    let mut is_greeted = false;
     loop {
         while let Some(len) = complete_frame(reader)? {
             let (kind, body) = open(&reader.bytes()[..len], DATA_FRAME_LEN_MAX)?;
-            let through = match ForwardData::decode(kind, body) {
-                Ok(ForwardData::Ack(through)) => through,
-                Ok(ForwardData::Kept(kept)) => {
-                    reader.consume(len);
-                    connections.forwarding.on_kept(link, kept, !std::mem::replace(&mut is_greeted, true));
-                    continue;
-                }
+            match ForwardData::decode(kind, body) {
+                Ok(ForwardData::Ack(through)) => connections.forwarding.on_ack(link, through)?,
+                Ok(ForwardData::Kept(kept)) => connections.forwarding.on_kept(link, kept)?,
                 Ok(_) | Err(FrameError::Kind(_)) => {
                     return Err(connections.features.misplaced(StreamKind::Data, kind));
                 }
                 Err(error) => return Err(error.into()),
-            };
+            }
             reader.consume(len);
-            let gone = link.outbox.with(|buffer| buffer.on_ack(through).map(|()| buffer.gone()))?;
-            link.arrived.reach(gone);
             connections.features.iter().for_each(|feature| feature.on_data_acked());
-            link.outbox.congestion.on_sign();
-            connections.forwarding.relieve(link);
             if connections.features.iter().any(|feature| feature.has_data(link)) {
-                link.outbox.wake(); // The buffer may have room for more data.
+                link.queue.wake(); // The queue may have room for more data.
             }
         }
-        let (waiting_for, first_bytes) =
-            link.outbox.with(|buffer| (buffer.awaits_ack().then(|| buffer.gone()), buffer.first_bytes()));
+        let (waiting_for, first_bytes) = link.queue.read(|queue| (queue.awaited(), queue.first_bytes()));
         // The data connection can stall while the control stream works. Reconnect in that case.
         let patience = connections.forwarding.patience(first_bytes);
         tokio::select! {
@@ -121,8 +109,8 @@ async fn read_acks(
                 connections.membership.on_sign(link.peer);
             }
             () = tokio::time::sleep(patience) => {
-                let still = link.outbox.with(|buffer| buffer.awaits_ack().then(|| buffer.gone()));
-                // No spooled message is sent before the peer has reported its watermarks.
+                let (is_greeted, still) = link.queue.read(|queue| (queue.is_connected(), queue.awaited()));
+                // No new entry is sent before the peer has reported its watermarks.
                 if !is_greeted || still.is_some() && still == waiting_for {
                     return Err(LinkError::Silent);
                 }
@@ -150,7 +138,7 @@ pub(super) async fn run_accepted(
     let (taken, wake) = (Progress::default(), Notify::new());
     tokio::select! {
         Err(error) = read_publishes(connections, intake, numbering, &taken, &wake, reader) => error,
-        Err(error) = write_acks(&taken, &wake, &link.queue, writer) => error,
+        Err(error) = write_acks(&taken, &wake, &link.queue.incoming, writer) => error,
     }
 }
 
@@ -231,7 +219,7 @@ async fn read_publishes(
 async fn write_acks(
     taken: &Progress,
     wake: &Notify,
-    queue: &PeerQueue,
+    incoming: &Incoming,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> Result<Infallible, LinkError> {
     let (mut acked, mut told) = (0, None);
@@ -244,8 +232,7 @@ async fn write_acks(
             encode_data_ack(through, &mut out);
         }
         // Also sent at the start of the connection: the sender resumes its spool from these watermarks.
-
-        let (taken, kept) = queue.standing();
+        let (taken, kept) = incoming.watermarks();
         if told != Some(kept) {
             told = Some(kept);
             Kept { taken, kept }.encode(&mut out);
@@ -256,7 +243,7 @@ async fn write_acks(
 
         tokio::select! {
             () = wake.notified() => {}
-            () = queue.bell.notified() => {}
+            () = incoming.bell.notified() => {}
         }
     }
 }

@@ -39,7 +39,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
         let is_over = was_wanted && address.borrow_and_update().is_none();
         if kind == StreamKind::Data && is_over {
             // The peer has left and its connection has ended, so it will receive nothing more.
-            connections.give_up_outbox(link.peer);
+            connections.give_up_volatile(link.peer);
             connections.forwarding.on_life_over(link);
         }
         // The sender lives in the link itself, so it cannot be gone.
@@ -53,7 +53,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
                 let began = now();
                 let error = run_connection(connections, link, opened, stream).await;
                 if kind == StreamKind::Data {
-                    connections.forwarding.close_spool(link);
+                    link.queue.with(|queue| queue.on_closed());
                 }
                 debug!(peer = %link.peer.short(), ?kind, %error, "link ended");
                 if SUCCESS_MIN <= now().saturating_duration_since(began) {

@@ -57,25 +57,23 @@ impl Connections {
         }
     }
 
-    /// Drops the outbox of a peer that is not expected back soon.
-    pub(super) fn give_up_outbox(&self, peer: NodeId) {
+    /// Drops the volatile entries for a peer that is not expected back soon.
+    pub(super) fn give_up_volatile(&self, peer: NodeId) {
         if let Some(link) = self.context.links.get(peer) {
             self.drop_buffered(&link);
         }
     }
 
     pub(super) fn drop_buffered(&self, link: &Link) {
-        let (had_frames, dropped) = link.outbox.with(|buffer| (0 < buffer.unacked(), buffer.give_up()));
-        link.arrived.reach(link.outbox.with(|buffer| buffer.gone()));
-        link.outbox.wake();
-        self.forwarding.relieve(link);
-        if had_frames {
-            self.features.iter().for_each(|feature| feature.on_data_lost(link));
-            self.forwarding.on_spooled_lost(link);
-        }
+        let (dropped, last) =
+            self.forwarding.change(&link.queue, |queue| (queue.drop_volatile(), queue.last()));
+        link.queue.received.reach(last);
+        link.queue.wake();
+        let Some(dropped) = dropped else { return };
+        self.features.iter().for_each(|feature| feature.on_data_lost(link));
         if 0 < dropped {
             warn!(peer = %link.peer.short(), messages = dropped, "unacknowledged messages given up");
-            self.context.metrics.dropped(DropReason::PeerDown).inc_by(dropped);
+            self.context.metrics.dropped(DropReason::PeerDown).inc_by(dropped as u64);
         }
     }
 
@@ -86,7 +84,7 @@ impl Connections {
         });
         if is_welcome && !self.context.links.get_or_create(hello.node).note_features(hello.features) {
             // The new incarnation runs an older release that would reject the queued frames.
-            self.give_up_outbox(hello.node);
+            self.give_up_volatile(hello.node);
         }
         if is_welcome {
             self.features.iter().for_each(|feature| feature.on_handshake(hello.node));

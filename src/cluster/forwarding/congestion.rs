@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::queue::Claim;
+
 /// Number of publishers resumed at a time while the queue is not empty. They may refill it before the next
 /// batch resumes.
 const PUBLISHERS_AT_ONCE: usize = 64;
@@ -105,6 +107,11 @@ impl Congestion {
     /// Whether the queue is stalled. Publishers do not wait for a stalled queue, even when it is full.
     pub(in crate::cluster) fn is_stuck(&self) -> bool {
         self.is_stuck.load(Ordering::Relaxed)
+    }
+
+    /// The capacity that an entry with this claim gets. A promise is void while the queue is stalled.
+    pub(in crate::cluster) fn grant(&self, claim: Claim) -> Claim {
+        if claim == Claim::Promised && self.is_stuck() { Claim::Rest } else { claim }
     }
 
     /// Counts a message dropped because the queue was full.

@@ -1,220 +1,190 @@
-//! The peer queue: state of the spooled messages exchanged with one peer for persistent sessions. Outlives
-//! the links to that peer.
+//! A peer's queue as threads share it: the lock, backpressure, the ledger, and the waits for its watermarks.
+//!
+//! Forwarding threads append entries under a short lock, and the link's writer takes them in batches. The next
+//! batch fills during each write, so no timer is needed.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicUsize;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::congestion::Congestion;
-use super::spool::{Progress, Spool, SpooledMessage};
+use super::incoming::Incoming;
+use super::queue::spool::Spool;
+use super::queue::{Claim, Full, Queue};
 use super::watermark::Watermark;
 use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::log_position::LogPosition;
-use crate::metrics::{Account, Arrival, Departure};
-use crate::session::ClientId;
-use crate::topic::SubscriptionFilter;
+use crate::metrics::{Account, Arrival, Departure, Metrics, Place};
 
-type Call = Box<dyn FnOnce() + Send>;
-
-/// The spool store: persists messages for other nodes. Implemented by the broker. A ticket identifies a
-/// commit; ticket 0 needs no waiting. Calls never block on the disk.
-pub trait SpoolStore: Send + Sync {
-    /// Persists a message for this peer and returns its ticket.
-    fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64;
-
-    /// Deletes the messages at these positions.
-    fn let_go(&self, peer: NodeId, marks: &[LogPosition]);
-
-    /// Persists changes to the subscriptions of a peer's persistent sessions, in order: each filter, and
-    /// whether it is subscribed. `at` is the position in the peer's route log after the changes.
-    fn note_wanted(&self, peer: NodeId, at: LogPosition, changes: Vec<(SubscriptionFilter, bool)>);
-
-    /// Deletes the peer's subscriptions that were last recorded before this position of its route log.
-    fn forget_wanted(&self, peer: NodeId, before: LogPosition);
-
-    /// Records that the Will of another node's client, for the session with this epoch, no longer needs to be
-    /// published.
-    fn note_spent_will(&self, owner: NodeId, client: &ClientId, epoch: Stamp);
-
-    /// Deletes the record of a spent Will once its owner has learned of it.
-    fn forget_spent_will(&self, owner: NodeId, client: &ClientId);
-
-    /// Whether acknowledgements wait for the disk.
-    fn is_waited_for(&self) -> bool;
-
-    /// Whether the store is currently refusing all writes.
-    fn is_failing(&self) -> bool;
-
-    /// Whether the store is so full that incoming spooled messages must wait at their senders.
-    fn is_full(&self) -> bool;
+/// The memory for each kind of entry, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) struct QueueLimits {
+    pub(in crate::cluster) volatile: usize,
+    pub(in crate::cluster) durable: usize,
 }
 
-/// This node's state for spooled messages to and from one peer.
+/// The queue to one peer. Outlives the links to that peer.
 pub(in crate::cluster) struct PeerQueue {
     pub(in crate::cluster) peer: NodeId,
-    spool: Mutex<Spool>,
-    /// Accounts for the messages in the spool. Locked only while holding the spool's lock.
-    account: Mutex<Account>,
-    /// Whether publishers wait for room in the spool.
-    pub(in crate::cluster) congestion: Congestion,
-    /// Whether the spool has unsent messages. Written under the spool's lock, read without it.
-    is_behind: AtomicBool,
-    /// Whether the spool has messages for shared subscriptions. Written under the spool's lock, read without
-    /// it.
-    waits_for_groups: AtomicBool,
-    /// Watermark for this incarnation: messages up to it are stored by the peer, on this node's disk, or no
-    /// longer needed.
+    locked: Mutex<AccountedQueue>,
+    /// Whether publishers wait for room for volatile entries.
+    pub(in crate::cluster) volatile_congestion: Congestion,
+    /// Whether publishers wait for room for durable entries.
+    pub(in crate::cluster) durable_congestion: Congestion,
+    /// Entries up to this number were received by the peer, or are no longer awaited.
+    pub(in crate::cluster) received: Arc<Watermark>,
+    /// This incarnation's durable entries up to this position are stored by the peer, on this node's disk, or
+    /// no longer needed.
     pub(in crate::cluster) durable: Arc<Watermark>,
-    intake: Mutex<Intake>,
-    /// Notified when more of the peer's messages are durable here and can be acknowledged.
-    pub(in crate::cluster) bell: Notify,
-    /// The peer's flush markers, each with the newest spooled position when it arrived. A marker is answered
-    /// once that position has been sent.
-    flush_markers: Mutex<BTreeMap<u64, LogPosition>>,
+    /// This node's watermarks in the opposite direction.
+    pub(in crate::cluster) incoming: Arc<Incoming>,
+    /// The received watermark and the last entry at recent calls of [`PeerQueue::end_waits`].
+    looks: Mutex<VecDeque<(u64, u64)>>,
+    wake: Arc<Notify>,
 }
 
-/// This node's progress in receiving the peer's spooled messages.
-#[derive(Clone, Copy, Debug, Default)]
-struct Intake {
-    progress: Progress,
-    /// Last position that is durable on this node.
-    kept: LogPosition,
-    /// The ticket and position to wait for after the current wait ends.
-    next: Option<(u64, LogPosition)>,
-    is_waiting: bool,
+struct AccountedQueue {
+    queue: Queue,
+    volatile: Account,
+    durable: Account,
 }
 
 impl PeerQueue {
+    /// Creates an empty queue. `congested` counts the limits on this node that publishers wait for.
     pub(in crate::cluster) fn new(
         peer: NodeId,
-        spool: Spool,
-        account: Account,
-        congestion: Congestion,
+        incarnation: u64,
+        limits: QueueLimits,
+        metrics: &Arc<Metrics>,
+        congested: &Arc<AtomicUsize>,
     ) -> Self {
+        let locked = AccountedQueue {
+            queue: Queue::new(Spool::new(incarnation, limits.durable), limits.volatile),
+            volatile: Account::new(metrics, Place::Links),
+            durable: Account::new(metrics, Place::Spools),
+        };
         Self {
             peer,
-            spool: Mutex::new(spool),
-            account: Mutex::new(account),
-            congestion,
-            is_behind: AtomicBool::new(false),
-            waits_for_groups: AtomicBool::new(false),
+            locked: Mutex::new(locked),
+            volatile_congestion: Congestion::new(limits.volatile, Arc::clone(congested)),
+            durable_congestion: Congestion::new(limits.durable, Arc::clone(congested)),
+            received: Arc::default(),
             durable: Arc::default(),
-            intake: Mutex::default(),
-            bell: Notify::new(),
-            flush_markers: Mutex::default(),
+            incoming: Arc::default(),
+            looks: Mutex::default(),
+            wake: Arc::default(),
         }
     }
 
-    pub(in crate::cluster) fn spool(&self) -> MutexGuard<'_, Spool> {
-        self.spool.lock()
+    /// Appends a message as a volatile entry, without waking the writer. Returns the entry's number.
+    pub(in crate::cluster) fn push(&self, frame: &[u8], claim: Claim) -> Result<u64, Full> {
+        self.append(frame, claim, true)
     }
 
-    /// Counts messages added to the spool.
-    pub(in crate::cluster) fn on_added(&self, _: &Spool, way: Arrival, messages: usize) {
-        self.account.lock().add(way, messages);
+    /// Appends a volatile entry that is not counted as a lost message if it is dropped.
+    pub(in crate::cluster) fn push_uncounted(&self, frame: &[u8], claim: Claim) -> Result<u64, Full> {
+        self.append(frame, claim, false)
     }
 
-    /// Counts messages removed from the spool.
-    pub(in crate::cluster) fn on_removed(&self, _: &Spool, way: Departure, messages: usize) {
-        self.account.lock().remove(way, messages);
+    fn append(&self, frame: &[u8], claim: Claim, is_message: bool) -> Result<u64, Full> {
+        let queue = &mut self.locked.lock().queue;
+        let number = queue.push(frame, self.volatile_congestion.grant(claim), is_message)?;
+        self.volatile_congestion.on_level(queue.volatile_bytes());
+        Ok(number)
     }
 
-    /// Updates the account, the congestion state and the flags. Call before releasing the spool's lock.
-    pub(in crate::cluster) fn note_standing(&self, spool: &Spool) {
-        let (messages, bytes) = spool.size();
-        self.account.lock().settle(messages);
-        self.congestion.on_level(bytes);
-        self.is_behind.store(spool.is_behind() && 0 < messages, Ordering::Release);
-        self.waits_for_groups.store(spool.has_shared(), Ordering::Release);
+    /// Looks at the queue.
+    pub(in crate::cluster) fn read<T>(&self, look: impl FnOnce(&Queue) -> T) -> T {
+        look(&self.locked.lock().queue)
     }
 
-    /// Whether the spool has messages for shared subscriptions.
-    pub(in crate::cluster) fn waits_for_groups(&self) -> bool {
-        self.waits_for_groups.load(Ordering::Acquire)
+    /// Runs a short operation on the queue, then updates the ledger and the backpressure.
+    pub(in crate::cluster) fn with<T>(&self, act: impl FnOnce(&mut Queue) -> T) -> T {
+        let mut locked = self.locked.lock();
+        let result = act(&mut locked.queue);
+        locked.settle();
+        self.volatile_congestion.on_level(locked.queue.volatile_bytes());
+        self.durable_congestion.on_level(locked.queue.spool.size().1);
+        result
     }
 
-    /// Whether the spool has unsent messages. Later messages must not overtake them.
-    pub(in crate::cluster) fn is_behind(&self) -> bool {
-        self.is_behind.load(Ordering::Acquire)
+    /// Whether publishers wait for room for either kind of entry.
+    pub(in crate::cluster) fn is_congested(&self) -> bool {
+        self.volatile_congestion.is_on() || self.durable_congestion.is_on()
     }
 
-    /// Restores the position that the previous incarnation had received.
-    pub(in crate::cluster) fn recover(&self, taken: LogPosition) {
-        *self.intake.lock() =
-            Intake { progress: Progress::recovered(taken), kept: taken, ..Intake::default() };
-    }
-
-    /// Whether to accept a spooled message from the peer. If so, advances the received position.
-    pub(in crate::cluster) fn takes(&self, mark: LogPosition, before: LogPosition) -> bool {
-        self.intake.lock().progress.take(mark, before)
-    }
-
-    /// Returns the received and the durable position.
-    pub(in crate::cluster) fn standing(&self) -> (LogPosition, LogPosition) {
-        let intake = self.intake.lock();
-        (intake.progress.taken(), intake.kept)
-    }
-
-    /// Records that this ticket's commit covers everything received so far. `when_written` calls back once
-    /// the commit is on disk. Only one ticket is awaited at a time, which batches the acknowledgements.
-    pub(in crate::cluster) fn on_taken(
-        self: &Arc<Self>,
-        ticket: u64,
-        when_written: Arc<dyn Fn(u64, Call) + Send + Sync>,
-    ) {
-        let taken = {
-            let mut intake = self.intake.lock();
-            let taken = intake.progress.taken();
-            if intake.is_waiting {
-                intake.next = Some((ticket, taken));
-                return;
-            }
-            intake.is_waiting = true;
-            taken
+    /// Times out waits for the received watermark after `looks_max` calls. If the peer received nothing in that
+    /// time, all waits end at once. Call at regular intervals.
+    pub(in crate::cluster) fn end_waits(&self, looks_max: usize) {
+        let (received, last) = self.read(|queue| (queue.received(), queue.last()));
+        let old = {
+            let mut looks = self.looks.lock();
+            looks.push_back((received, last));
+            if looks_max < looks.len() { looks.pop_front() } else { None }
         };
-        self.await_written(ticket, taken, when_written);
-    }
-
-    fn await_written(
-        self: &Arc<Self>,
-        ticket: u64,
-        taken: LogPosition,
-        when_written: Arc<dyn Fn(u64, Call) + Send + Sync>,
-    ) {
-        let (this, again) = (Arc::clone(self), Arc::clone(&when_written));
-        let written = move || {
-            let next = {
-                let mut intake = this.intake.lock();
-                intake.kept = intake.kept.max(taken);
-                intake.is_waiting = intake.next.is_some();
-                intake.next.take()
-            };
-            this.bell.notify_one();
-            if let Some((ticket, taken)) = next {
-                this.await_written(ticket, taken, again);
-            }
-        };
-        when_written(ticket, Box::new(written));
-    }
-
-    /// Registers a flush marker: the peer wants an answer once everything now spooled for it has been sent.
-    pub(in crate::cluster) fn add_flush_marker(&self, number: u64) {
-        let newest = self.spool().newest();
-        self.flush_markers.lock().insert(number, newest);
-    }
-
-    /// Takes the flush markers that can be answered. Messages spooled after a marker do not delay it, since
-    /// the spool may never be empty.
-    pub(in crate::cluster) fn take_flush_markers(&self) -> Vec<u64> {
-        if self.flush_markers.lock().is_empty() {
-            return Vec::new();
+        if let Some((received_then, last_then)) = old {
+            let is_stuck = received <= received_then && received_then < last_then;
+            self.received.reach(if is_stuck { last } else { last_then });
         }
-        let unsent = self.spool().first_unsent();
-        let is_up = |_: &u64, newest: &mut LogPosition| unsent.is_none_or(|unsent| *newest < unsent);
-        self.flush_markers.lock().extract_if(.., is_up).map(|(number, _)| number).collect()
+    }
+
+    /// Wakes the writer.
+    pub(in crate::cluster) fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    /// A handle that wakes the writer and may outlive the queue.
+    pub(in crate::cluster) fn bell(&self) -> Arc<Notify> {
+        Arc::clone(&self.wake)
+    }
+
+    /// Returns after a [`PeerQueue::wake`] since the last call.
+    pub(in crate::cluster) async fn woken(&self) {
+        self.wake.notified().await;
+    }
+}
+
+impl AccountedQueue {
+    fn settle(&mut self) {
+        let (flow, held) = self.queue.take_flow();
+        self.volatile.add(Arrival::Published, flow.added);
+        self.volatile.remove(Departure::Delivered, flow.received);
+        self.volatile.remove(Departure::Dropped, flow.dropped);
+        self.volatile.settle(held);
+
+        let flow = self.queue.spool.take_flow();
+        self.durable.add(Arrival::Published, flow.published);
+        self.durable.add(Arrival::Recovered, flow.recovered);
+        self.durable.remove(Departure::Delivered, flow.stored);
+        self.durable.remove(Departure::Returned, flow.returned);
+        self.durable.remove(Departure::Dropped, flow.dropped);
+        self.durable.settle(self.queue.spool.size().0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn promised_room_is_granted_unless_the_queue_is_stalled() {
+        let (frame, limits) = ([0; 10], QueueLimits { volatile: 10_000, durable: 0 });
+        let queue = PeerQueue::new(NodeId::new(1), 1, limits, &Arc::default(), &Arc::default());
+        queue.with(|queue| queue.set_link(Some(7)));
+        while queue.push(&frame, Claim::Rest).is_ok() {}
+        queue.push(&frame, Claim::Promised).unwrap();
+        queue.volatile_congestion.look(0);
+        assert_eq!(queue.push(&frame, Claim::Promised), Err(Full));
+        queue.with(|queue| {
+            let none = crate::log_position::LogPosition::NONE;
+            queue.on_kept(crate::cluster::forwarding::frame::Kept { taken: none, kept: none });
+            queue.take(crate::net::clock::now, |_| false);
+            queue.on_ack(queue.last()).unwrap();
+        });
+        queue.push(&frame, Claim::Promised).unwrap();
+        queue.with(|queue| queue.set_link(None));
+        assert_eq!(queue.push(&frame, Claim::Promised), Err(Full), "the link is gone");
     }
 }

@@ -12,7 +12,6 @@ pub(super) mod stream;
 pub(super) mod table;
 
 use std::any::Any;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -26,9 +25,8 @@ use self::handshake::StreamKind;
 use self::session_sender::SessionSender;
 use self::states::LinkStates;
 use self::stream::StreamError;
-use super::forwarding::outbox::{NeverSent, Outbox};
 use super::forwarding::peer_queue::PeerQueue;
-use super::forwarding::watermark::Watermark;
+use super::forwarding::queue::NeverSent;
 use super::frame::FrameError;
 use super::frame::feature_bits::{
     FEATURE_DISK, FEATURE_ENTRUST, FEATURE_FETCH, FEATURE_GROUPS, FEATURE_GROUPS_KEPT, FEATURE_OWNERS,
@@ -41,7 +39,7 @@ use super::takeover::frame::{Applicant, SessionFrame};
 /// Timeout for the handshake.
 pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 
-/// The bits of the features whose frames may wait in an outbox.
+/// The bits of the features whose frames may wait in a peer's queue.
 const BUFFERED_FEATURES: u64 = FEATURE_RETAINED | FEATURE_GROUPS | FEATURE_ENTRUST | FEATURE_GROUPS_KEPT;
 
 /// Why a link ended.
@@ -78,7 +76,7 @@ impl LinkError {
     }
 }
 
-/// The receive position in the numbering of the peer's outbox. Kept across connections.
+/// The receive position in the numbering of the peer's data stream. Kept across connections.
 #[derive(Debug, Default)]
 pub(super) struct Received {
     numbering: u64,
@@ -88,15 +86,8 @@ pub(super) struct Received {
 /// Everything between this node and one peer.
 pub(super) struct Link {
     pub(super) peer: NodeId,
-    /// The peer queue: spooled messages in both directions.
     pub(super) queue: Arc<PeerQueue>,
-    pub(super) outbox: Outbox,
-    /// Watermark of the outbox frames that the peer has received or that are no longer awaited.
-    pub(super) arrived: Arc<Watermark>,
-    /// The last acknowledged and the last queued frame number, sampled at recent calls of
-    /// [`Link::end_waits`].
-    looks: Mutex<VecDeque<(u64, u64)>>,
-    /// Identifies the outbox's frame numbering, so the peer can tell when it starts over.
+    /// Identifies the data stream's frame numbering, so the peer can tell when it starts over.
     numbering: u64,
     /// The address to dial; `None` while the peer must not be dialed.
     address: watch::Sender<Option<String>>,
@@ -126,18 +117,10 @@ pub(super) struct Link {
 
 impl Link {
     /// A link that is not dialed yet.
-    pub(super) fn new(
-        queue: Arc<PeerQueue>,
-        outbox: Outbox,
-        numbering: u64,
-        stop: CancellationToken,
-    ) -> Self {
+    pub(super) fn new(queue: Arc<PeerQueue>, numbering: u64, stop: CancellationToken) -> Self {
         Self {
             peer: queue.peer,
             queue,
-            outbox,
-            arrived: Arc::default(),
-            looks: Mutex::default(),
             numbering,
             address: watch::Sender::new(None),
             hurried: Notify::new(),
@@ -221,12 +204,7 @@ impl Link {
         self.control_wake.notify_one();
     }
 
-    /// Whether publishers wait for a queue to the peer.
-    pub(super) fn is_congested(&self) -> bool {
-        self.outbox.congestion.is_on() || self.queue.congestion.is_on()
-    }
-
-    /// Records the peer's features. Returns false if the peer no longer supports frames that the outbox may
+    /// Records the peer's features. Returns false if the peer no longer supports frames that its queue may
     /// hold.
     pub(super) fn note_features(&self, features: u64) -> bool {
         let before = self.features.swap(features, Ordering::AcqRel);
@@ -246,21 +224,6 @@ impl Link {
     /// Whether the peer's persistent sessions survive its restart. Assumed true before the first handshake.
     pub(super) fn may_keep_sessions(&self) -> bool {
         self.version().is_none() || self.keeps_sessions()
-    }
-
-    /// Times out waits for the peer to receive a frame after `looks_max` calls. If the peer received nothing
-    /// in that time, all waits end at once. Call at regular intervals.
-    pub(super) fn end_waits(&self, looks_max: usize) {
-        let (gone, last) = self.outbox.with(|buffer| (buffer.gone(), buffer.last()));
-        let old = {
-            let mut looks = self.looks.lock();
-            looks.push_back((gone, last));
-            if looks_max < looks.len() { looks.pop_front() } else { None }
-        };
-        if let Some((gone_then, last_then)) = old {
-            let is_stuck = gone == gone_then && gone_then < last_then;
-            self.arrived.reach(if is_stuck { last } else { last_then });
-        }
     }
 
     /// Whether the peer reports this node's earlier incarnations. Assumed true before the first handshake.

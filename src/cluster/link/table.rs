@@ -8,13 +8,11 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Link;
-use crate::cluster::forwarding::outbox::Outbox;
 use crate::cluster::forwarding::peer_queues::PeerQueues;
 use crate::cluster::frame::ControlFrame;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::table::NodeIdx;
 use crate::cluster::takeover::frame::SessionFrame;
-use crate::metrics::{Account, Metrics, Place};
 
 /// Starts the tasks that keep a new link connected.
 pub(in crate::cluster) type Connect = Box<dyn Fn(&Arc<Link>) + Send + Sync>;
@@ -25,8 +23,6 @@ pub(in crate::cluster) struct Links {
     /// The links by the route table's node index, for the hot path.
     by_index: ArcSwap<Vec<Option<Arc<Link>>>>,
     queues: Arc<PeerQueues>,
-    outbox_bytes_max: usize,
-    metrics: Arc<Metrics>,
     stop: CancellationToken,
     connect: Connect,
 }
@@ -34,20 +30,10 @@ pub(in crate::cluster) struct Links {
 impl Links {
     pub(in crate::cluster) fn new(
         queues: Arc<PeerQueues>,
-        outbox_bytes_max: usize,
-        metrics: Arc<Metrics>,
         stop: CancellationToken,
         connect: Connect,
     ) -> Self {
-        Self {
-            links: Mutex::default(),
-            by_index: ArcSwap::default(),
-            queues,
-            outbox_bytes_max,
-            metrics,
-            stop,
-            connect,
-        }
+        Self { links: Mutex::default(), by_index: ArcSwap::default(), queues, stop, connect }
     }
 
     pub(in crate::cluster) fn all(&self) -> Vec<Arc<Link>> {
@@ -55,7 +41,9 @@ impl Links {
     }
 
     pub(in crate::cluster) fn remove(&self, peer: NodeId) -> Option<Arc<Link>> {
-        self.links.lock().remove(&peer)
+        // Hold the table's lock, so a new link cannot take the queue before this one has let it go.
+        let mut links = self.links.lock();
+        links.remove(&peer).inspect(|link| link.queue.with(|queue| queue.set_link(None)))
     }
 
     pub(in crate::cluster) fn get(&self, peer: NodeId) -> Option<Arc<Link>> {
@@ -68,10 +56,9 @@ impl Links {
         if let Some(link) = links.get(&peer) {
             return Arc::clone(link);
         }
-        let account = Account::new(&self.metrics, Place::Links);
-        let outbox = Outbox::new(self.outbox_bytes_max, account, self.queues.congested());
         let queue = self.queues.get_or_create(peer);
-        let link = Arc::new(Link::new(queue, outbox, rand::random(), self.stop.child_token()));
+        let link = Arc::new(Link::new(queue, rand::random(), self.stop.child_token()));
+        link.queue.with(|queue| queue.set_link(Some(link.numbering())));
         links.insert(peer, Arc::clone(&link));
         (self.connect)(&link);
         link
@@ -132,10 +119,10 @@ impl Links {
         }
     }
 
-    /// Answers a peer's flush markers, except those that are behind unsent spooled messages.
+    /// Answers a peer's flush markers, except those that are behind unsent entries.
     pub(in crate::cluster) fn answer_flush_markers(&self, link: &Link) {
-        for number in link.queue.take_flush_markers() {
-            let through = link.outbox.with(|buffer| buffer.last());
+        let (markers, through) = link.queue.with(|queue| queue.take_flush_markers());
+        for number in markers {
             let numbering = link.numbering();
             self.send_session_frame(link.peer, SessionFrame::Fenced { number, numbering, through });
         }

@@ -123,7 +123,7 @@ async fn check_alone(node: &Node) {
     assert!(others.into_iter().all(|other| !node.cluster.context.links.contains(other)), "it dials nobody");
 }
 
-/// The node is cut off with messages in its outboxes when it is forgotten.
+/// The node is cut off with messages in its queues when it is forgotten.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_flight_messages_of_a_forgotten_node_are_dropped_and_counted() {
     let registry = Registry::default();
@@ -264,7 +264,7 @@ async fn new_node_spools_for_persistent_sessions_of_a_long_dead_peer() {
     assert_eq!(nodes[1].forward(&publication), 1);
     until("it is down here too", || nodes[1].state_of(id) == Some(PeerState::Down)).await;
     assert_eq!(nodes[1].forward(&publication), 1);
-    assert_eq!(nodes[1].cluster.forwarding.spool_size(id).0, 2);
+    assert_eq!(nodes[1].cluster.context.queues.get(id).unwrap().read(|queue| queue.spool.size().0), 2);
 
     nodes[1].cluster.membership().forget(&id.short(), false).unwrap();
     for node in &nodes {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::ForwardingDriver;
-use crate::cluster::forwarding::outbox::Claim;
-use crate::cluster::forwarding::spool::Purpose;
+use crate::cluster::forwarding::queue::spool::Purpose;
+use crate::cluster::forwarding::queue::{Claim, Queue};
 use crate::cluster::frame::FrameError;
 use crate::cluster::frame::publish::Publish;
 use crate::cluster::link::Link;
@@ -63,7 +63,7 @@ impl Touched {
             metrics.messages_forwarded.inc_by(std::mem::take(&mut self.copies));
         }
         for link in self.links.drain(..) {
-            link.outbox.wake();
+            link.queue.wake();
         }
     }
 
@@ -138,8 +138,8 @@ impl ForwardingDriver {
                 // link.
                 let _: Result<(), FrameError> = frame.encode(&mut touched.frame);
             }
-            if touched.frame.is_empty() || link.outbox.push(&touched.frame, touched.claim).is_err() {
-                link.outbox.congestion.on_dropped();
+            if touched.frame.is_empty() || link.queue.push(&touched.frame, touched.claim).is_err() {
+                link.queue.volatile_congestion.on_dropped();
                 dropped += 1;
                 continue;
             }
@@ -185,8 +185,7 @@ impl ForwardingDriver {
     }
 
     /// Spools the message for the nodes that must store it, and removes them from the direct recipients.
-    /// Covers nodes with a matching route and, for a retained message, the live nodes. Returns the number of
-    /// copies, and how many of them are for subscribers.
+    /// Returns the number of copies, and how many of them are for subscribers.
     fn spool_all(
         &self,
         id: MessageId,
@@ -195,15 +194,6 @@ impl ForwardingDriver {
         links: &[Option<Arc<Link>>],
         touched: &mut Touched,
     ) -> (usize, usize) {
-        // In retained fetch mode, nodes without a route get only an invalidation.
-        let keeping = touched.live.iter().filter(|_| !self.context.settings.retained_fetch);
-        for node in touched.nodes.iter().chain(keeping) {
-            // A message must not overtake unsent spooled messages, regardless of its subscribers and QoS.
-            let link = links.get(node.index()).and_then(Option::as_ref);
-            if link.is_some_and(|link| link.queue.is_behind()) {
-                touched.durable.insert(node);
-            }
-        }
         let (mut copies, mut wanted, mut message) = (0, 0, None);
         let durable = std::mem::take(&mut touched.durable);
         for node in durable.iter() {
@@ -218,12 +208,11 @@ impl ForwardingDriver {
                 copies += 1;
                 wanted += usize::from(is_wanted || !is_live);
                 touched.touch(link);
-            } else if is_wanted && !link.queue.is_behind() {
-                // The peer has received the whole spool but cannot store it, perhaps due to a disk fault.
-                // Send this message directly so its clients still get it.
+            } else if is_wanted && link.queue.read(Queue::is_connected) {
+                // The peer stores nothing, perhaps due to a disk fault. Its clients still get a volatile entry.
                 touched.nodes.insert(node);
             } else {
-                link.queue.congestion.on_dropped();
+                link.queue.durable_congestion.on_dropped();
                 self.context.metrics.dropped(DropReason::SpoolFull).inc();
             }
         }
@@ -234,7 +223,7 @@ impl ForwardingDriver {
             if self.spool(&link, id, purpose.clone(), message, None, &mut touched.durability_wait) {
                 (copies, wanted) = (copies + 1, wanted + 1);
             } else {
-                link.queue.congestion.on_dropped();
+                link.queue.durable_congestion.on_dropped();
                 self.context.metrics.dropped(DropReason::SpoolFull).inc();
             }
         }
@@ -298,7 +287,7 @@ impl ForwardingDriver {
             if keeps_own && !is_wanted && !publication.payload.is_empty() {
                 // Losing the invalidation is harmless: the peer's older message loses to the newer one in any
                 // fetch.
-                if link.outbox.push_filler(&touched.moved_frame, Claim::Rest).is_ok() {
+                if link.queue.push_uncounted(&touched.moved_frame, Claim::Rest).is_ok() {
                     touched.touch(link);
                 }
                 continue;
@@ -319,9 +308,9 @@ impl ForwardingDriver {
                 }
                 false => continue,
             };
-            if frame.is_empty() || link.outbox.push(frame, touched.claim).is_err() {
+            if frame.is_empty() || link.queue.push(frame, touched.claim).is_err() {
                 if is_wanted {
-                    link.outbox.congestion.on_dropped();
+                    link.queue.volatile_congestion.on_dropped();
                     dropped += 1;
                 }
                 continue;
@@ -356,8 +345,8 @@ impl ForwardingDriver {
         let mut frame = Vec::new();
         // An expired message needs no handover.
         let Ok(publish) = Publish::new(seq, publication, now) else { return true };
-        let is_sent = publish.encode(&mut frame).is_ok() && link.outbox.push(&frame, Claim::Rest).is_ok();
-        link.outbox.wake();
+        let is_sent = publish.encode(&mut frame).is_ok() && link.queue.push(&frame, Claim::Rest).is_ok();
+        link.queue.wake();
         is_sent
     }
 }

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tracing::warn;
 
-use super::congestion::Congestion;
-use super::frame::ForwardData;
-use super::outbox::Claim;
+use super::frame::{ForwardData, Kept};
 use super::peer_queue::PeerQueue;
+use super::queue::spool::Gone;
+use super::queue::{Claim, Queue};
 use crate::cluster::context::{Context, come_true};
 use crate::cluster::feature::Feature;
 use crate::cluster::frame::Kinds;
@@ -25,6 +26,7 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::driver::RoutingDriver;
 use crate::cluster::routing::table::{NodeIdx, NodeSet};
 use crate::message::Qos;
+use crate::metrics::DropReason;
 use crate::net::clock::now;
 use crate::topic::TopicRef;
 
@@ -32,7 +34,7 @@ use crate::topic::TopicRef;
 /// because older releases send no sign of life while receiving one.
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 
-/// Puts messages into the outboxes and spools of peers.
+/// Puts messages into the queues of peers.
 pub struct ForwardingDriver {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
@@ -80,8 +82,9 @@ impl ForwardingDriver {
         let links = self.context.links.by_index();
         let is_full = |node: NodeIdx| {
             let link = links.get(node.index())?.as_ref()?;
-            let is_kept = qos != Qos::AtMostOnce && durable.contains(node) || link.queue.is_behind();
-            let congestion = if is_kept { &link.queue.congestion } else { &link.outbox.congestion };
+            let is_kept = qos != Qos::AtMostOnce && durable.contains(node);
+            let congestion =
+                if is_kept { &link.queue.durable_congestion } else { &link.queue.volatile_congestion };
             congestion.is_on().then_some(link.peer)
         };
         if let Some(peer) = live.iter().find_map(is_full) {
@@ -90,10 +93,7 @@ impl ForwardingDriver {
         if !is_shared {
             return None;
         }
-        let is_full = |peer: &NodeId| {
-            let link = self.context.links.get(*peer);
-            link.is_some_and(|it| it.outbox.congestion.is_on() || it.queue.congestion.is_on())
-        };
+        let is_full = |peer: &NodeId| self.is_congested_to(*peer);
         let groups = self.routing.remote_groups(topic, qos).into_iter();
         groups
             .filter(|group| {
@@ -105,7 +105,7 @@ impl ForwardingDriver {
     /// Whether publishers still wait for a queue to this peer.
     #[must_use]
     pub fn is_congested_to(&self, peer: NodeId) -> bool {
-        self.context.links.get(peer).is_some_and(|link| link.is_congested())
+        self.context.links.get(peer).is_some_and(|link| link.queue.is_congested())
     }
 
     /// Waits until such a message would enter no congested queue.
@@ -113,56 +113,86 @@ impl ForwardingDriver {
         come_true(|| !self.is_congested() || self.congested(topic, qos, retain).is_none()).await;
     }
 
-    /// Resumes publishers that wait for a queue to this peer, as far as there is room. Call without any lock
-    /// after removing entries from a queue.
-    pub(in crate::cluster) fn relieve(&self, link: &Link) {
-        self.relieve_from(&link.outbox.congestion, link.peer);
-        self.relieve_queue(&link.queue);
+    /// The next bytes for the link's data connection.
+    pub(in crate::cluster) fn take(&self, link: &Link) -> Result<Option<Bytes>, LinkError> {
+        let is_held = |spooled: &_| self.is_held(&link.queue, spooled);
+        let bytes = self.change_for(link, |queue| queue.take(now, is_held))?;
+        self.context.links.answer_flush_markers(link);
+        Ok(bytes)
     }
 
-    /// Resumes publishers that wait for the peer's spool.
-    fn relieve_queue(&self, queue: &PeerQueue) {
-        self.relieve_from(&queue.congestion, queue.peer);
+    /// Handles the peer's acknowledgement of the frames up to this sequence number.
+    pub(in crate::cluster) fn on_ack(&self, link: &Link, through: u64) -> Result<(), LinkError> {
+        link.queue.volatile_congestion.on_sign();
+        Ok(self.change_for(link, |queue| queue.on_ack(through))??)
     }
 
-    fn relieve_from(&self, congestion: &Congestion, peer: NodeId) {
-        if let Some(publishers_max) = congestion.relief()
-            && let Some(inbound) = self.context.inbound()
+    /// Handles the peer's watermarks for durable entries.
+    pub(in crate::cluster) fn on_kept(&self, link: &Link, kept: Kept) -> Result<(), LinkError> {
+        self.change_for(link, |queue| queue.on_kept(kept))
+    }
+
+    /// Changes a queue for a data connection, unless that connection has to end.
+    fn change_for<T>(&self, link: &Link, act: impl FnOnce(&mut Queue) -> T) -> Result<T, LinkError> {
+        let changed = self.change(&link.queue, |queue| (!queue.is_cut(link.numbering())).then(|| act(queue)));
+        changed.ok_or(LinkError::Cut)
+    }
+
+    /// Runs an operation that may remove entries from a queue. Afterwards, without the lock, counts the losses,
+    /// resumes publishers and ends the waits for both watermarks.
+    pub(in crate::cluster) fn change<T>(&self, queue: &PeerQueue, act: impl FnOnce(&mut Queue) -> T) -> T {
+        let (result, gone, received, durable) = queue.with(|queue| {
+            (act(queue), queue.spool.take_gone(), queue.received(), queue.spool.gone_through())
+        });
+        for congestion in [&queue.volatile_congestion, &queue.durable_congestion] {
+            if let Some(publishers_max) = congestion.relief()
+                && let Some(inbound) = self.context.inbound()
+            {
+                inbound.on_relief(now(), queue.peer, publishers_max);
+            }
+        }
+        self.on_gone(queue.peer, gone);
+        queue.received.reach(received);
+        queue.durable.reach(durable);
+        result
+    }
+
+    fn on_gone(&self, peer: NodeId, Gone { expired, too_old, too_large, stored }: Gone) {
+        let drops = [
+            (DropReason::Expired, expired),
+            (DropReason::SpoolTooOld, too_old),
+            (DropReason::LinkFull, too_large),
+        ];
+        for (reason, messages) in drops.into_iter().filter(|(_, messages)| 0 < *messages) {
+            self.context.metrics.dropped(reason).inc_by(messages);
+        }
+        if 0 < too_old {
+            warn!(peer = %peer.short(), messages = too_old, "messages have waited too long for a peer");
+        }
+        if !stored.is_empty()
+            && let Some(spool_store) = self.context.spool_store()
         {
-            inbound.on_relief(now(), peer, publishers_max);
+            spool_store.let_go(peer, &stored);
         }
     }
 
-    /// Checks the outbox for a stall and logs drops. Call every `pause`. Publishers wait at most
+    /// Checks a queue for a stall and logs drops. Call every `pause`. Publishers wait at most
     /// `cluster.dead_after` for a peer that accepts nothing.
-    fn look_at_congestion(&self, now: Instant, link: &Link, pause: Duration) {
-        let looks_max = self.looks_max(link, pause);
-        link.outbox.with(|_| link.outbox.congestion.look(looks_max));
-        self.relieve(link);
-        if let Some(messages) = link.outbox.congestion.losses_to_tell(now) {
-            let peer = link.peer.short();
+    fn look_at_congestion(&self, now: Instant, queue: &PeerQueue, pause: Duration) {
+        self.change(queue, |entries| {
+            let looks = self.patience(entries.first_bytes()).as_millis() / pause.as_millis().max(1);
+            let looks_max = u32::try_from(looks).unwrap_or(u32::MAX).max(1);
+            queue.volatile_congestion.look(looks_max);
+            queue.durable_congestion.look(looks_max);
+        });
+        if let Some(messages) = queue.volatile_congestion.losses_to_tell(now) {
+            let peer = queue.peer.short();
             warn!(%peer, messages, reason = "link_full", "messages dropped: the peer accepts none, and cluster.link_buffer is full");
         }
-    }
-
-    /// Checks a peer's spool for a stall and logs drops, whether or not the peer has a link.
-    fn look_at_queue_congestion(&self, now: Instant, queue: &PeerQueue, pause: Duration) {
-        let looks_max = self.context.links.get(queue.peer).map_or(1, |link| self.looks_max(&link, pause));
-        {
-            let _spool = queue.spool();
-            queue.congestion.look(looks_max);
-        }
-        self.relieve_queue(queue);
-        if let Some(messages) = queue.congestion.losses_to_tell(now) {
+        if let Some(messages) = queue.durable_congestion.losses_to_tell(now) {
             let peer = queue.peer.short();
             warn!(%peer, messages, reason = "spool_full", "messages dropped: the peer stores none, and cluster.max_spool_bytes is reached");
         }
-    }
-
-    /// Number of checks without progress after which a queue counts as stalled.
-    fn looks_max(&self, link: &Link, pause: Duration) -> u32 {
-        let patience = self.patience(link.outbox.with(|buffer| buffer.first_bytes()));
-        u32::try_from(patience.as_millis() / pause.as_millis().max(1)).unwrap_or(u32::MAX).max(1)
     }
 
     /// The acknowledgement timeout for a frame of this length.
@@ -172,8 +202,7 @@ impl ForwardingDriver {
 
     /// Messages to a peer that it has not acknowledged.
     pub(in crate::cluster) fn unacked(&self, peer: NodeId) -> u64 {
-        let sent = self.context.links.get(peer).map_or(0, |link| link.outbox.with(|buffer| buffer.unacked()));
-        sent + self.unsent(peer)
+        self.context.queues.get(peer).map_or(0, |queue| queue.read(Queue::unreceived))
     }
 
     /// Messages that live peers were sent and have not acknowledged.
@@ -182,19 +211,16 @@ impl ForwardingDriver {
         let live: Vec<NodeId> = self.membership.with_peers(|peers| {
             peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live).map(|(id, _)| id).collect()
         });
-        let links: Vec<Arc<Link>> = live.into_iter().filter_map(|id| self.context.links.get(id)).collect();
-        let unacked = |link: &Arc<Link>| {
-            link.outbox.with(|buffer| buffer.unacked()) + self.spool_size(link.peer).0 as u64
-        };
-        links.iter().map(unacked).sum()
+        let links = live.into_iter().filter_map(|id| self.context.links.get(id));
+        links.map(|link| link.queue.read(Queue::unacknowledged)).sum()
     }
 
-    /// Whether the peer's outbox lacks room even for a message of only `topic_len` bytes.
-    pub(in crate::cluster) fn is_outbox_full(&self, peer: NodeId, topic_len: usize) -> bool {
+    /// Whether the peer's queue lacks room even for a volatile message of only `topic_len` bytes.
+    pub(in crate::cluster) fn is_link_full(&self, peer: NodeId, topic_len: usize) -> bool {
         self.context
             .links
             .get(peer)
-            .is_some_and(|link| !link.outbox.with(|buffer| buffer.has_room(topic_len, Claim::Rest)))
+            .is_some_and(|link| !link.queue.read(|queue| queue.has_room(topic_len, Claim::Rest)))
     }
 }
 
@@ -215,11 +241,7 @@ impl Feature for ForwardingDriver {
         Ok(())
     }
 
-    fn write_data(&self, link: &Link) -> bool {
-        self.resume_spool(link)
-    }
-
     fn has_data(&self, link: &Link) -> bool {
-        link.queue.is_behind()
+        link.queue.read(Queue::has_work)
     }
 }

@@ -82,7 +82,7 @@ pub(in crate::cluster) enum PeerEvent {
     Counts { peer: NodeId },
     /// The peer shows signs of life after it was down or had left.
     Back { peer: NodeId },
-    /// The peer is down: mask its routes and drop its outbox.
+    /// The peer is down: mask its routes and drop the volatile entries of its queue.
     Down { peer: NodeId },
     /// The peer left for good: drop its routes, stop dialing it.
     Left { peer: NodeId },

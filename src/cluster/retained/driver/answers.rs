@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::RetainedDriver;
 use super::link::RetainedLink;
-use crate::cluster::forwarding::outbox::{Claim, Share};
+use crate::cluster::forwarding::queue::Claim;
 use crate::cluster::frame::FrameError;
 use crate::cluster::frame::publish::Publish;
 use crate::cluster::link::Link;
@@ -12,10 +12,6 @@ use crate::cluster::retained::frame::{Retain, encode_retain_done};
 use crate::cluster::retained::{Answer, Missing, RetainedStore};
 use crate::message::{Body, Qos, Reading, StoredMessage, Wanted};
 use crate::net::clock::now;
-
-/// Answers have a reserved share of the link's buffer, so they neither delay publishes much nor are starved
-/// by them.
-const ANSWERS: Claim = Claim::Share(Share::Answers);
 
 /// Bytes of an answer that are encoded before the link writes.
 const ANSWER_TURN_BYTES: usize = 64 * 1_024;
@@ -27,10 +23,10 @@ impl RetainedDriver {
     /// Begins to send an answer, in place of the one that is under way.
     pub(in crate::cluster) fn start_answer(&self, link: &Link, answer: Answer) {
         link.state::<RetainedLink>().start_answer(answer);
-        link.outbox.wake();
+        link.queue.wake();
     }
 
-    /// Whether all of the answer to the peer's last question for repair is in the outbox.
+    /// Whether all of the answer to the peer's last question for repair is in its queue.
     pub(in crate::cluster) fn has_answered(&self, link: &Link) -> bool {
         link.state::<RetainedLink>().with_answer(|answer| answer.is_none())
     }
@@ -58,7 +54,7 @@ impl RetainedDriver {
                     self.encode_found(current, missing, body, &mut frame);
                 } else if is_over(store, current) {
                     encode_retain_done(current.id(), &mut frame);
-                    if link.outbox.push_filler(&frame, ANSWERS).is_err() {
+                    if link.queue.push_uncounted(&frame, Claim::Answers).is_err() {
                         break; // Publishes have filled the buffer: again after the next acknowledgement.
                     }
                     *answer = None;
@@ -67,7 +63,7 @@ impl RetainedDriver {
                     work += LOOK_COST;
                     continue;
                 }
-                if !frame.is_empty() && link.outbox.push_filler(&frame, ANSWERS).is_err() {
+                if !frame.is_empty() && link.queue.push_uncounted(&frame, Claim::Answers).is_err() {
                     break;
                 }
                 work += frame.len();
@@ -121,7 +117,7 @@ impl RetainedDriver {
                         continue;
                     }
                     encode_retain_done(answer.id(), &mut frame);
-                    if link.outbox.push_filler(&frame, ANSWERS).is_err() {
+                    if link.queue.push_uncounted(&frame, Claim::Answers).is_err() {
                         break; // Publishes have filled the buffer: again after the next acknowledgement.
                     }
                     answers.pop_front();
@@ -143,7 +139,7 @@ impl RetainedDriver {
                     // If encoding fails, the frame stays empty and is skipped.
                     let _: Result<(), FrameError> = retain.encode(&mut frame);
                 }
-                if !frame.is_empty() && link.outbox.push_filler(&frame, ANSWERS).is_err() {
+                if !frame.is_empty() && link.queue.push_uncounted(&frame, Claim::Answers).is_err() {
                     break;
                 }
                 work += frame.len();
@@ -156,13 +152,13 @@ impl RetainedDriver {
 
 /// Starts a disk read of retained messages, and wakes the link's writer when it completes.
 fn read(store: &dyn RetainedStore, link: &Link, wanted: Vec<Wanted>) -> Arc<Reading> {
-    let bell = link.outbox.bell();
+    let bell = link.queue.bell();
     store.read_messages(wanted, Box::new(move || bell.notify_one()))
 }
 
 /// Whether the link has room for this many answer bytes. Checked first, to avoid useless encoding.
 fn has_room(link: &Link, bytes: usize) -> bool {
-    link.outbox.with(|buffer| buffer.has_room(bytes, ANSWERS))
+    link.queue.read(|queue| queue.has_room(bytes, Claim::Answers))
 }
 
 /// Looks for more of the answer; true when there is no more.

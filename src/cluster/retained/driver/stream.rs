@@ -35,7 +35,7 @@ impl Feature for RetainedDriver {
             }
             RetainedFrame::PrivateFetch(ask) => {
                 link.state::<RetainedLink>().start_fetch_answer(FetchAnswer::new(ask.id, ask.filter));
-                link.outbox.wake();
+                link.queue.wake();
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use tracing::info;
 
 use super::RoutingDriver;
-use crate::cluster::forwarding::peer_queue::SpoolStore;
+use crate::cluster::forwarding::spool_store::SpoolStore;
 use crate::cluster::link::Link;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::offline_interest::OfflineInterest;

@@ -18,8 +18,8 @@ use crate::cluster::context::Context;
 use crate::cluster::feature::{ControlWriter, Feature};
 use crate::cluster::forwarding::driver::ForwardingDriver;
 use crate::cluster::forwarding::driver::forward::Touched;
-use crate::cluster::forwarding::outbox::Claim;
-use crate::cluster::forwarding::spool::Purpose;
+use crate::cluster::forwarding::queue::Claim;
+use crate::cluster::forwarding::queue::spool::Purpose;
 use crate::cluster::frame::publish::Publish;
 use crate::cluster::frame::{ControlFrame, Kinds};
 use crate::cluster::intake::Intake;
@@ -50,7 +50,7 @@ pub struct SharedDriver {
     forwarding: Arc<ForwardingDriver>,
     /// The member load of shared subscriptions. Never held together with another lock.
     groups: Mutex<States>,
-    /// Outstanding shared deliveries. Lock order: before an outbox.
+    /// Outstanding shared deliveries. Lock order: before a peer's queue.
     deliveries: Mutex<SharedDeliveries>,
     /// Accounts for the messages in `deliveries`. Locked only while holding that lock.
     deliveries_account: Mutex<Account>,
@@ -135,7 +135,7 @@ impl SharedDriver {
             let order = Order { number, least, share, filter, publish };
             let mut frame = Vec::with_capacity(order.encoded_len());
             order.encode(&mut frame).ok()?;
-            given_as = link.outbox.push_numbered(&frame, touched.claim).ok();
+            given_as = link.queue.push_uncounted(&frame, touched.claim).ok();
             given_as
         });
         given.inspect(|()| {
@@ -149,7 +149,7 @@ impl SharedDriver {
         // Acknowledge once the peer has received the frame; from then on the message survives the loss of
         // either node.
         if let Some(number) = given_as.filter(|_| is_acknowledged && self.forwarding.awaits_disk()) {
-            touched.durability_wait().add(Arc::clone(&link.arrived) as Arc<dyn Keep>, number);
+            touched.durability_wait().add(Arc::clone(&link.queue.received) as Arc<dyn Keep>, number);
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ impl SharedDriver {
             Order { number: deliveries.skip(), least: Room::Full, share: share.clone(), filter, publish };
         let mut frame = Vec::with_capacity(order.encoded_len());
         let is_encoded = order.encode(&mut frame).is_ok();
-        let taker = links.iter().find(|link| is_encoded && link.outbox.push(&frame, touched.claim).is_ok());
+        let taker = links.iter().find(|link| is_encoded && link.queue.push(&frame, touched.claim).is_ok());
         drop(deliveries);
         if let Some(link) = taker {
             self.context.metrics.messages_forwarded.inc();
@@ -279,7 +279,7 @@ impl SharedDriver {
     fn take_back_deliveries(&self, peer: NodeId) {
         // Without the link, assume that every frame was sent.
         let sent =
-            self.context.links.get(peer).map_or(u64::MAX, |link| link.outbox.with(|buffer| buffer.sent()));
+            self.context.links.get(peer).map_or(u64::MAX, |link| link.queue.read(|queue| queue.sent()));
         let lost = {
             let mut deliveries = self.deliveries.lock();
             let lost = deliveries.on_lost(peer, u64::MAX, sent);
@@ -320,7 +320,7 @@ impl SharedDriver {
         let told = SettledOrders { lost, settled };
         let mut frame = Vec::new();
         let is_buffered =
-            told.encode(&mut frame).is_ok() && link.outbox.push_filler(&frame, Claim::Rest).is_ok();
+            told.encode(&mut frame).is_ok() && link.queue.push_uncounted(&frame, Claim::Rest).is_ok();
         if !is_buffered {
             receipts.put_back(told.settled); // After the next acknowledgement there is room.
         }

@@ -14,7 +14,7 @@ struct CurrentReceipts(Mutex<Option<Arc<DeliveryReceipts>>>);
 /// The delivery receipts for the peer's current incarnation.
 pub(super) fn receipts_of(link: &Link) -> Arc<DeliveryReceipts> {
     let new = || {
-        let bell = link.outbox.bell();
+        let bell = link.queue.bell();
         Arc::new(DeliveryReceipts::new(move || bell.notify_one()))
     };
     Arc::clone(link.state::<CurrentReceipts>().0.lock().get_or_insert_with(new))

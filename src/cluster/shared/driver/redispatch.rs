@@ -9,7 +9,6 @@ use crate::cluster::forwarding::peer_queue::PeerQueue;
 use crate::cluster::inbound::{Members, Takers};
 use crate::cluster::node_id::NodeId;
 use crate::message::Room;
-use crate::metrics::Departure;
 use crate::net::clock::now;
 use crate::topic::SubscriptionFilter;
 
@@ -26,11 +25,11 @@ impl SharedDriver {
     /// Runs one redispatch pass. Call periodically; `look` counts the calls.
     pub(super) fn redispatch_spooled(&self, members: &dyn Members, look: u32) {
         let mut queues = self.context.queues.all();
-        queues.retain(|queue| queue.waits_for_groups());
+        queues.retain(|queue| queue.read(|queue| queue.spool.has_shared()));
         let mut waiting: Vec<(&Arc<PeerQueue>, Arc<SubscriptionFilter>)> = Vec::new();
         // A live peer receives its spooled messages itself.
         for queue in queues.iter().filter(|queue| !self.routing.table().is_live(queue.peer)) {
-            waiting.extend(queue.spool().shared().into_iter().map(|share| (queue, share)));
+            waiting.extend(queue.read(|queue| queue.spool.shared()).into_iter().map(|share| (queue, share)));
         }
         if waiting.is_empty() {
             return;
@@ -58,21 +57,14 @@ impl SharedDriver {
         share: &SubscriptionFilter,
         takers: Takers,
     ) {
-        let messages = queue.spool().reserve_shared(share, PIECE);
-        let mut let_go = |through| {
-            let gone = {
-                let mut spool = queue.spool();
-                let removed = spool.end_reservation(through);
-                queue.on_removed(&spool, Departure::Returned, removed);
-                self.forwarding.settle(queue, &mut spool)
-            };
-            self.forwarding.see_off(queue, gone);
-        };
+        let messages = queue.with(|queue| queue.spool.reserve_shared(share, PIECE));
+        let mut let_go =
+            |through| _ = self.forwarding.change(queue, |queue| queue.spool.end_reservation(through));
         if !messages.is_empty() {
             members.take_kept(now(), &messages, takers, &mut let_go);
         }
         // The peer may have returned while the reservation held back its messages.
-        self.context.links.get(queue.peer).inspect(|link| link.outbox.wake());
+        queue.wake();
     }
 
     /// Whether a live peer has reported a ready member of this group.
@@ -89,7 +81,7 @@ impl SharedDriver {
         let is_ready = |node: &NodeId| self.groups.lock().has_room(share, *node, Room::Now);
         let keeps_up = |node: &NodeId| {
             let link = self.context.links.get(*node).filter(|link| link.is_greeted());
-            link.is_some_and(|link| link.queue.spool().count_shared(share) < PIECE)
+            link.is_some_and(|link| link.queue.read(|queue| queue.spool.count_shared(share)) < PIECE)
         };
         live.into_iter().find(|node| is_ready(node) && keeps_up(node))
     }

@@ -347,7 +347,7 @@ impl TakeoverDriver {
 
     fn answer_flush_marker(&self, from: NodeId, number: u64) {
         if let Some(link) = self.context.links.get(from) {
-            link.queue.add_flush_marker(number);
+            link.queue.with(|queue| queue.add_flush_marker(number));
             self.context.links.answer_flush_markers(&link);
         }
     }

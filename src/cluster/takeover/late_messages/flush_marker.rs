@@ -166,7 +166,7 @@ impl FlushMarkers {
         is_expected: impl Fn(NodeId) -> bool,
     ) -> Vec<(Done, bool)> {
         let has_come = |peer: NodeId, through: Taken| match taken(peer) {
-            // A different numbering means that the peer's outbox was replaced, so the old frames will never
+            // A different numbering means that the peer's link was replaced, so the old frames will never
             // arrive.
             Some((numbering, number)) => numbering != through.0 || through.1 <= number,
             None => through.1 == 0,

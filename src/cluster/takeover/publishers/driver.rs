@@ -184,11 +184,6 @@ fn progress(link: &Link) -> Option<LinkProgress> {
     if !link.session_sender.is_open() {
         return None;
     }
-    // Read the spool first, so a message that leaves it meanwhile is seen in the outbox.
-    let unsent = {
-        let spool = link.queue.spool();
-        spool.first_unsent().map(|first| (first, spool.newest()))
-    };
-    let (last, received) = link.outbox.with(|buffer| (buffer.last(), buffer.gone()));
-    Some(LinkProgress { numbering: link.numbering(), last, received, unsent })
+    let (last, received) = link.queue.read(|queue| (queue.last(), queue.received()));
+    Some(LinkProgress { numbering: link.numbering(), last, received })
 }

@@ -13,7 +13,6 @@ use std::time::Instant;
 
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
-use crate::log_position::LogPosition;
 use crate::session::ClientId;
 
 /// Maximum number of disconnected clients that are tracked. The oldest are evicted first.
@@ -29,12 +28,10 @@ pub(in crate::cluster) type Done = Box<dyn FnOnce() + Send>;
 pub(in crate::cluster) struct LinkProgress {
     /// Names the numbering of the link's publishes.
     pub(in crate::cluster) numbering: u64,
-    /// The number of the last publish on the link.
+    /// The number of the last entry in the peer's queue.
     pub(in crate::cluster) last: u64,
-    /// The peer has received every publish up to this number.
+    /// The peer has received every entry up to this number.
     pub(in crate::cluster) received: u64,
-    /// The first and the last of the messages that wait for room on the link.
-    pub(in crate::cluster) unsent: Option<(LogPosition, LogPosition)>,
 }
 
 /// Publishes to one peer that a checkpoint covers and that the peer has not received.
@@ -42,8 +39,6 @@ pub(in crate::cluster) struct LinkProgress {
 struct Awaited {
     numbering: u64,
     through: u64,
-    /// The spool position up to which messages must first be moved to the link.
-    unsent: Option<LogPosition>,
 }
 
 #[derive(Debug)]
@@ -94,20 +89,12 @@ pub(in crate::cluster) struct Publishers {
 
 impl Awaited {
     fn new(link: &LinkProgress) -> Option<Self> {
-        let LinkProgress { numbering, last, received, unsent } = *link;
-        let is_on_its_way = received < last || unsent.is_some();
-        is_on_its_way.then(|| Self { numbering, through: last, unsent: unsent.map(|(_, newest)| newest) })
+        (link.received < link.last).then_some(Self { numbering: link.numbering, through: link.last })
     }
 
-    fn has_come(&mut self, link: Option<LinkProgress>) -> bool {
+    fn has_come(&self, link: Option<LinkProgress>) -> bool {
         // A peer that has lost its link is not waited for.
         let Some(link) = link.filter(|link| link.numbering == self.numbering) else { return true };
-        if let Some(newest) = self.unsent {
-            if link.unsent.is_some_and(|(first, _)| first <= newest) {
-                return false;
-            }
-            (self.unsent, self.through) = (None, link.last);
-        }
         self.through <= link.received
     }
 }
@@ -287,7 +274,7 @@ mod tests {
     impl Node {
         fn new() -> Self {
             let link = |id| {
-                let link = LinkProgress { numbering: 7, last: 0, received: 0, unsent: None };
+                let link = LinkProgress { numbering: 7, last: 0, received: 0 };
                 (NodeId::new(id), link)
             };
             let links = RefCell::new([1, 2].map(link).into());
@@ -415,23 +402,20 @@ mod tests {
         let answer = node.ask_for("device");
         node.check(&answer, false);
         for peer in [1, 2] {
-            node.with_link(peer, |link| {
-                *link = LinkProgress { numbering: 8, last: 1, received: 0, unsent: None }
-            });
+            node.with_link(peer, |link| *link = LinkProgress { numbering: 8, last: 1, received: 0 });
         }
         node.check(&answer, true);
     }
 
     #[test]
     fn checkpoint_covers_unsent_spooled_messages() {
-        let mark = |number| LogPosition { incarnation: 1, seq: number };
         let mut node = Node::new();
-        node.with_link(1, |link| link.unsent = Some((mark(3), mark(5))));
+        node.with_link(1, |link| link.last = 3);
         node.part("device", 1);
         let answer = node.ask_for("device");
         node.check(&answer, false);
         // All of them are on the link, with a later one behind them.
-        node.with_link(1, |link| (link.last, link.received, link.unsent) = (3, 2, Some((mark(6), mark(6)))));
+        node.with_link(1, |link| (link.last, link.received) = (4, 2));
         node.check(&answer, false);
         node.with_link(1, |link| link.received = 3);
         node.check(&answer, true);

@@ -11,8 +11,14 @@ use crate::net::clock;
 use crate::topic::TopicRef;
 
 const HOUR: Duration = Duration::from_secs(3_600);
+const LIVE: Option<Claim> = Some(Claim::Rest);
+const OFFLINE: Option<Claim> = None;
 
-fn message(now: Instant, number: u64, expiry: Option<Duration>) -> SpooledMessage {
+pub(in crate::cluster::forwarding) fn message(
+    now: Instant,
+    number: u64,
+    expiry: Option<Duration>,
+) -> SpooledMessage {
     let publication = Publication {
         topic: TopicRef::parse("a").unwrap(),
         payload: b"",
@@ -34,7 +40,7 @@ fn message(now: Instant, number: u64, expiry: Option<Duration>) -> SpooledMessag
 
 fn filled(now: Instant, numbers: std::ops::RangeInclusive<u64>) -> Spool {
     let mut spool = Spool::new(1, usize::MAX);
-    numbers.for_each(|number| spool.append(now, message(now, number, None), false).unwrap());
+    numbers.for_each(|number| spool.append(now, 1, message(now, number, None), LIVE).unwrap());
     spool
 }
 
@@ -72,41 +78,6 @@ fn spool_resumes_at_the_peers_position_on_each_connection() {
 }
 
 #[test]
-fn spool_reports_resent_messages_until_they_are_stored_or_their_frames_are_dropped() {
-    let now = clock::now();
-    let ends: [fn(&mut Spool); 2] = [|spool| _ = spool.on_kept(mark(3)), Spool::on_lost];
-    for end in ends {
-        let mut spool = filled(now, 1..=3);
-        for (received, has_resent) in [(0, false), (3, false), (1, true)] {
-            spool.open(mark(received));
-            sent(&mut spool, now);
-            assert_eq!(spool.has_resent(), has_resent, "after {received}");
-        }
-        spool.append(now, message(now, 4, None), false).unwrap();
-        end(&mut spool);
-        assert!(!spool.has_resent());
-    }
-}
-
-/// Otherwise a flush marker, and the session waiting for it, would never complete under steady traffic.
-#[test]
-fn spool_flush_is_not_delayed_by_later_messages() {
-    let now = clock::now();
-    let mut spool = filled(now, 1..=2);
-    let newest = spool.newest();
-    spool.append(now, message(now, 3, None), false).unwrap();
-    let is_sent = |spool: &Spool| spool.first_unsent().is_none_or(|unsent| newest < unsent);
-    assert!(!is_sent(&spool), "the peer has not said where to begin");
-    spool.open(LogPosition::default());
-    for expected in [false, true, true] {
-        assert!(spool.next(now).is_some());
-        spool.on_sent();
-        assert_eq!(is_sent(&spool), expected);
-    }
-    assert_eq!(spool.first_unsent(), None);
-}
-
-#[test]
 fn watermark_does_not_remove_unsent_messages() {
     let now = clock::now();
     let mut spool = filled(now, 1..=2);
@@ -121,17 +92,20 @@ fn spool_drops_and_counts_messages_by_age_and_message_expiry() {
     let mut spool = Spool::new(1, usize::MAX);
     let second = Duration::from_secs(1);
     for (number, expiry) in [(1, None), (2, Some(second)), (3, None)] {
-        spool.append(now, message(now, number, expiry), true).unwrap();
+        spool.append(now, 1, message(now, number, expiry), OFFLINE).unwrap();
     }
     assert_eq!(spool.store(now).count(), 3);
     spool.open(LogPosition::default());
     assert!(spool.next(now).is_some_and(|next| next.is_late));
     assert_eq!(sent(&mut spool, now + second), [(1, 0), (3, 1)]);
-    assert_eq!(spool.take_gone(), Gone { expired: 1, too_old: 0, stored: vec![mark(2)] });
+    assert_eq!(spool.take_gone(), Gone { expired: 1, too_old: 0, too_large: 0, stored: vec![mark(2)] });
     spool.sweep(now + second);
     assert_eq!(spool.take_gone(), Gone::default());
     spool.sweep(now + HOUR);
-    assert_eq!(spool.take_gone(), Gone { expired: 0, too_old: 2, stored: vec![mark(1), mark(3)] });
+    assert_eq!(
+        spool.take_gone(),
+        Gone { expired: 0, too_old: 2, too_large: 0, stored: vec![mark(1), mark(3)] }
+    );
     assert_eq!((spool.size(), spool.unsent(), spool.has_stored()), ((0, 0), 0, false));
 }
 
@@ -148,8 +122,8 @@ fn only_messages_spooled_for_an_offline_or_restarted_peer_are_late() {
         late
     };
     let mut spool = filled(now, 1..=1);
-    spool.append(now, message(now, 2, None), true).unwrap();
-    spool.append(now, message(now, 3, None), false).unwrap();
+    spool.append(now, 1, message(now, 2, None), OFFLINE).unwrap();
+    spool.append(now, 1, message(now, 3, None), LIVE).unwrap();
     assert_eq!(late(&mut spool), [false, true, false]);
     spool.on_restarted();
     assert_eq!(late(&mut spool), [true; 3]);
@@ -168,16 +142,16 @@ fn shared_subscription_messages_are_redispatched_while_the_peer_is_offline() {
     let mut spool = Spool::new(1, usize::MAX);
     let (once, again) = (Qos::ExactlyOnce, Qos::AtLeastOnce);
     for (number, share, qos) in [(1, &one, once), (2, &one, again), (3, &other, again)] {
-        spool.append(now, of_group(number, share, qos), true).unwrap();
+        spool.append(now, 1, of_group(number, share, qos), OFFLINE).unwrap();
     }
-    spool.append(now, message(now, 4, None), true).unwrap();
+    spool.append(now, 1, message(now, 4, None), OFFLINE).unwrap();
     spool.open(LogPosition::default());
     sent(&mut spool, now);
     let numbers = |taken: Vec<SpooledMessage>| taken.iter().map(|it| it.mark.seq).collect::<Vec<_>>();
     assert_eq!(numbers(spool.reserve_shared(&one, 9)), [0; 0], "the peer is there");
     spool.on_lost();
-    spool.append(now, of_group(5, &one, once), true).unwrap();
-    spool.append(now, of_group(6, &one, once), true).unwrap();
+    spool.append(now, 1, of_group(5, &one, once), OFFLINE).unwrap();
+    spool.append(now, 1, of_group(6, &one, once), OFFLINE).unwrap();
     assert_eq!(
         numbers(spool.reserve_shared(&one, 2)),
         [2, 5],
@@ -197,29 +171,11 @@ fn shared_subscription_messages_are_redispatched_while_the_peer_is_offline() {
 }
 
 #[test]
-fn qos_0_is_spooled_in_order_and_dropped_when_the_peer_is_down() {
-    let now = clock::now();
-    let fleeting = |number| {
-        let kept = message(now, number, None);
-        let message = Publication { qos: Qos::AtMostOnce, ..kept.message.publication() }.to_message();
-        SpooledMessage { message, ..kept }
-    };
-    let mut spool = Spool::new(1, 4 * fleeting(1).cost());
-    spool.append(now, message(now, 1, None), false).unwrap();
-    spool.append(now, fleeting(2), false).unwrap();
-    assert_eq!(spool.append(now, fleeting(3), false), Err(NoRoom));
-    spool.append(now, message(now, 4, None), false).unwrap();
-    assert_eq!((spool.on_down(), spool.size().0), (1, 2));
-    spool.open(LogPosition::default());
-    assert_eq!(sent(&mut spool, now), [(1, 0), (4, 1)]);
-}
-
-#[test]
 fn only_overdue_spooled_messages_are_persisted_and_only_once() {
     let now = clock::now();
     let later = now + Duration::from_millis(500);
     let mut spool = filled(now, 1..=2);
-    spool.append(later, message(now, 3, None), false).unwrap();
+    spool.append(later, 1, message(now, 3, None), LIVE).unwrap();
     let stored = |spool: &mut Spool, at| spool.store(at).map(|it| it.mark.seq).collect::<Vec<_>>();
     assert_eq!(stored(&mut spool, now), [1, 2]);
     assert_eq!((stored(&mut spool, now), spool.stored_through()), (vec![], 2));
@@ -232,18 +188,18 @@ fn spool_is_limited_in_bytes() {
     let cost = message(now, 1, None).cost();
     let mut spool = Spool::new(1, 2 * cost);
     assert!(!spool.is_full_for(1));
-    spool.append(now, message(now, 1, None), false).unwrap();
-    spool.append(now, message(now, 2, None), false).unwrap();
-    assert_eq!(spool.append(now, message(now, 3, None), false), Err(NoRoom));
+    spool.append(now, 1, message(now, 1, None), LIVE).unwrap();
+    spool.append(now, 1, message(now, 2, None), LIVE).unwrap();
+    assert_eq!(spool.append(now, 1, message(now, 3, None), LIVE), Err(Full));
     assert!(spool.is_full_for(1));
     assert_eq!((spool.size(), spool.clear(), spool.size()), ((2, 2 * cost), 2, (0, 0)));
-    spool.append_promised(now, message(now, 4, None), false);
-    spool.append(now, message(now, 5, None), false).unwrap();
-    spool.append_promised(now, message(now, 6, None), false);
+    spool.append(now, 1, message(now, 4, None), Some(Claim::Promised)).unwrap();
+    spool.append(now, 1, message(now, 5, None), LIVE).unwrap();
+    spool.append(now, 1, message(now, 6, None), Some(Claim::Promised)).unwrap();
     assert_eq!(spool.size(), (3, 3 * cost), "it was promised");
     assert_eq!(
-        Spool::new(1, 0).append(now, message(now, 1, None), false),
-        Err(NoRoom),
+        Spool::new(1, 0).append(now, 1, message(now, 1, None), LIVE),
+        Err(Full),
         "nothing is kept at all"
     );
 }
@@ -255,7 +211,8 @@ fn spool_accepts_any_message_size_while_at_most_half_full() {
     let cost = message(now, 1, None).cost();
     for (bytes_max, taken) in [(cost / 2, 1), (2 * cost - 1, 1), (2 * cost, 2), (3 * cost, 3)] {
         let mut spool = Spool::new(1, bytes_max);
-        let fits = (1..10).take_while(|number| spool.append(now, message(now, *number, None), false).is_ok());
+        let fits =
+            (1..10).take_while(|number| spool.append(now, 1, message(now, *number, None), LIVE).is_ok());
         assert_eq!(fits.count(), taken, "{bytes_max} bytes, and each message has {cost}");
     }
 }
@@ -286,7 +243,7 @@ fn spool_delivers_exactly_once_across_restarts_of_either_end() {
                     (number, published) = (number + 1, published + 1);
                     let mark = LogPosition { incarnation, seq: number };
                     let spooled = SpooledMessage { mark, ..message(now, published, None) };
-                    spool.append(now, spooled, false).unwrap();
+                    spool.append(now, 1, spooled, LIVE).unwrap();
                     // The publisher is acknowledged once the message is on a disk, here the sender's.
                     disk.extend(spool.store(now).cloned());
                 }
@@ -321,7 +278,7 @@ fn spool_delivers_exactly_once_across_restarts_of_either_end() {
                 _ => {
                     (incarnation, number) = (incarnation + 1, 0);
                     spool = Spool::new(incarnation, usize::MAX);
-                    disk.iter().for_each(|spooled| spool.recover(now, spooled.clone()));
+                    disk.iter().for_each(|spooled| spool.recover(now, 1, spooled.clone()));
                     link.clear();
                 }
             }

@@ -1,14 +1,16 @@
-//! The spool: messages for one peer's persistent sessions, kept until the peer confirms that it has stored
-//! them. Sans-io.
+//! The spool: the durable entries of a peer's queue, which are messages for its persistent sessions. Sans-io.
 //!
-//! The messages form one queue, whether the peer is online or not, and are sent in order. The peer persists
-//! its receive position in the same commit as the messages' effects, so it processes each message once even
-//! if either node restarts. Messages that it does not acknowledge in time are written to this node's disk.
+//! The peer persists its receive position in the same commit as the messages' effects, so it processes each
+//! message once even if either node restarts. Messages that it does not store in time are written to this
+//! node's disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::{Claim, Full};
+use crate::cluster::forwarding::frame::{Entrust, EntrustShared};
+use crate::cluster::frame::publish::Publish;
 use crate::cluster::stamp::Stamp;
 use crate::log_position::LogPosition;
 use crate::message::{Message, Qos};
@@ -70,22 +72,45 @@ impl SpooledMessage {
 
 /// The next message to send to a peer.
 #[derive(Debug)]
-pub(in crate::cluster) struct Next<'a> {
-    pub(in crate::cluster) message: &'a SpooledMessage,
+pub(super) struct Next<'a> {
+    pub(super) message: &'a SpooledMessage,
     /// The position of the preceding message that the peer has not stored yet. The peer must not accept this
     /// message without that one.
-    pub(in crate::cluster) before: LogPosition,
+    pub(super) before: LogPosition,
     /// Whether the message is for persistent sessions only. The peer's other sessions did not exist when it
     /// was published, or are not owed it.
-    pub(in crate::cluster) is_late: bool,
+    pub(super) is_late: bool,
+}
+
+impl Next<'_> {
+    /// Appends the message's frame; `None` if no frame can hold the message.
+    pub(super) fn encode(&self, now: Instant, out: &mut Vec<u8>) -> Option<()> {
+        let Self { message: &SpooledMessage { mark, seq, ref purpose, ref message, .. }, before, is_late } =
+            *self;
+        let publish = Publish::new(seq, &message.publication(), || now).ok()?;
+        let encoded = match purpose.share() {
+            Some(group) => {
+                let (share, filter) = (group.share()?.clone(), group.filter.clone());
+                EntrustShared { mark, before, share, filter, publish }.encode(out)
+            }
+            None => Entrust { mark, before, is_late, stamp: purpose.stamp(), publish }.encode(out),
+        };
+        encoded.ok()
+    }
 }
 
 /// Maximum bytes reserved for redispatch at a time. The first message may exceed it.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 
-/// The spool is full.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct NoRoom;
+/// The messages that entered and left a spool since the last [`Spool::take_flow`], for the ledger.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::cluster) struct SpoolFlow {
+    pub(in crate::cluster) published: usize,
+    pub(in crate::cluster) recovered: usize,
+    pub(in crate::cluster) stored: usize,
+    pub(in crate::cluster) returned: usize,
+    pub(in crate::cluster) dropped: usize,
+}
 
 /// The removals from the spool since they were last taken.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -94,6 +119,8 @@ pub(in crate::cluster) struct Gone {
     pub(in crate::cluster) expired: u64,
     /// Number of messages that exceeded the spool's maximum age.
     pub(in crate::cluster) too_old: u64,
+    /// Number of messages that no frame can hold.
+    pub(in crate::cluster) too_large: u64,
     /// Positions of persisted messages that can be deleted from the disk.
     pub(in crate::cluster) stored: Vec<LogPosition>,
 }
@@ -115,13 +142,14 @@ pub(in crate::cluster) struct Spool {
     last: u64,
     /// Whether the peer has reported its position on the current connection, so sending is allowed.
     is_open: bool,
-    /// The last position that a new connection sent again although the outbox still had its frame.
-    resent: LogPosition,
+    flow: SpoolFlow,
     gone: Gone,
 }
 
 #[derive(Debug)]
 struct Entry {
+    /// The entry's number in the peer's queue.
+    number: u64,
     message: SpooledMessage,
     /// The time at which the entry was appended.
     since: Instant,
@@ -146,49 +174,39 @@ impl Spool {
             shared: BTreeMap::new(),
             last: 0,
             is_open: false,
-            resent: LogPosition::default(),
+            flow: SpoolFlow::default(),
             gone: Gone::default(),
         }
     }
 
     /// Restores a persisted message of an earlier incarnation. Call in order, before appending any new
     /// message.
-    pub(in crate::cluster) fn recover(&mut self, now: Instant, message: SpooledMessage) {
+    pub(super) fn recover(&mut self, now: Instant, number: u64, message: SpooledMessage) {
+        self.flow.recovered += 1;
         self.bytes += message.cost();
         // The earlier incarnation may have sent it.
-        self.add(Entry { message, since: now, is_late: true, was_sent: true, is_reserved: false });
+        self.add(Entry { number, message, since: now, is_late: true, was_sent: true, is_reserved: false });
         self.stored = self.entries.len();
     }
 
-    /// Appends a message, whose position must exceed all others. `is_late` means that the peer is offline.
-    /// QoS 0 messages are spooled only to preserve order, and get half the limit. A message of any size is
-    /// accepted while at most half of its limit is in use.
-    pub(in crate::cluster) fn append(
+    /// Appends a message, whose position must exceed all others. `claim` is `None` for an offline peer.
+    pub(super) fn append(
         &mut self,
         now: Instant,
+        number: u64,
         message: SpooledMessage,
-        is_late: bool,
-    ) -> Result<(), NoRoom> {
-        let is_fleeting = message.message.qos() == Qos::AtMostOnce;
-        let bytes_max = if is_fleeting { self.bytes_max / 2 } else { self.bytes_max };
-        let fits = self.bytes <= bytes_max / 2 || self.bytes + message.cost() <= bytes_max;
-        if !fits || self.bytes_max == 0 {
-            return Err(NoRoom);
+        claim: Option<Claim>,
+    ) -> Result<(), Full> {
+        let fits = self.bytes <= self.bytes_max / 2 || self.bytes + message.cost() <= self.bytes_max;
+        if !(fits || claim == Some(Claim::Promised)) || self.bytes_max == 0 {
+            return Err(Full);
         }
-        self.append_promised(now, message, is_late);
-        Ok(())
-    }
-
-    /// Appends a message regardless of the limit.
-    pub(in crate::cluster) fn append_promised(
-        &mut self,
-        now: Instant,
-        message: SpooledMessage,
-        is_late: bool,
-    ) {
         self.last = message.mark.seq;
         self.bytes += message.cost();
-        self.add(Entry { message, since: now, is_late, was_sent: false, is_reserved: false });
+        self.flow.published += 1;
+        let is_late = claim.is_none();
+        self.add(Entry { number, message, since: now, is_late, was_sent: false, is_reserved: false });
+        Ok(())
     }
 
     fn add(&mut self, entry: Entry) {
@@ -250,32 +268,24 @@ impl Spool {
             self.retain(|entry| !entry.is_reserved || through < entry.message.mark);
         }
         self.entries.iter_mut().for_each(|entry| entry.is_reserved = false);
+        self.flow.returned += before - self.entries.len();
         before - self.entries.len()
     }
 
     /// Starts sending on a new connection, after the peer's receive position `taken`.
-    pub(in crate::cluster) fn open(&mut self, taken: LogPosition) {
+    pub(super) fn open(&mut self, taken: LogPosition) {
         let received = self.entries.partition_point(|entry| entry.message.mark <= taken);
-        if received < self.sent {
-            self.resent = self.resent.max(self.entries[self.sent - 1].message.mark);
-        }
         (self.sent, self.is_open) = (received, true);
     }
 
-    /// Whether the outbox may hold a message twice, the second time behind newer publishes. The peer skips
-    /// the second frame, but its next incarnation could skip the first and take the second out of order.
-    pub(in crate::cluster) fn has_resent(&self) -> bool {
-        self.entries.front().is_some_and(|entry| entry.message.mark <= self.resent)
-    }
-
     /// The connection is gone.
-    pub(in crate::cluster) fn close(&mut self) {
+    pub(super) fn close(&mut self) {
         self.is_open = false;
     }
 
     /// Handles the loss of the messages in flight to the peer.
-    pub(in crate::cluster) fn on_lost(&mut self) {
-        (self.is_open, self.sent, self.resent) = (false, 0, LogPosition::default());
+    pub(super) fn on_lost(&mut self) {
+        (self.is_open, self.sent) = (false, 0);
     }
 
     /// Handles a restart of the peer: all entries were published for its previous incarnation.
@@ -283,23 +293,22 @@ impl Spool {
         self.entries.iter_mut().for_each(|entry| entry.is_late = true);
     }
 
-    /// Drops the QoS 0 messages because the peer is down. Returns their number.
-    pub(in crate::cluster) fn on_down(&mut self) -> u64 {
-        let before = self.entries.len();
-        self.retain(|entry| entry.message.message.qos() != Qos::AtMostOnce);
-        (before - self.entries.len()) as u64
+    /// Drops expired messages until the next one to send is valid.
+    pub(super) fn skip_expired(&mut self, now: Instant) {
+        while self.entries.get(self.sent).is_some_and(|entry| entry.is_expired(now)) {
+            self.remove(self.sent);
+            self.gone.expired += 1;
+            self.flow.dropped += 1;
+        }
     }
 
     /// The next message to send. Returns the same one until [`Spool::on_sent`].
-    pub(in crate::cluster) fn next(&mut self, now: Instant) -> Option<Next<'_>> {
+    pub(super) fn next(&mut self, now: Instant) -> Option<Next<'_>> {
         if !self.is_open {
             return None;
         }
-        while self.entries.get(self.sent)?.is_expired(now) {
-            self.remove(self.sent);
-            self.gone.expired += 1;
-        }
-        if self.entries[self.sent].is_reserved {
+        self.skip_expired(now);
+        if self.entries.get(self.sent)?.is_reserved {
             return None;
         }
         let before =
@@ -308,7 +317,7 @@ impl Spool {
         Some(Next { message, before, is_late: *is_late })
     }
 
-    pub(in crate::cluster) fn on_sent(&mut self) {
+    pub(super) fn on_sent(&mut self) {
         let was_free = self.entries[self.sent].is_free();
         self.entries[self.sent].was_sent = true;
         let sent = &self.entries[self.sent];
@@ -319,17 +328,18 @@ impl Spool {
     }
 
     /// Drops the next message because it cannot be sent.
-    pub(in crate::cluster) fn skip(&mut self) {
+    pub(super) fn skip(&mut self) {
         self.remove(self.sent);
+        self.gone.too_large += 1;
+        self.flow.dropped += 1;
     }
 
-    /// Removes the sent messages up to the peer's durable position. Returns their number.
-    pub(in crate::cluster) fn on_kept(&mut self, kept: LogPosition) -> usize {
-        let before = self.entries.len();
+    /// Removes the sent messages up to the peer's durable position.
+    pub(super) fn on_kept(&mut self, kept: LogPosition) {
         while 0 < self.sent && self.entries.front().is_some_and(|entry| entry.message.mark <= kept) {
             self.remove(0);
+            self.flow.stored += 1;
         }
-        before - self.entries.len()
     }
 
     /// Returns the unpersisted messages appended up to `since`, and marks them as persisted.
@@ -365,6 +375,7 @@ impl Spool {
         });
         self.gone.expired += expired;
         self.gone.too_old += too_old;
+        self.flow.dropped += (expired + too_old) as usize;
     }
 
     /// Removes all entries that fail the predicate, in a single pass.
@@ -391,6 +402,7 @@ impl Spool {
     /// Drops all messages and returns their number.
     pub(in crate::cluster) fn clear(&mut self) -> u64 {
         let dropped = self.entries.len() as u64;
+        self.flow.dropped += self.entries.len();
         while !self.entries.is_empty() {
             self.remove(0);
         }
@@ -409,6 +421,11 @@ impl Spool {
             self.gone.stored.push(message.mark);
         }
         self.sent -= usize::from(at < self.sent);
+    }
+
+    /// Takes the flow of messages since the last call.
+    pub(in crate::cluster) fn take_flow(&mut self) -> SpoolFlow {
+        std::mem::take(&mut self.flow)
     }
 
     /// Takes the removals since the last call.
@@ -431,20 +448,10 @@ impl Spool {
         newest.filter(|mark| mark.incarnation == self.incarnation).map_or(0, |mark| mark.seq)
     }
 
-    /// The position of the newest message in the spool; zero if it is empty.
-    pub(in crate::cluster) fn newest(&self) -> LogPosition {
-        self.entries.back().map_or(LogPosition::default(), |entry| entry.message.mark)
-    }
-
-    /// The position of the first message not known to be sent on the current connection.
-    pub(in crate::cluster) fn first_unsent(&self) -> Option<LogPosition> {
+    /// The number of the first entry not known to be sent on the current connection.
+    pub(super) fn first_unsent(&self) -> Option<u64> {
         let sent = if self.is_open { self.sent } else { 0 };
-        self.entries.get(sent).map(|entry| entry.message.mark)
-    }
-
-    /// Whether there are unsent messages or the spool is closed.
-    pub(in crate::cluster) fn is_behind(&self) -> bool {
-        !self.is_open || self.sent < self.entries.len()
+        self.entries.get(sent).map(|entry| entry.number)
     }
 
     /// Whether any message is persisted, as when the peer is slow or offline.
@@ -453,7 +460,7 @@ impl Spool {
     }
 
     /// Number of messages that are neither in flight nor received.
-    pub(in crate::cluster) fn unsent(&self) -> usize {
+    pub(super) fn unsent(&self) -> usize {
         self.entries.len() - self.sent
     }
 
@@ -520,4 +527,4 @@ impl Progress {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -133,7 +133,7 @@ fn examples_of_keys_without_a_default_are_right() {
     let alone = |entry: &&Entry| !entry.has_default && !WHOLE_SECTIONS.contains(&entry.header.as_str());
     for entry in entries().iter().filter(alone) {
         let text = format!("{}\n{}\n", entry.header, entry.line);
-        if matches!(entry.key().as_str(), "cluster.secret_file" | "http.token_file") {
+        if matches!(entry.key().as_str(), "auth.acl_file" | "cluster.secret_file" | "http.token_file") {
             continue; // Its example is a file that is not there.
         }
         load_text(&text);

@@ -4,6 +4,8 @@
 //! colons, since nothing after it resembles the scheme. Empty lines and lines that begin with `#` are
 //! ignored. One line `:unknown-users:KEY` holds 32 random bytes in Base64. The salts shown for unknown names
 //! are derived from this key, so they are the same on every node with the file and survive edits to it.
+//!
+//! A line may also be `name:$7$…` or `name:$6$…`, as `mosquitto_passwd` writes it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +15,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest as _, Sha256};
 
+use super::mosquitto_hash::{Cost, MosquittoHash, MosquittoHashError};
+use super::password::Password;
 use super::user_name::{UserName, UserNameError};
 use super::verifier::{Hash, Pattern, SCHEME, Verifier, VerifierError, decode_hash, hmac};
 
@@ -24,10 +28,33 @@ const UNKNOWN_USERS: &str = ":unknown-users:";
 
 /// The verifiers of all users. `Debug` shows only their number.
 pub struct Credentials {
-    users: BTreeMap<UserName, Verifier>,
-    /// The pattern of every user's verifier, for decoys to imitate.
-    patterns: Vec<Pattern>,
+    users: BTreeMap<UserName, Stored>,
+    /// The pattern of every user's verifier and the cost of its hash, for decoys to imitate.
+    patterns: Vec<(Pattern, Option<Cost>)>,
     unknown_users: Hash,
+}
+
+/// The stored form of one user's password.
+#[derive(PartialEq, Eq)]
+enum Stored {
+    Scram(Verifier),
+    Mosquitto(Box<MosquittoHash>),
+}
+
+impl Stored {
+    fn parse(text: &str) -> Result<Self, LineError> {
+        if text.starts_with('$') {
+            return Ok(Self::Mosquitto(Box::new(MosquittoHash::parse(text)?)));
+        }
+        Ok(Self::Scram(Verifier::parse(text)?))
+    }
+
+    fn pattern(&self) -> (Pattern, Option<Cost>) {
+        match self {
+            Self::Scram(verifier) => (verifier.pattern(), None),
+            Self::Mosquitto(hash) => (Pattern::default(), Some(hash.cost())),
+        }
+    }
 }
 
 /// A claimed user name and the verifier to check it against, whether or not the user exists.
@@ -35,7 +62,9 @@ pub struct Credentials {
 pub(super) struct Claim {
     pub(super) name: UserName,
     pub(super) verifier: Verifier,
-    /// Whether the verifier is real. If not, it is a decoy and no proof is accepted.
+    /// A hash of mosquitto that checks the password. The verifier is a decoy then.
+    hash: Option<Box<MosquittoHash>>,
+    /// Whether the user exists. If not, verifier and hash are decoys and no proof is accepted.
     pub(super) is_known: bool,
 }
 
@@ -45,11 +74,9 @@ pub enum LineError {
     /// The line has no verifier.
     #[error("expected name:SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey")]
     Form,
-    /// The line has a hash as `mosquitto_passwd` writes it.
-    #[error(
-        "this looks like a password file of mosquitto: set the passwords in a new file with `flockmq passwd FILE USER`"
-    )]
-    Mosquitto,
+    /// The hash of mosquitto is invalid.
+    #[error(transparent)]
+    Mosquitto(#[from] MosquittoHashError),
     /// The user name is invalid.
     #[error(transparent)]
     UserName(#[from] UserNameError),
@@ -85,10 +112,12 @@ impl<'a> Line<'a> {
         if let Some(key) = line.strip_prefix(UNKNOWN_USERS) {
             return Ok(Self::UnknownUsers(key));
         }
-        let verifier = line.rfind(SCHEME).ok_or_else(|| {
-            let is_mosquitto = [":$6$", ":$7$", ":$argon2id$"].iter().any(|scheme| line.contains(scheme));
-            if is_mosquitto { LineError::Mosquitto } else { LineError::Form }
-        })?;
+        let Some(verifier) = line.rfind(SCHEME) else {
+            // mosquitto ignores blanks around both fields.
+            let fields = line.split_once(':').map(|(name, hash)| (name.trim_ascii(), hash.trim_ascii()));
+            let (name, hash) = fields.filter(|(_, hash)| hash.starts_with('$')).ok_or(LineError::Form)?;
+            return Ok(Self::User(name, hash));
+        };
         let name = line[..verifier].strip_suffix(':').ok_or(LineError::Form)?;
         Ok(Self::User(name, &line[verifier..]))
     }
@@ -110,7 +139,7 @@ impl Credentials {
     /// # Errors
     /// The first line that is wrong, counted from 1.
     pub fn parse(text: &str) -> Result<Self, (usize, LineError)> {
-        let mut users: BTreeMap<UserName, (Verifier, usize)> = BTreeMap::new();
+        let mut users: BTreeMap<UserName, (Stored, usize)> = BTreeMap::new();
         let mut unknown_users = None;
         for (n, line) in text.lines().enumerate().map(|(n, line)| (n + 1, line)) {
             match Line::parse(line).map_err(|error| (n, error))? {
@@ -121,7 +150,7 @@ impl Credentials {
                 }
                 Line::User(name, verifier) => {
                     let name = UserName::parse(name).map_err(|error| (n, error.into()))?;
-                    let verifier = Verifier::parse(verifier).map_err(|error| (n, error.into()))?;
+                    let verifier = Stored::parse(verifier).map_err(|error| (n, error))?;
                     if users.len() >= USERS_MAX {
                         return Err((n, LineError::TooMany));
                     }
@@ -160,7 +189,7 @@ impl Credentials {
 
     /// Users whose credentials differ from those in `earlier`.
     pub(super) fn changed_since(&self, earlier: &Self) -> BTreeSet<String> {
-        let is_changed = |(name, verifier): &(&UserName, &Verifier)| {
+        let is_changed = |(name, verifier): &(&UserName, &Stored)| {
             earlier.users.get(*name).is_some_and(|it| it != *verifier)
         };
         self.users.iter().filter(is_changed).map(|(name, _)| name.as_str().to_owned()).collect()
@@ -168,22 +197,41 @@ impl Credentials {
 
     /// Looks up the verifier for a name, or a decoy. Takes the same time for unknown names.
     pub(super) fn claim(&self, name: UserName) -> Claim {
-        let stand_in = Verifier::stand_in(&self.unknown_users, name.as_str(), self.pattern(&name));
         let known = self.users.get(&name);
-        Claim { verifier: known.cloned().unwrap_or(stand_in), is_known: known.is_some(), name }
+        let (pattern, cost) = known.map_or(self.pattern(&name), Stored::pattern);
+        let stand_in = Verifier::stand_in(&self.unknown_users, name.as_str(), pattern);
+        let (verifier, hash) = match known {
+            Some(Stored::Scram(verifier)) => (verifier.clone(), None),
+            Some(Stored::Mosquitto(hash)) => (stand_in, Some(hash.clone())),
+            None => (stand_in, cost.map(|cost| Box::new(MosquittoHash::stand_in(cost)))),
+        };
+        Claim { verifier, hash, is_known: known.is_some(), name }
     }
 
     /// Picks a real user's pattern by hashing `name`, so that iteration counts and salt lengths do not reveal
     /// whether a name exists.
-    fn pattern(&self, name: &UserName) -> Pattern {
+    fn pattern(&self, name: &UserName) -> (Pattern, Option<Cost>) {
         let hash = hmac(&self.unknown_users, &[b"like 0", name.as_str().as_bytes()]);
         let (first, _) = hash.split_first_chunk().expect("a hash has eight bytes");
         let place = u64::from_be_bytes(*first).checked_rem(self.patterns.len() as u64);
-        place.map_or_else(Pattern::default, |place| self.patterns[place as usize])
+        place.map_or_else(Default::default, |place| self.patterns[place as usize])
     }
 }
 
 impl Claim {
+    /// Whether this is the password. Takes as long for an unknown user as for some known one.
+    pub(super) fn matches_password(&self, password: &Password) -> bool {
+        match &self.hash {
+            Some(hash) => hash.matches_password(password),
+            None => self.verifier.matches_password(password),
+        }
+    }
+
+    /// The claim for a SCRAM exchange, in which a user with a hash of mosquitto counts as unknown.
+    pub(super) fn for_scram(self) -> Self {
+        Self { is_known: self.is_known && self.hash.is_none(), ..self }
+    }
+
     /// The user, if the proof was right and the user exists.
     pub(super) fn settle(self, is_proven: bool) -> Option<UserName> {
         (is_proven & self.is_known).then_some(self.name)
@@ -199,6 +247,7 @@ impl fmt::Debug for Credentials {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::auth::mosquitto_hash::tests::{PBKDF2, SHA512};
 
     const VERIFIER: &str = "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$\
                             WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=:wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=";
@@ -221,6 +270,34 @@ mod tests {
             assert!(!credentials.claim(name(unknown)).is_known, "{unknown}");
         }
         assert!(Credentials::parse("").unwrap().is_empty());
+    }
+
+    #[test]
+    fn users_of_mosquitto_have_passwords_but_no_scram() {
+        let credentials =
+            Credentials::parse(&format!("new:{PBKDF2}\n old : {SHA512}\nfin:{VERIFIER}")).unwrap();
+        let logs_in = |user, password: &str| {
+            let claim = credentials.claim(name(user));
+            let is_proven = claim.matches_password(&Password::parse(password.as_bytes()).unwrap());
+            claim.settle(is_proven).is_some()
+        };
+        for user in ["new", "old"] {
+            assert!(logs_in(user, "feather") && !logs_in(user, "pencil"), "{user}");
+            assert_eq!(credentials.claim(name(user)).for_scram().settle(true), None);
+        }
+        assert!(logs_in("fin", "pencil") && !logs_in("nobody", "feather"));
+        assert!(credentials.claim(name("fin")).for_scram().settle(true).is_some());
+    }
+
+    #[test]
+    fn unknown_users_cost_as_much_as_those_of_mosquitto() {
+        let credentials = Credentials::parse(&format!("fin:{PBKDF2}")).unwrap();
+        let [known, unknown] = ["fin", "nobody"].map(|user| {
+            let claim = credentials.claim(name(user));
+            (claim.verifier.pattern(), claim.hash.map(|hash| hash.cost()))
+        });
+        assert!(known.1.is_some());
+        assert_eq!(known, unknown);
     }
 
     #[test]

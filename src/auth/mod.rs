@@ -2,8 +2,10 @@
 //! access rules for publishing and subscribing. This module neither waits nor handles packets; the broker
 //! passes data in and out.
 
+mod acl_file;
 mod credentials;
 mod mechanism;
+mod mosquitto_hash;
 mod password;
 mod password_file;
 mod rules;
@@ -17,8 +19,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use acl_file::{AclError, AclFile};
 pub use credentials::{Credentials, LineError, USERS_MAX};
 pub use mechanism::{Exchange, Mechanism, RANDOM_BYTES, Step};
+pub use mosquitto_hash::MosquittoHashError;
 pub use password::{PASSWORD_BYTES_MAX, Password, PasswordError};
 pub use password_file::{PasswordFile, PasswordFileError};
 pub use rules::{
@@ -214,7 +218,7 @@ impl PasswordCheck {
     /// long for unknown users.
     #[must_use]
     pub fn run(self) -> Option<UserName> {
-        let is_proven = self.claim.verifier.matches_password(&self.password);
+        let is_proven = self.claim.matches_password(&self.password);
         self.claim.settle(is_proven)
     }
 }

@@ -1,4 +1,5 @@
-//! Access rules for publishing and subscribing: `[[auth.rule]]`. Sans-io.
+//! Access rules for publishing and subscribing: `[[auth.rule]]`, and behind them those of `auth.acl_file`.
+//! Sans-io.
 //!
 //! The first matching rule decides. An allow rule matches a subscription if it covers the whole filter, and a
 //! deny rule if it covers any of its topics. An allowed subscription therefore never delivers a message that
@@ -10,11 +11,12 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
+use super::acl_file::{AclError, AclFile, AclRule};
 use super::scope::{Names, Overlap, Scope, ScopeError};
 use crate::session::ClientId;
 use crate::topic::{TopicFilter, TopicRef};
 
-/// Most rules on one node.
+/// Most rules on one node, apart from those of an ACL file.
 pub const RULES_MAX: usize = 1_000;
 
 /// The effect of a matching rule.
@@ -178,12 +180,17 @@ pub enum WideSubscription {
     Refused,
     /// A grant, by which the client gets the part that the rules allow.
     Filtered,
+    /// A grant as for `Filtered`, even if the rules allow no part.
+    Granted,
 }
 
 /// All rules of a node, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RulesSettings {
     rules: Vec<RuleSettings>,
+    acl_file: Option<Arc<AclFile>>,
+    /// Whether a client with a forbidden Will may connect. The Will is dropped when it is due.
+    pub drops_forbidden_will: bool,
     /// The permission when no rule matches. If unset, "deny" as soon as any rule exists.
     pub no_match: Option<Permission>,
     /// The answer to a subscription that is wider than they allow.
@@ -192,8 +199,22 @@ pub struct RulesSettings {
 
 impl RulesSettings {
     /// The configuration names of the values of `wide`.
-    pub const WIDE: &[(&'static str, WideSubscription)] =
-        &[("exact", WideSubscription::Refused), ("filter", WideSubscription::Filtered)];
+    pub const WIDE: &[(&'static str, WideSubscription)] = &[
+        ("exact", WideSubscription::Refused),
+        ("filter", WideSubscription::Filtered),
+        ("grant", WideSubscription::Granted),
+    ];
+    /// The configuration names of the values of `drops_forbidden_will`.
+    pub const FORBIDDEN_WILL: &[(&'static str, bool)] = &[("refuse", false), ("drop", true)];
+
+    /// Puts the rules of an `acl_file` of mosquitto behind all others.
+    ///
+    /// # Errors
+    /// The first line that is wrong, counted from 1.
+    pub fn set_acl_file(&mut self, text: &str) -> Result<(), (usize, AclError)> {
+        self.acl_file = Some(Arc::new(AclFile::parse(text)?));
+        Ok(())
+    }
 
     /// Adds a rule behind the others.
     ///
@@ -209,7 +230,11 @@ impl RulesSettings {
 
     /// Whether every action is allowed for every client.
     fn is_open(&self) -> bool {
-        self.rules.is_empty() && self.no_match != Some(Permission::Deny)
+        self.has_no_rules() && self.no_match != Some(Permission::Deny)
+    }
+
+    fn has_no_rules(&self) -> bool {
+        self.rules.is_empty() && self.acl_file.is_none()
     }
 }
 
@@ -260,7 +285,8 @@ impl Authorizer {
         let client = Names::new(client_id.clone(), user.cloned());
         let own = (0_u16..).zip(&rules.rules).filter(|(_, rule)| is_own(rule, &client));
         let own = own.map(|(number, _)| number).collect();
-        Some(Rights { rules, client, own })
+        let listed = rules.acl_file.as_ref().map(|file| file.rules_for(&client)).unwrap_or_default();
+        Some(Rights { rules, client, own, listed })
     }
 }
 
@@ -271,6 +297,8 @@ pub struct Rights {
     client: Names,
     /// Indexes of those rules.
     own: Box<[u16]>,
+    /// The client's rules in the ACL file, which follow from `rules` and `client`.
+    listed: [Option<Arc<[AclRule]>>; 2],
 }
 
 /// Rights are equal if they have the same client and the same rules.
@@ -285,16 +313,26 @@ impl PartialEq for Rights {
 pub struct Verdict {
     /// Whether the action is allowed.
     pub is_allowed: bool,
-    /// The rule's zero-based index; `None` if no rule matched.
-    pub rule: Option<u16>,
+    by: Decider,
+}
+
+/// The part of the configuration that made a decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Decider {
+    /// The rule with this zero-based index.
+    Rule(u16),
+    /// This line of the ACL file.
+    AclLine(usize),
+    NoMatch,
 }
 
 /// Displays the configuration key that decided.
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.rule {
-            Some(number) => write!(f, "auth.rule.{number}"),
-            None => f.write_str("auth.no_match"),
+        match self.by {
+            Decider::Rule(number) => write!(f, "auth.rule.{number}"),
+            Decider::AclLine(line) => write!(f, "auth.acl_file line {line}"),
+            Decider::NoMatch => f.write_str("auth.no_match"),
         }
     }
 }
@@ -312,21 +350,26 @@ impl Rights {
         self.judge(&Act { topic: filter.as_str(), qos: Some(qos), retain: None })
     }
 
-    /// Whether a subscription may be granted in part, which requires just one allowed topic.
+    /// Whether a subscription may be granted in part, which requires just one allowed topic, or none
+    /// with [`WideSubscription::Granted`].
     #[must_use]
     pub fn to_subscribe_in_part(&self, filter: &TopicFilter) -> Verdict {
         let whole = Act { topic: filter.as_str(), qos: None, retain: None };
-        let decides = |number: &&u16| {
-            let rule = &self.rules.rules[usize::from(**number)];
-            rule.touches(&self.client, &whole)
-        };
-        self.verdict(self.own.iter().find(decides).copied())
+        let verdict = self.verdict(|rule| rule.touches(&self.client, &whole));
+        Verdict { is_allowed: verdict.is_allowed || self.rules.wide == WideSubscription::Granted, ..verdict }
+    }
+
+    /// Whether the client may connect with a Will that it may not publish. Never if a rule names addresses,
+    /// because the address is unknown when the Will is due and checked again.
+    #[must_use]
+    pub fn drops_forbidden_will(&self) -> bool {
+        self.rules.drops_forbidden_will && self.rules.rules.iter().all(|rule| rule.addresses.is_empty())
     }
 
     /// Whether each delivery must be authorized, because a subscription may be wider than the rules allow.
     #[must_use]
     pub fn filters_messages(&self) -> bool {
-        self.rules.wide == WideSubscription::Filtered
+        self.rules.wide != WideSubscription::Refused
     }
 
     /// Whether the client may get messages of this topic, at whatever QoS.
@@ -336,23 +379,23 @@ impl Rights {
     }
 
     fn judge(&self, act: &Act<'_>) -> Verdict {
-        let fits = |number: &&u16| self.rules.rules[usize::from(**number)].fits(&self.client, act);
-        self.verdict(self.own.iter().find(fits).copied())
+        self.verdict(|rule| rule.fits(&self.client, act))
     }
 
-    /// The verdict of this rule, or the default verdict if none matched.
-    fn verdict(&self, rule: Option<u16>) -> Verdict {
-        match rule {
-            Some(number) => {
-                let permission = self.rules.rules[usize::from(number)].permission;
-                Verdict { is_allowed: permission == Permission::Allow, rule: Some(number) }
-            }
+    /// The verdict of the first rule that `decides`, or the default verdict if there is none.
+    fn verdict(&self, decides: impl Fn(&RuleSettings) -> bool) -> Verdict {
+        let own =
+            self.own.iter().map(|number| (&self.rules.rules[usize::from(*number)], Decider::Rule(*number)));
+        let listed = self.listed.iter().flatten().flat_map(|rules| rules.iter());
+        let mut rules = own.chain(listed.map(|listed| (&listed.rule, Decider::AclLine(listed.line))));
+        match rules.find(|(rule, _)| decides(rule)) {
+            Some((rule, by)) => Verdict { is_allowed: rule.permission == Permission::Allow, by },
             None => Verdict {
                 is_allowed: match self.rules.no_match {
                     Some(permission) => permission == Permission::Allow,
-                    None => self.rules.rules.is_empty(),
+                    None => self.rules.has_no_rules(),
                 },
-                rule: None,
+                by: Decider::NoMatch,
             },
         }
     }

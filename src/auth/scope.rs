@@ -113,10 +113,24 @@ impl Scope {
         // Also accept the placeholder syntax of topic rewrites and automatic subscriptions.
         let text = &text.replace("${clientid}", CLIENT_ID).replace("${username}", USER_NAME);
         TopicFilter::parse(&text.replace(CLIENT_ID, "x").replace(USER_NAME, "x"))?;
-        Ok(Self {
-            levels: text.split('/').map(Level::new).collect(),
-            asks_for_user: text.contains(USER_NAME),
-        })
+        Ok(Self::of_levels(text))
+    }
+
+    /// Parses a Topic Filter in which only `%c` and `%u` are placeholders.
+    pub(super) fn with_names(text: &str) -> Result<Self, FilterError> {
+        TopicFilter::parse(text)?;
+        Ok(Self::of_levels(text))
+    }
+
+    /// Parses a Topic Filter without placeholders.
+    pub(super) fn literal(text: &str) -> Result<Self, FilterError> {
+        TopicFilter::parse(text)?;
+        let level = |text: &str| if text.contains('%') { Level::Text(text.into()) } else { Level::new(text) };
+        Ok(Self { levels: text.split('/').map(level).collect(), asks_for_user: false })
+    }
+
+    fn of_levels(text: &str) -> Self {
+        Self { levels: text.split('/').map(Level::new).collect(), asks_for_user: text.contains(USER_NAME) }
     }
 
     /// Whether the scope has an unknown placeholder such as `${client}`, which is matched literally and is

@@ -114,7 +114,7 @@ impl Challenge {
         if !authzid.is_empty() && authzid.strip_prefix("a=").and_then(decode_name)? != name {
             return None;
         }
-        let claim = credentials.claim(UserName::parse(&name).ok()?);
+        let claim = credentials.claim(UserName::parse(&name).ok()?).for_scram();
         let nonce = format!("r={client_nonce}{server_nonce}");
         let gs2_header = &message[..message.len() - bare.len()];
         let mut challenge = Self {

@@ -1,13 +1,18 @@
 //! `[[rewrite]]`, `[[auto_subscribe]]` and `[[auth.rule]]`: topic rewrites, automatic subscriptions and
 //! access rules.
 
+use std::path::Path;
+
 use super::error::ConfigError;
-use super::kind::{boolean, entries, integer, network, parsed, text, word};
+use super::kind::{boolean, entries, integer, network, parsed, path, text, word};
 use super::section::{Place, Placed, Reader, Section};
+use super::text_file;
 use crate::auth::{RuleSettings, RulesSettings};
 use crate::broker::{AutoSubscribeSettings, RewriteSettings};
 
 const AUTH_RULE: &str = "auth.rule";
+/// Size limit of an ACL file. A million users with several lines each fit.
+const ACL_FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Every `[[rewrite]]`, in its order.
 pub(super) fn read_rewrites(reader: &mut Reader) -> Result<RewriteSettings, ConfigError> {
@@ -32,6 +37,10 @@ pub(super) fn read_auth_rules(
     let no_match = auth.take("no_match", word(RuleSettings::PERMISSIONS))?;
     settings.no_match = no_match.map(|placed| placed.value);
     auth.fill("subscribe", word(RulesSettings::WIDE), &mut settings.wide)?;
+    auth.fill("forbidden_will", word(RulesSettings::FORBIDDEN_WILL), &mut settings.drops_forbidden_will)?;
+    if let Some(Placed { value: file, place }) = auth.take("acl_file", path)? {
+        read_acl_file(&file, &mut settings).map_err(|problem| place.error(problem))?;
+    }
     let mut asking = Vec::new();
     let sections = auth.sections("rule", AUTH_RULE)?;
     let sections = sections.unwrap_or_else(|| vec![reader.stand_in(AUTH_RULE, format!("{AUTH_RULE}.0"))]);
@@ -40,6 +49,16 @@ pub(super) fn read_auth_rules(
         reader.close(section);
     }
     Ok((settings, asking))
+}
+
+fn read_acl_file(file: &Path, settings: &mut RulesSettings) -> Result<(), String> {
+    let name = file.display();
+    let bytes = text_file::read_bytes(file, ACL_FILE_BYTES_MAX);
+    let bytes = bytes.map_err(|error| format!("cannot read {name}: {error}"))?;
+    let text = text_file::decode(&bytes);
+    let text =
+        text.map_err(|line| format!("{name}:{line}: a character is not UTF-8: save the file as UTF-8"))?;
+    settings.set_acl_file(&text).map_err(|(line, error)| format!("{name}:{line}: {error}"))
 }
 
 fn add_auth_rule(

@@ -106,7 +106,9 @@ fn a_dual_stack_http_port_collides_with_an_ipv4_listener() {
 fn a_password_file_of_mosquitto_is_recognized() {
     let terminal = with_config("[auth]\npassword_file = 'passwords'");
     terminal.run("mosquitto_passwd -b -c passwords phone secret");
-    assert_has(&terminal.fail(CHECK), "passwords:1: this looks like a password file of mosquitto");
+    assert_has(&terminal.run(CHECK), ": ok");
+    terminal.run("echo 'tablet:$argon2id$v=19$m=47104,t=1,p=1$c2FsdA$aGFzaA' >> passwords");
+    assert_has(&terminal.fail(CHECK), "passwords:2: of mosquitto's hashes only $7$");
 }
 
 #[test]

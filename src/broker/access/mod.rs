@@ -59,7 +59,7 @@ impl Access {
         let (topic, qos, retain) = will.heading();
         let Ok(destination) = self.topics.look_up_destination(topic) else { return Ok(()) };
         let verdict = rights.to_publish(final_topic(destination, topic), qos as u8, retain);
-        if verdict.is_allowed {
+        if verdict.is_allowed || rights.drops_forbidden_will() {
             return Ok(());
         }
         debug!(client = %negotiated.client_id, %topic, rule = %verdict, "a Will is refused");

@@ -48,7 +48,11 @@ pub(crate) const TABLE: &[Row] = &[
     row("lib", &[], false),
     // Its own MQTT client tools (pub, sub, bench) speak the protocol without a broker, and `passwd` changes the
     // file of credentials without a node.
-    row("cli", &[all("node"), all("config"), all("auth"), all("codec"), all("topic"), all("net")], true),
+    row(
+        "cli",
+        &[all("node"), all("mosquitto"), all("config"), all("auth"), all("codec"), all("topic"), all("net")],
+        true,
+    ),
     // The composition root: the one place that wires everything.
     row(
         "node",
@@ -59,6 +63,20 @@ pub(crate) const TABLE: &[Row] = &[
             all("broker"),
             all("auth"),
             all("cluster"),
+            all("storage"),
+            all("session"),
+            all("message"),
+            all("topic"),
+            all("codec"),
+            all("net"),
+        ],
+        true,
+    ),
+    // Reads the files of mosquitto, and turns them into a configuration's text and a store's contents.
+    row(
+        "mosquitto",
+        &[
+            all("auth"),
             all("storage"),
             all("session"),
             all("message"),

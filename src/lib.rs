@@ -13,6 +13,7 @@ pub mod incidents;
 pub mod log_position;
 pub mod message;
 pub mod metrics;
+pub mod mosquitto;
 pub mod net;
 pub mod node;
 pub mod seeded_bugs;

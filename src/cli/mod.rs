@@ -11,6 +11,7 @@ mod console;
 mod demo;
 mod drain;
 mod explain;
+mod import;
 mod ledger;
 mod listing;
 mod logging;
@@ -69,6 +70,8 @@ enum Command {
     Sub(subscribe::Arguments),
     /// Set or remove a user's password in a file of credentials
     Passwd(passwd::Arguments),
+    /// Take over the configuration, users and data of another broker
+    Import(import::Arguments),
     /// Reload the users and access rules of a running node
     Reload(reload::Arguments),
     /// Inspect or change a cluster
@@ -123,6 +126,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Pub(arguments) => publish::run(&arguments),
         Command::Sub(arguments) => subscribe::run(&arguments),
         Command::Passwd(arguments) => passwd::run(&arguments),
+        Command::Import(arguments) => import::run(&arguments),
         Command::Reload(arguments) => reload::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),

@@ -58,7 +58,7 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
         }
         if MOSQUITTO.iter().any(|word| line.starts_with(word)) {
             return Some(
-                "this looks like a mosquitto.conf: docs/configuration.md says how the same is written for FlockMQ",
+                "this looks like a mosquitto.conf: `flockmq import mosquitto FILE` writes the same for FlockMQ",
             );
         }
         let is_yaml = line.split_once(':').is_some_and(|(key, value)| {

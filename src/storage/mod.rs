@@ -23,6 +23,7 @@ mod redating;
 mod repair;
 mod reserve;
 mod scribe;
+mod seed;
 mod settings;
 mod store;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use export::{check, export, import};
 pub use identity::{DataDir, DataDirError, Incarnation, note_alive};
 pub use recovery::{Planned, Recovered, RecoveredSession};
 pub use reserve::{Reserve, Room};
+pub use seed::seed;
 pub use settings::{Durability, Settings};
 pub use store::{Store, Ticket, Turn};
 pub use wills::{LastWill, SpentWill, WillWrite};

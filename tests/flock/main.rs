@@ -26,6 +26,7 @@ mod durable;
 mod explain;
 mod extras;
 mod footprint;
+mod from_mosquitto;
 mod guide;
 mod hasty;
 mod hopping;

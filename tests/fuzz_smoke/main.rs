@@ -13,7 +13,7 @@ use std::sync::Once;
 use std::{fs, panic};
 
 use chance::Chance;
-use targets::{connection, packets, session, topics};
+use targets::{connection, mosquitto, packets, session, topics};
 
 /// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;
@@ -99,6 +99,11 @@ fn packets_of_5_are_decoded_or_refused() {
 #[test]
 fn fuzzed_topic_matching_follows_the_standard() {
     smoke("topics", 10_000, topics::check);
+}
+
+#[test]
+fn fuzzed_files_of_mosquitto_are_imported_or_refused() {
+    smoke("mosquitto", 10_000, mosquitto::check);
 }
 
 #[test]

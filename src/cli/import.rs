@@ -1,0 +1,238 @@
+//! `flockmq import`: takes over the configuration, users and data of mosquitto.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+
+use super::console::{Failure, complain, say, visible};
+use super::serve::environment;
+use crate::config::{self, Machine, Overrides};
+use crate::mosquitto::{Contents, Database, Running, Tally, Target, ThisHost, Translation, Weight};
+use crate::node;
+
+/// The ports tried for HTTP. 8080 is also popular for WebSocket, and with programs that run beside a broker.
+const HTTP_PORTS: std::ops::Range<u16> = 8080..8100;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Translate a mosquitto.conf, and take over its users, rules, sessions and messages
+    Mosquitto(MosquittoArguments),
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  flockmq import mosquitto /etc/mosquitto/mosquitto.conf
+  flockmq import mosquitto /etc/mosquitto/mosquitto.conf --to /var/lib/flockmq
+  flockmq import mosquitto /etc/mosquitto/mosquitto.conf --to /var/lib/flockmq --take-over
+
+Without --to the configuration is printed, and nothing is written. Every line that it does not express is listed on \
+stderr: as `missing` if clients would notice, otherwise as `note`. The files of mosquitto are never changed.")]
+struct MosquittoArguments {
+    /// The configuration file of mosquitto
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Write flockmq.toml, the password and ACL files and the data of mosquitto.db to this directory
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// Stop the mosquitto that runs with FILE once everything is checked, and run a node in its place
+    #[arg(long, requires = "to")]
+    take_over: bool,
+    /// Take over although lines are missing or mosquitto keeps no persistence file
+    #[arg(long, requires = "take_over")]
+    force: bool,
+    /// Address for health, metrics and API; if omitted, the first free port of 127.0.0.1 from 8080
+    #[arg(long, value_name = "IP:PORT", env = "FLOCKMQ__HTTP__BIND")]
+    http: Option<SocketAddr>,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let Command::Mosquitto(arguments) = &arguments.command;
+    let running = Running::find(&arguments.file);
+    let translation = translate(arguments, running.as_ref().ok())?;
+    for note in &translation.notes {
+        complain(&note.to_string());
+    }
+    let Some(directory) = &arguments.to else { return say(translation.config.trim_end()) };
+    let config_file = directory.join("flockmq.toml");
+    if !arguments.take_over {
+        import(&translation, &config_file)?;
+        return say(format_args!("start the node: flockmq serve --config {}", shown(&config_file)));
+    }
+    if !arguments.force {
+        check_complete(&translation)?;
+    }
+    take_over(&translation, &config_file, &running.map_err(failed)?)?;
+    say(format_args!("running: flockmq serve --config {}", shown(&config_file)))?;
+    let program = std::env::current_exe().map_err(failed)?;
+    let error = std::process::Command::new(program).args(["serve", "--config"]).arg(&config_file).exec();
+    Err(Failure::new(format!("cannot start the node: {error}")))
+}
+
+fn translate(arguments: &MosquittoArguments, running: Option<&Running>) -> Result<Translation, Failure> {
+    let working_directory =
+        running.and_then(Running::working_directory).map_or_else(std::env::current_dir, Ok);
+    let directory = arguments.to.as_deref().map(std::path::absolute).transpose().map_err(failed)?;
+    let mut http: Vec<SocketAddr> = match arguments.http {
+        Some(address) => vec![address],
+        None => HTTP_PORTS.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).collect(),
+    };
+    // A port that the user chose has to be free only when the node starts.
+    if arguments.http.is_none() || arguments.take_over {
+        http.retain(|address| TcpListener::bind(address).is_ok());
+    }
+    let target = Target { directory: directory.as_deref(), http: &http };
+    Translation::new(&ThisHost, &arguments.file, &working_directory.map_err(failed)?, target).map_err(failed)
+}
+
+/// Refuses a takeover that clients would notice.
+fn check_complete(translation: &Translation) -> Result<(), Failure> {
+    let obstacle = if translation.notes.iter().any(|note| note.weight == Weight::Missing) {
+        "clients would notice the missing lines above"
+    } else if translation.database.is_none() {
+        "its retained messages and sessions would be lost, because it runs without `persistence true`"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(format!("mosquitto is left running: {obstacle}; --force takes over all the same")))
+}
+
+/// Imports the files as they are on the disk.
+fn import(translation: &Translation, config_file: &Path) -> Result<(), Failure> {
+    let mut made = Made::default();
+    write_files(translation, config_file, &mut made)?;
+    let imported = match &translation.database {
+        Some(database) if matches!(database.try_exists(), Ok(false)) => {
+            complain(&format!("note: {} is not there, so the node starts empty", database.display()));
+            None
+        }
+        Some(_) | None => write_data(translation, &mut made)?,
+    };
+    made.keep();
+    if let Some((tally, is_final)) = imported {
+        if !is_final {
+            complain("note: mosquitto had not stopped when it last saved, so anything later is not imported");
+        }
+        say(format_args!("imported {tally}"))?;
+    }
+    Ok(())
+}
+
+/// Rehearses the whole import while mosquitto serves, then stops it and imports its last state.
+fn take_over(translation: &Translation, config_file: &Path, running: &Running) -> Result<(), Failure> {
+    let mut made = Made::default();
+    let mut rehearse = || {
+        write_files(translation, config_file, &mut made)?;
+        translation.database.iter().try_for_each(|database| running.save(database)).map_err(failed)?;
+        write_data(translation, &mut Made::default())
+    };
+    rehearse().map_err(|failure| adding(failure, "mosquitto is left running"))?;
+    say(format_args!("stopping mosquitto, process {}", running.id()))?;
+    running.stop().map_err(failed)?;
+    let advice = "mosquitto is stopped, and its files are unchanged: start it again";
+    let imported = write_data(translation, &mut made).map_err(|failure| adding(failure, advice))?;
+    if let Some((_, false)) = imported {
+        return Err(Failure::new(format!("mosquitto did not save as it stopped; {advice}")));
+    }
+    made.keep();
+    imported.map_or(Ok(()), |(tally, _)| say(format_args!("imported {tally}")))
+}
+
+/// Writes the configuration and its files, and checks that a node would start with them.
+fn write_files(translation: &Translation, config_file: &Path, made: &mut Made) -> Result<(), Failure> {
+    let copies = translation.files.iter().map(|file| (file.path.as_path(), &file.text));
+    let files: Vec<_> = copies.chain([(config_file, &translation.config)]).collect();
+    let mut paths = files.iter().map(|(path, _)| *path).chain(translation.data_dir.as_deref());
+    if let Some(taken) = paths.find(|path| path.symlink_metadata().is_ok()) {
+        return Err(Failure::new(format!(
+            "{} is there already: move it away, or import elsewhere",
+            taken.display()
+        )));
+    }
+    for (path, text) in files {
+        made.write(path, text).map_err(|error| cannot("write", path, &error))?;
+    }
+    let config = config::load_for(Machine::here, Some(config_file), environment(), &Overrides::default());
+    let checked = config.and_then(|config| node::check(&config));
+    checked
+        .map(drop)
+        .map_err(|error| Failure::new(format!("a node would not start, so nothing is written: {error}")))
+}
+
+/// Creates the data directory from the persistence file. Returns its numbers, and whether mosquitto wrote it as
+/// it stopped; `None` without persistence.
+fn write_data(translation: &Translation, made: &mut Made) -> Result<Option<(Tally, bool)>, Failure> {
+    let (Some(file), Some(data_dir)) = (&translation.database, &translation.data_dir) else {
+        return Ok(None);
+    };
+    // No size limit applies: mosquitto had all of the file in memory too.
+    let bytes = fs::read(file).map_err(|error| cannot("read", file, &error))?;
+    let database =
+        Database::parse(&bytes).map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
+    let contents = Contents::new(&database, translation.session_expiry_seconds_max);
+    let imported = (contents.tally, database.is_final);
+    // The directory gets its name when it is whole, so that no node starts with half of it.
+    let partial = data_dir.with_extension(format!("partial-{}", std::process::id()));
+    made.0.push(partial.clone());
+    contents.store(&partial).map_err(failed)?;
+    fs::rename(&partial, data_dir).map_err(|error| cannot("write", data_dir, &error))?;
+    made.0.push(data_dir.clone());
+    let synced = data_dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all());
+    synced.map_err(|error| cannot("write", data_dir, &error))?;
+    Ok(Some(imported))
+}
+
+/// The files and directories that this import has created. They are removed unless it succeeds.
+#[derive(Default)]
+struct Made(Vec<PathBuf>);
+
+impl Made {
+    /// Creates a file that only its owner can read.
+    fn write(&mut self, path: &Path, text: &str) -> io::Result<()> {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+        self.0.push(path.to_owned());
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    }
+
+    fn keep(mut self) {
+        self.0.clear();
+    }
+}
+
+impl Drop for Made {
+    fn drop(&mut self) {
+        for path in &self.0 {
+            // If this fails, the next import names the leftover.
+            _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+        }
+    }
+}
+
+fn shown(path: &Path) -> String {
+    visible(&path.to_string_lossy())
+}
+
+fn failed(error: impl std::error::Error) -> Failure {
+    Failure::new(error.to_string())
+}
+
+fn cannot(verb: &str, path: &Path, error: &io::Error) -> Failure {
+    Failure::new(format!("cannot {verb} {}: {error}", path.display()))
+}
+
+fn adding(failure: Failure, advice: &str) -> Failure {
+    match failure {
+        Failure::Message(message) => Failure::new(format!("{message}; {advice}")),
+        Failure::OutputClosed => failure,
+    }
+}

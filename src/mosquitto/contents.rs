@@ -1,0 +1,283 @@
+//! Turns the chunks of `mosquitto.db` into the contents of a store.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::database::{self, Database, Delivery, MessageKey, Stage};
+use super::lines::ImportError;
+use crate::codec::{PacketId, PublishProperties, Qos, RetainHandling, SubscribeOptions};
+use crate::message::{Message, Publication};
+use crate::net::clock;
+use crate::session::{Change, ClientId, Expiry, Queued, Snapshot, Subscription};
+use crate::storage::{self, Away, Head, Moment, Stamp, Write};
+use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
+
+/// The epoch of an imported session: older than that of any CONNECT.
+const EPOCH: Stamp = Stamp { time: 1, node: 0 };
+const SUBSCRIPTION_IDS: std::ops::RangeInclusive<u32> = 1..=268_435_455;
+
+/// The numbers of an import.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// Retained messages.
+    pub retained: usize,
+    /// Sessions.
+    pub sessions: usize,
+    /// Subscriptions of those sessions.
+    pub subscriptions: usize,
+    /// Messages that wait in those sessions, sent or not.
+    pub waiting: usize,
+    /// Messages and sessions whose time has passed.
+    pub expired: usize,
+    /// Waiting messages of QoS 0, which a node does not store.
+    pub qos_0: usize,
+    /// Messages, sessions and subscriptions that a node would refuse.
+    pub invalid: usize,
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { retained, sessions, subscriptions, waiting, expired, qos_0, invalid } = *self;
+        write!(f, "{retained} retained messages, {sessions} sessions, ")?;
+        write!(f, "{subscriptions} subscriptions, {waiting} waiting messages")?;
+        let left_out =
+            [(expired, "expired entries"), (qos_0, "messages of QoS 0"), (invalid, "invalid entries")];
+        left_out
+            .iter()
+            .filter(|(count, _)| *count != 0)
+            .try_for_each(|(count, what)| write!(f, "; {count} {what} left out"))
+    }
+}
+
+/// Everything of one `mosquitto.db` that a node can keep.
+#[derive(Debug)]
+pub struct Contents {
+    /// The numbers of the entries.
+    pub tally: Tally,
+    moment: Moment,
+    writes: Vec<Write>,
+}
+
+/// One session while it is put together.
+struct Session {
+    head: Head,
+    subscriptions: BTreeMap<SubscriptionFilter, Subscription>,
+    /// The deliveries in flight, in order. One without a message waits for its PUBCOMP.
+    sent: Vec<(PacketId, Option<Queued>)>,
+    sent_ids: BTreeSet<PacketId>,
+    queue: Vec<Queued>,
+    /// The client's own messages of QoS 2 that wait for their PUBREL.
+    unreleased: BTreeSet<PacketId>,
+}
+
+struct Builder<'a> {
+    moment: Moment,
+    tally: Tally,
+    messages: HashMap<MessageKey, Arc<Message>>,
+    retained: BTreeMap<TopicName, Arc<Message>>,
+    sessions: BTreeMap<&'a [u8], Session>,
+}
+
+impl Contents {
+    /// Takes the entries that are still valid now. No session is kept longer than `expiry_seconds_max`.
+    #[must_use]
+    pub fn new(database: &Database<'_>, expiry_seconds_max: Option<u32>) -> Self {
+        let (now, unix_ms) = clock::both();
+        Self::at(Moment { now, unix_ms }, database, expiry_seconds_max)
+    }
+
+    pub(super) fn at(moment: Moment, database: &Database<'_>, expiry_seconds_max: Option<u32>) -> Self {
+        let mut builder = Builder {
+            moment,
+            tally: Tally::default(),
+            messages: HashMap::new(),
+            retained: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+        };
+        database.messages.iter().for_each(|(key, message)| builder.add_message(*key, message));
+        let retained = database.retained.iter().filter_map(|key| builder.messages.get(key));
+        builder.retained = retained.map(|message| (message.topic().clone(), Arc::clone(message))).collect();
+        database.clients.iter().for_each(|client| builder.add_session(client, expiry_seconds_max));
+        database.subscriptions.iter().for_each(|subscription| builder.add_subscription(subscription));
+        let (incoming, others): (Vec<_>, Vec<_>) =
+            database.deliveries.iter().partition(|it| it.stage == Stage::Incoming);
+        others.into_iter().for_each(|delivery| builder.add_delivery(delivery));
+        // These messages are newer than all that wait.
+        incoming.into_iter().for_each(|delivery| builder.publish(delivery));
+        builder.finish()
+    }
+
+    /// Creates a data directory with these contents. After an error it is incomplete, and the caller removes it.
+    ///
+    /// # Errors
+    /// The directory exists, or cannot be written.
+    pub fn store(self, data_dir: &Path) -> Result<(), ImportError> {
+        let stored = storage::seed(data_dir, self.moment, &self.writes);
+        stored.map_err(|error| ImportError(format!("cannot write {}: {error}", data_dir.display())))
+    }
+}
+
+impl<'a> Builder<'a> {
+    /// The instant of a time in seconds since 1970; `None` if it has passed.
+    fn instant_of(&self, seconds: u64) -> Option<Instant> {
+        let left_ms = (seconds * 1_000).checked_sub(self.moment.unix_ms)?;
+        self.moment.now.checked_add(Duration::from_millis(left_ms))
+    }
+
+    fn add_message(&mut self, key: MessageKey, message: &database::Message<'_>) {
+        let expires_at = match message.expires_at.map(|seconds| self.instant_of(seconds)) {
+            Some(None) => return self.tally.expired += 1,
+            other => other.flatten(),
+        };
+        let database::Message { payload, properties, qos, retain, .. } = *message;
+        let topic = str::from_utf8(message.topic).ok().and_then(|topic| TopicRef::parse(topic).ok());
+        let Some(topic) = topic.filter(|_| PublishProperties::from_forwarded(properties).is_ok()) else {
+            return self.tally.invalid += 1;
+        };
+        let publisher = name(message.publisher);
+        let publication = Publication { topic, payload, qos, retain, properties, expires_at, publisher };
+        self.messages.insert(key, publication.to_message());
+    }
+
+    fn add_session(&mut self, client: &database::Client<'a>, expiry_seconds_max: Option<u32>) {
+        let Some(id) = name(client.id).and_then(|id| ClientId::parse(id, usize::MAX).ok()) else {
+            return self.tally.invalid += 1;
+        };
+        let seconds = client.expiry_seconds.min(expiry_seconds_max.unwrap_or(u32::MAX));
+        let length = (seconds != u32::MAX).then(|| Duration::from_secs(seconds.into()));
+        let ends_at = match (length, client.ends_at.map(|seconds| self.instant_of(seconds))) {
+            (None, _) => None,
+            (Some(Duration::ZERO), _) | (_, Some(None)) => return self.tally.expired += 1,
+            (Some(_), Some(ends_at)) => ends_at,
+            (Some(length), None) => self.moment.now.checked_add(length),
+        };
+        let mut snapshot = Box::<Snapshot>::default();
+        snapshot.expiry = length.map_or(Expiry::Never, Expiry::After);
+        // Some releases of 2.0 write stray bytes as the user of an anonymous client.
+        snapshot.user = name(client.user).map(Arc::from);
+        let away = Some(Away { ends_at, will_at: None });
+        let session = Session {
+            head: Head { client: id, epoch: EPOCH, clean_since: None, away, snapshot },
+            subscriptions: BTreeMap::new(),
+            sent: Vec::new(),
+            sent_ids: BTreeSet::new(),
+            queue: Vec::new(),
+            unreleased: BTreeSet::new(),
+        };
+        self.sessions.insert(client.id, session);
+    }
+
+    fn add_subscription(&mut self, subscription: &database::Subscription<'_>) {
+        let Some(session) = self.sessions.get_mut(subscription.client) else { return };
+        let filter =
+            str::from_utf8(subscription.filter).ok().and_then(|it| SubscriptionFilter::parse(it).ok());
+        let Some(filter) = filter else { return self.tally.invalid += 1 };
+        let options = SubscribeOptions {
+            qos: subscription.qos,
+            no_local: subscription.options & 0b0100 != 0 && filter.share().is_none(),
+            retain_as_published: subscription.options & 0b1000 != 0,
+            // Retain Handling matters only at the moment of a SUBSCRIBE.
+            retain_handling: RetainHandling::default(),
+        };
+        let id = Some(subscription.id).filter(|id| SUBSCRIPTION_IDS.contains(id));
+        session.subscriptions.insert(filter.clone(), Subscription { filter, options, id });
+    }
+
+    fn add_delivery(&mut self, delivery: &Delivery<'_>) {
+        let Some(session) = self.sessions.get_mut(delivery.client) else { return };
+        let copy = self.messages.get(&delivery.message).map(|message| Queued {
+            message: Arc::clone(message),
+            qos: delivery.qos,
+            retain: delivery.retain,
+            subscription_ids: delivery.subscription_id.into_iter().collect(),
+            share: None,
+            id: None,
+        });
+        let id = PacketId::new(delivery.packet_id).filter(|id| !session.sent_ids.contains(id));
+        match (delivery.stage, id, copy) {
+            (Stage::Released, Some(id), _) => session.add_sent(id, None),
+            (Stage::Released | Stage::Incoming | Stage::Completed, ..) | (_, _, None) => {}
+            _ if delivery.qos == Qos::AtMostOnce => self.tally.qos_0 += 1,
+            (Stage::Sent, Some(id), copy) => session.add_sent(id, copy),
+            (Stage::Sent | Stage::Queued, _, Some(copy)) => session.queue.push(copy),
+        }
+    }
+
+    /// Publishes a message of QoS 2 that mosquitto has accepted but holds back. A node publishes such a message
+    /// on arrival, and so takes the PUBREL for the end of the exchange.
+    fn publish(&mut self, delivery: &Delivery<'_>) {
+        let publisher = self.sessions.get_mut(delivery.client).zip(PacketId::new(delivery.packet_id));
+        let is_new = publisher.is_some_and(|(session, id)| session.unreleased.insert(id));
+        let Some(message) = self.messages.get(&delivery.message).filter(|_| is_new) else { return };
+        if message.retain() {
+            self.retained.insert(message.topic().clone(), Arc::clone(message));
+        }
+        for (client, session) in &mut self.sessions {
+            let matching = session.subscriptions.values().filter(|it| {
+                it.filter.filter.matches(message.topic().as_ref())
+                    && !(it.options.no_local && *client == delivery.client)
+            });
+            let matching: Vec<_> = matching.collect();
+            let qos = matching.iter().map(|it| it.options.qos.min(message.qos())).max();
+            let Some(qos) = qos.filter(|qos| *qos != Qos::AtMostOnce) else { continue };
+            session.queue.push(Queued {
+                message: Arc::clone(message),
+                qos,
+                retain: message.retain() && matching.iter().any(|it| it.options.retain_as_published),
+                subscription_ids: matching.iter().filter_map(|it| it.id).collect(),
+                share: None,
+                id: None,
+            });
+        }
+    }
+
+    fn finish(self) -> Contents {
+        let Self { moment, mut tally, mut retained, sessions, .. } = self;
+        // Topics with `$` are the node's own, and an empty payload removes a retained message.
+        tally.invalid += retained.extract_if(.., |topic, _| topic.as_ref().is_dollar()).count();
+        retained.retain(|_, message| !message.payload().is_empty());
+        (tally.retained, tally.sessions) = (retained.len(), sessions.len());
+        let retained = retained.into_iter();
+        let mut writes: Vec<_> = retained
+            .map(|(topic, message)| Write::Retained { topic, stamp: None, message: Some(message) })
+            .collect();
+        for (number, session) in (1..).zip(sessions.into_values()) {
+            tally.subscriptions += session.subscriptions.len();
+            tally.waiting +=
+                session.queue.len() + session.sent.iter().filter(|(_, copy)| copy.is_some()).count();
+            writes.extend(session.into_writes(number));
+        }
+        Contents { tally, moment, writes }
+    }
+}
+
+impl Session {
+    fn add_sent(&mut self, id: PacketId, copy: Option<Queued>) {
+        self.sent_ids.insert(id);
+        self.sent.push((id, copy));
+    }
+
+    fn into_writes(self, session: u64) -> [Write; 2] {
+        let mut changes: Vec<_> = self.subscriptions.into_values().map(Change::Subscribed).collect();
+        changes.extend(self.unreleased.into_iter().map(Change::Taken));
+        let first_queued = self.sent.len() as u64 + 1;
+        changes.extend((1..).zip(self.sent).map(|(place, (id, copy))| match copy {
+            Some(copy) => Change::Kept { place, copy, id: Some(id) },
+            None => Change::Released { place, id, message: None },
+        }));
+        changes.extend((first_queued..).zip(self.queue).map(|(place, copy)| Change::Kept {
+            place,
+            copy,
+            id: None,
+        }));
+        [Write::Head { session, head: self.head }, Write::Changes { session, changes }]
+    }
+}
+
+/// A Client Identifier or User Name; `None` if it is empty or not a string of MQTT.
+fn name(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|text| !text.is_empty() && !text.contains('\0'))
+}

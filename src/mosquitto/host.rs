@@ -1,0 +1,61 @@
+//! The machine on which mosquitto's configuration is read.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::net::{IpAddr, Ipv6Addr, TcpListener, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+
+/// Size limit of a configuration, password or ACL file. A million users fit.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// The files and addresses that a configuration refers to. Tests and the fuzzer supply their own.
+pub trait Host {
+    /// Reads a whole file.
+    ///
+    /// # Errors
+    /// The file is missing, unreadable or too large.
+    fn read(&self, file: &Path) -> io::Result<Vec<u8>>;
+
+    /// Lists the paths in a directory.
+    ///
+    /// # Errors
+    /// The directory is missing or unreadable.
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
+
+    /// The addresses of a host name; none if it is unknown.
+    fn resolve(&self, name: &str) -> Vec<IpAddr>;
+
+    /// Whether a listener can have an IPv6 address.
+    fn has_ipv6(&self) -> bool;
+}
+
+/// The real machine.
+#[derive(Clone, Copy, Debug)]
+pub struct ThisHost;
+
+impl Host for ThisHost {
+    fn read(&self, file: &Path) -> io::Result<Vec<u8>> {
+        // Opening a pipe would block.
+        if !fs::metadata(file)?.is_file() {
+            return Err(io::Error::other("not a regular file"));
+        }
+        let mut bytes = Vec::new();
+        File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        if FILE_BYTES_MAX < bytes.len() as u64 {
+            return Err(io::Error::other(format!("more than {FILE_BYTES_MAX} bytes")));
+        }
+        Ok(bytes)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+    }
+
+    fn resolve(&self, name: &str) -> Vec<IpAddr> {
+        (name, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()
+    }
+
+    fn has_ipv6(&self) -> bool {
+        TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
+    }
+}

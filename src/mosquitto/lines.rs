@@ -1,0 +1,152 @@
+//! The lines of a `mosquitto.conf` and of the files that it includes, and the notes about them.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::host::Host;
+use crate::visible::visible;
+
+/// Longest option name that is shown. A longer word may be a stray secret.
+const OPTION_CHARS_MAX: usize = 40;
+
+/// The reason that an import cannot go on, as one line.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ImportError(pub(super) String);
+
+/// The consequence of a line that is not carried over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Weight {
+    /// Clients would notice.
+    Missing,
+    /// Clients would not notice, but the operator should know.
+    Remark,
+}
+
+/// A line that the configuration does not express. Never has the line's value, which may be a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Note {
+    /// The consequence.
+    pub weight: Weight,
+    /// The file and the line's number.
+    pub(super) place: (Arc<Path>, usize),
+    pub(super) subject: String,
+    pub(super) text: String,
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { weight, place: (file, number), subject, text } = self;
+        let weight = if *weight == Weight::Missing { "missing" } else { "note" };
+        f.write_str(&visible(&format!("{weight}: {}:{number}: {subject}: {text}", file.display())))
+    }
+}
+
+/// One option with its value.
+#[derive(Clone)]
+pub(super) struct Line {
+    file: Arc<Path>,
+    number: usize,
+    pub(super) option: String,
+    /// The rest of the line.
+    pub(super) value: String,
+}
+
+impl Line {
+    pub(super) fn note(&self, weight: Weight, text: &str) -> Note {
+        Note {
+            weight,
+            place: (Arc::clone(&self.file), self.number),
+            subject: self.subject(),
+            text: text.to_owned(),
+        }
+    }
+
+    pub(super) fn error(&self, problem: impl fmt::Display) -> ImportError {
+        ImportError(format!("{}:{}: {}: {problem}", self.file.display(), self.number, self.subject()))
+    }
+
+    fn subject(&self) -> String {
+        let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '.');
+        let is_shown = self.option.len() <= OPTION_CHARS_MAX && self.option.chars().all(is_name);
+        if is_shown { self.option.clone() } else { "this line".to_owned() }
+    }
+
+    /// The value's first word. mosquitto ignores what follows a number or a keyword.
+    pub(super) fn word(&self) -> &str {
+        self.value.split_ascii_whitespace().next().unwrap_or_default()
+    }
+
+    pub(super) fn flag(&self) -> Result<bool, ImportError> {
+        match self.word() {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(self.error("expected true or false")),
+        }
+    }
+
+    /// The value as a number, moved into `range`.
+    pub(super) fn number(&self, range: RangeInclusive<i64>) -> Result<i64, ImportError> {
+        let number: i64 = self.word().parse().map_err(|_| self.error("expected a number"))?;
+        Ok(number.clamp(*range.start(), *range.end()))
+    }
+
+    pub(super) fn text(&self) -> Result<&str, ImportError> {
+        if self.value.is_empty() { Err(self.error("the value is missing")) } else { Ok(&self.value) }
+    }
+
+    /// The value as a path. `directory` is mosquitto's working directory.
+    pub(super) fn path(&self, directory: &Path) -> Result<PathBuf, ImportError> {
+        Ok(directory.join(self.text()?))
+    }
+}
+
+/// Reads a configuration, with the files of each `include_dir` in its place.
+pub(super) fn read(host: &dyn Host, file: &Path, directory: &Path) -> Result<Vec<Line>, ImportError> {
+    let mut lines = Vec::new();
+    for line in read_one(host, file)? {
+        if line.option != "include_dir" {
+            lines.push(line);
+            continue;
+        }
+        let folder = line.path(directory)?;
+        let listed = host.list(&folder);
+        let mut files =
+            listed.map_err(|error| line.error(format!("cannot read {}: {error}", folder.display())))?;
+        files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
+        // mosquitto sorts letter by letter, with each capital directly before its small letter.
+        files.sort_by_cached_key(|file| {
+            let bytes = file.as_os_str().as_encoded_bytes().iter();
+            bytes.map(|byte| (byte.to_ascii_uppercase(), *byte)).collect::<Vec<_>>()
+        });
+        for file in files {
+            lines.extend(read_one(host, &file)?);
+        }
+    }
+    Ok(lines)
+}
+
+fn read_one(host: &dyn Host, file: &Path) -> Result<Vec<Line>, ImportError> {
+    let bytes =
+        host.read(file).map_err(|error| ImportError(format!("cannot read {}: {error}", file.display())))?;
+    let file: Arc<Path> = file.into();
+    let text = text_of(&bytes);
+    let lines = (1..).zip(text.lines().map(str::trim_ascii));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(|(number, line)| {
+        let (option, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
+        Line {
+            file: Arc::clone(&file),
+            number,
+            option: option.to_owned(),
+            value: value.trim_ascii().to_owned(),
+        }
+    });
+    Ok(lines.collect())
+}
+
+/// A file's text without a byte order mark. Comments may be in any encoding.
+pub(super) fn text_of(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)).into_owned()
+}

@@ -1,0 +1,260 @@
+//! Coming from a real mosquitto: the configurations in tests/mosquitto, the takeover, and docs/from-mosquitto.md.
+//!
+//! A configuration has its checks in comments. `#< COMMAND => OUTPUT` prepares mosquitto's state before the import.
+//! `#> COMMAND => OUTPUT` must hold both for mosquitto and for the node. `#!` lists the options reported as missing.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+
+use crate::process::Process;
+use crate::support::clients::installed;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::PROGRAM;
+use crate::support::ports::free_port;
+use crate::support::{PATIENCE, http, wait_for};
+use crate::terminal::{Terminal, assert_has, commands, repository_file};
+
+const CONFIGURATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mosquitto");
+const IMPORT: &str = "flockmq import mosquitto mosquitto.conf";
+const SERVE: &str = "flockmq serve --config new/flockmq.toml";
+
+/// A machine with the files that the configurations name.
+struct Machine {
+    terminal: Terminal,
+    /// The addresses of `PORT1` to `PORT3`.
+    ports: [SocketAddr; 3],
+    http: SocketAddr,
+    config: String,
+}
+
+impl Machine {
+    fn new(config: &str) -> Self {
+        let address = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let (mut terminal, ports, http) = (Terminal::new(), [(); 3].map(|()| address()), address());
+        for (number, address) in (1..).zip(ports) {
+            terminal.replace(&format!("PORT{number}"), address.port());
+        }
+        terminal.export("FLOCKMQ__HTTP__BIND", http);
+        terminal.export("PYTHON", installed("venv/bin/python").display());
+        terminal.run("mkdir conf.d");
+        for file in ["probes.bash", "acl", "conf.d/a.conf", "conf.d/B.conf", "conf.d/c.conf.disabled"] {
+            terminal.save(file, &repository_file(&format!("tests/mosquitto/{file}")));
+        }
+        // Started by root, mosquitto would change to a user who cannot read the test's directory.
+        terminal.save("mosquitto.conf", &format!("{config}user root\n"));
+        let certificates = if config.contains("certfile") { "make_certificates" } else { "" };
+        terminal.run(&format!("set -e; source ./probes.bash; make_passwords; {certificates}"));
+        Self { terminal, ports, http, config: config.to_owned() }
+    }
+
+    fn start_mosquitto(&self, file: &str) -> Process {
+        let mut process = self.terminal.start(&format!("mosquitto -c {file}"), "old.log");
+        let used = (1..).zip(self.ports).filter(|(number, _)| self.config.contains(&format!("PORT{number}")));
+        let (_, last) = used.last().expect("a configuration has a port");
+        wait_for("mosquitto listens", PATIENCE, || {
+            assert!(is_running(&mut process), "{}", self.terminal.read("old.log"));
+            TcpStream::connect(last).ok()
+        });
+        // mosquitto handles signals only once it serves.
+        self.terminal.run("mosquitto_pub -h 127.0.0.1 -p PORT1 -t ready -n; true");
+        process
+    }
+
+    fn start_node(&self, command: &str) -> Process {
+        let mut process = self.terminal.start(command, "new.log");
+        wait_for("the node is ready", PATIENCE, || {
+            assert!(is_running(&mut process), "{}", self.terminal.read("new.log"));
+            http::get(self.http, "/health/ready").ok().filter(|answer| answer.status == 200)
+        });
+        process
+    }
+
+    fn stop(&self, mut process: Process) {
+        self.terminal.run(&format!("kill {}", process.0.id()));
+        wait_for("the process ends", PATIENCE, || (!is_running(&mut process)).then_some(()));
+    }
+
+    fn lines<'a>(&'a self, mark: &'a str) -> impl Iterator<Item = &'a str> {
+        self.config.lines().filter_map(move |line| line.strip_prefix(mark))
+    }
+
+    #[track_caller]
+    fn probe(&self, broker: &str, line: &str) {
+        let (command, expected) = line.rsplit_once(" => ").expect("a probe has its output");
+        let output = self.terminal.run(&format!("source ./probes.bash; : >errors; {command}"));
+        let output = output.lines().collect::<Vec<_>>().join(" ");
+        let title = self.config.lines().next().unwrap_or_default();
+        assert_eq!(output, expected, "{broker}: {command}\n{title}\n{}", self.terminal.read("errors"));
+    }
+
+    fn probe_mosquitto(&self, mark: &str) {
+        if self.lines(mark).next().is_some() {
+            let mosquitto = self.start_mosquitto("mosquitto.conf");
+            self.lines(mark).for_each(|line| self.probe("mosquitto", line));
+            self.stop(mosquitto);
+        }
+    }
+}
+
+fn is_running(process: &mut Process) -> bool {
+    process.0.try_wait().expect("the process can be waited for").is_none()
+}
+
+fn check_configuration(name: &str) {
+    let machine = Machine::new(&repository_file(&format!("tests/mosquitto/{name}")));
+    assert_ne!(machine.lines("#> ").count(), 0, "{name} has checks");
+    machine.probe_mosquitto("#< ");
+    let report = machine.terminal.run(&format!("{IMPORT} --to new"));
+    let missing =
+        report.lines().filter_map(|line| line.strip_prefix("flockmq: missing: ")?.split(": ").nth(1));
+    let expected = machine.lines("#! ").flat_map(str::split_whitespace);
+    assert_eq!(missing.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "{name}: {report}");
+    if !machine.config.contains("Needs mosquitto 2.1") {
+        machine.probe_mosquitto("#> ");
+    }
+    let _node = machine.start_node(SERVE);
+    machine.lines("#> ").for_each(|line| machine.probe("flockmq", line));
+}
+
+#[test]
+fn imported_configurations_behave_as_before() {
+    let files = std::fs::read_dir(CONFIGURATIONS).unwrap().map(|entry| entry.unwrap().file_name());
+    let mut names: Vec<String> = files.map(|name| name.into_string().unwrap()).collect();
+    names.retain(|name| name.ends_with(".conf"));
+    names.sort();
+    assert!(20 <= names.len(), "{names:?}");
+    // Every configuration runs, so that one failure does not hide the next.
+    names.retain(|name| std::panic::catch_unwind(|| check_configuration(name)).is_err());
+    assert!(names.is_empty(), "these differ: {names:?}");
+}
+
+#[test]
+fn devices_notice_nothing_but_a_reconnect() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/take-over-mosquitto");
+    let output = Command::new(script).args([PROGRAM, "--devices", "40", "--seconds", "0"]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_has(&String::from_utf8_lossy(&output.stdout), "no difference; 40 devices");
+}
+
+#[test]
+fn the_page_works_as_printed() {
+    const FILE: &str = "/etc/mosquitto/mosquitto.conf";
+    let page = repository_file("docs/from-mosquitto.md");
+    let step =
+        |marker| commands(&page, marker).into_iter().map(|line| line.replace("sudo -u mosquitto ", ""));
+    let machine = Machine::new(&repository_file("tests/mosquitto/03-debian.conf"));
+    let terminal = &machine.terminal;
+    terminal.run(&format!("mkdir /etc/mosquitto && tail -n +2 mosquitto.conf > {FILE}"));
+    let mut mosquitto = machine.start_mosquitto(FILE);
+    machine.probe("mosquitto", "sub -p PORT1 -u bob -P secret -t lamp => ok");
+    machine.probe("mosquitto", "pub -p PORT1 -u ann -P secret -t lamp -m on -r => ok");
+
+    let printed: String = step("import mosquitto").map(|command| terminal.run(&command)).collect();
+    assert_has(&printed, "[[listener]]");
+    let (_, note) = page.split_once("flockmq: note: /etc/").expect("the page shows a note");
+    assert_has(&printed, note.lines().next().unwrap());
+    for command in step("install -d") {
+        terminal.run(&command.replace("sudo ", "").replace("-o mosquitto ", ""));
+    }
+    let node = machine.start_node(&step("--take-over").next().unwrap());
+    assert!(!is_running(&mut mosquitto));
+    assert_has(
+        &terminal.read("new.log"),
+        "imported 1 retained messages, 1 sessions, 1 subscriptions, 1 waiting",
+    );
+    let shown: Vec<String> = step("sessions --config /var/lib/flockmq").map(|it| terminal.run(&it)).collect();
+    assert_has(&shown[0], "reader");
+    assert_has(&shown[1], "lamp");
+    machine.stop(node);
+
+    let waiting = "get -p PORT1 -u bob -P secret -c -i reader -t none -C 1 => lamp=on ok";
+    let node = machine.start_node(&step("flockmq serve").next().unwrap());
+    machine.probe("flockmq", waiting);
+    machine.stop(node);
+    let _back = machine.start_mosquitto(FILE);
+    machine.probe("mosquitto", waiting);
+}
+
+#[test]
+fn a_takeover_that_is_not_safe_leaves_mosquitto_running() {
+    let base = "listener PORT1 127.0.0.1\nallow_anonymous true\n";
+    let machine = Machine::new(base);
+    let terminal = &machine.terminal;
+    let take_over = format!("{IMPORT} --to new --take-over");
+    let mut mosquitto = machine.start_mosquitto("mosquitto.conf");
+    assert_has(&terminal.fail(&take_over), "without `persistence true`");
+    terminal.save("mosquitto.conf", &format!("{base}persistence true\nqueue_qos0_messages true\n"));
+    assert_has(&terminal.fail(&take_over), "clients would notice");
+    terminal.run("cp mosquitto.conf other.conf");
+    assert_has(
+        &terminal.fail("flockmq import mosquitto other.conf --to new --take-over --force"),
+        "no mosquitto runs",
+    );
+    terminal.save("mosquitto.conf", &format!("{base}certfile gone.crt\nkeyfile gone.key\n"));
+    assert_has(&terminal.fail(&format!("{take_over} --force")), "a node would not start");
+    assert_eq!(terminal.run("ls new"), "");
+    terminal.save("mosquitto.conf", base);
+    let occupant = TcpListener::bind(machine.http).unwrap();
+    assert_has(&terminal.fail(&format!("{take_over} --force")), "the HTTP port is taken");
+    drop(occupant);
+    terminal.run("echo mine > new/flockmq.toml");
+    assert_has(&terminal.fail(&format!("{take_over} --force")), "is there already");
+    assert_eq!(terminal.run("cat new/* && rm new/flockmq.toml"), "mine\n");
+    assert!(is_running(&mut mosquitto));
+    machine.probe("mosquitto", "pub -p PORT1 -t a -m x => ok");
+
+    let _node = machine.start_node(&format!("{take_over} --force"));
+    assert!(!is_running(&mut mosquitto));
+    machine.probe("flockmq", "pub -p PORT1 -t a -m x => ok");
+}
+
+#[test]
+fn a_damaged_persistence_file_imports_nothing() {
+    let machine = Machine::new(&repository_file("tests/mosquitto/17-persistence.conf"));
+    machine.probe_mosquitto("#< ");
+    machine.terminal.run("truncate -s -3 state.db");
+    assert_has(
+        &machine.terminal.fail(&format!("{IMPORT} --to new")),
+        "state.db: the file is damaged at byte",
+    );
+    assert_eq!(machine.terminal.run("ls new"), "");
+}
+
+#[test]
+fn the_files_of_mosquitto_are_read_in_place_and_reloaded() {
+    let machine = Machine::new(&repository_file("tests/mosquitto/08-acl-anonymous.conf"));
+    let terminal = &machine.terminal;
+    terminal.run(&format!("mkdir new && {IMPORT} > new/flockmq.toml"));
+    let _node = machine.start_node(SERVE);
+    machine.probe("flockmq", "pub -p PORT1 -u bob -P secret -V 5 -t garden -m x => denied");
+    terminal.run("mosquitto_passwd -b passwd eve apple && echo pear | flockmq passwd passwd bob");
+    terminal.run("flockmq passwd passwd camera --delete && printf 'user bob\\ntopic garden\\n' >> acl && flockmq reload");
+    assert_has(&terminal.read("passwd"), "\nbob:SCRAM-SHA-256$");
+    machine.probe("flockmq", "pub -p PORT1 -u bob -P pear -V 5 -t garden -m x => ok");
+    machine.probe("flockmq", "pub -p PORT1 -u eve -P apple -V 5 -t eve/a -m x => ok");
+    machine.probe("flockmq", "pub -p PORT1 -u camera -P secret -t a -m x => refused");
+    terminal.run("echo 'topic living room' >> acl");
+    assert_has(&terminal.fail("flockmq reload"), "acl:21: expected read, write");
+    machine.probe("flockmq", "pub -p PORT1 -u bob -P pear -V 5 -t garden -m x => ok");
+}
+
+#[test]
+fn a_forbidden_will_is_accepted_but_never_published() {
+    let machine = Machine::new(&repository_file("tests/mosquitto/08-acl-anonymous.conf"));
+    machine.terminal.run(&format!("{IMPORT} --to new"));
+    let _node = machine.start_node(SERVE);
+    let options = |name| Options::new(Version::V311, name);
+    let mut ann = Client::connect(machine.ports[0], &options("ann").user("ann", "secret"));
+    ann.subscribe("#", 1);
+    for forbidden in [options("anonymous"), options("bob").user("bob", "secret")] {
+        Client::connect(machine.ports[0], &forbidden.will("alarm", b"false", 1)).die();
+    }
+    wait_for("both Wills are dropped", PATIENCE, || {
+        let metrics = http::get(machine.http, "/metrics").ok()?.body;
+        http::sample(&metrics, "flockmq_messages_dropped_total", "not_authorized")
+            .filter(|count| *count == 2.0)
+    });
+    Client::connect(machine.ports[0], &options("bob").user("bob", "secret").will("bob/state", b"gone", 1))
+        .die();
+    assert_eq!(ann.expect_message().topic, "bob/state");
+}

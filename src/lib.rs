@@ -22,5 +22,6 @@ pub mod session;
 pub mod simulated;
 pub mod storage;
 pub mod tasks;
+pub mod tls;
 pub mod topic;
 pub mod visible;

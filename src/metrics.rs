@@ -5,6 +5,7 @@
 
 mod ledger;
 mod level;
+mod tls;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -20,6 +21,7 @@ use prometheus_client::registry::Registry;
 
 pub use ledger::{Account, Arrival, Departure, Ledger, PageReport, Place};
 pub use level::{Fullness, Level};
+pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
 
 use crate::incidents::Incidents;
 
@@ -139,6 +141,8 @@ pub struct Metrics {
     registry: Registry,
     /// Per-client records of the incidents that are counted here.
     pub incidents: Incidents,
+    /// The state of the certificates.
+    pub tls: TlsMetrics,
     /// Connected MQTT clients.
     pub connections: Gauge,
     /// CONNECTs that were accepted.
@@ -286,8 +290,10 @@ impl Metrics {
             DROP_REASONS.map(|(_, reason)| by_reason.get_or_create(&ReasonLabel { reason }).clone());
         let mut registry = Registry::with_prefix("flockmq");
         let ledger = Ledger::new(&mut registry);
+        let tls = TlsMetrics::new(&mut registry);
         let mut metrics = Self {
             registry,
+            tls,
             incidents: Incidents::default(),
             connections: Gauge::default(),
             connects: Counter::default(),

@@ -3,6 +3,7 @@
 mod api;
 mod bans;
 mod bench;
+mod cert;
 mod check_config;
 mod client;
 mod clients;
@@ -69,6 +70,8 @@ enum Command {
     Sub(subscribe::Arguments),
     /// Set or remove a user's password in a file of credentials
     Passwd(passwd::Arguments),
+    /// Make certificates for trying TLS
+    Cert(cert::Arguments),
     /// Reload the users and access rules of a running node
     Reload(reload::Arguments),
     /// Inspect or change a cluster
@@ -123,6 +126,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Pub(arguments) => publish::run(&arguments),
         Command::Sub(arguments) => subscribe::run(&arguments),
         Command::Passwd(arguments) => passwd::run(&arguments),
+        Command::Cert(arguments) => cert::run(&arguments),
         Command::Reload(arguments) => reload::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),

@@ -17,6 +17,7 @@ mod places;
 mod rules;
 mod section;
 mod text_file;
+mod tls;
 mod tree;
 mod values;
 

@@ -309,6 +309,17 @@ impl Section {
         Ok((!table.is_empty()).then(|| Section::new(inner, place.key, table, place.origin)))
     }
 
+    /// Takes `[name.inner]`, which has keys of its own; empty if it is absent. The argument `name` is the full
+    /// dotted name.
+    pub(super) fn subsection(&mut self, inner: &str, name: &'static str) -> Result<Self, ConfigError> {
+        let path = join(&self.path, inner);
+        let Some(node) = self.table.remove(inner) else {
+            return Ok(Self { present: false, ..Self::new(name, path, Table::new(), self.origin.clone()) });
+        };
+        let table = table(&node).map_err(|misfit| ConfigError::new(&node.origin, &*path, misfit.problem))?;
+        Ok(Self::new(name, path, table, node.origin))
+    }
+
     /// Takes every `[[name.inner]]`; `None` if there is none. The argument `name` is the full dotted name.
     pub(super) fn sections(
         &mut self,

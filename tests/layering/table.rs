@@ -35,11 +35,13 @@ const SETTINGS: &[&str] = &[
     "*Settings",
     "Durability",
     "Listener",
+    "MinVersion",
     "Overlapping",
     "RetainedMode",
     "Secret",
     "SharedStrategy",
     "SubackMode",
+    "UserNameField",
 ];
 
 /// From the top down: a row may name rows below it only.
@@ -48,7 +50,11 @@ pub(crate) const TABLE: &[Row] = &[
     row("lib", &[], false),
     // Its own MQTT client tools (pub, sub, bench) speak the protocol without a broker, and `passwd` changes the
     // file of credentials without a node.
-    row("cli", &[all("node"), all("config"), all("auth"), all("codec"), all("topic"), all("net")], true),
+    row(
+        "cli",
+        &[all("node"), all("config"), all("auth"), all("codec"), all("topic"), all("tls"), all("net")],
+        true,
+    ),
     // The composition root: the one place that wires everything.
     row(
         "node",
@@ -64,6 +70,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("message"),
             all("topic"),
             all("codec"),
+            all("tls"),
             all("net"),
         ],
         true,
@@ -78,14 +85,15 @@ pub(crate) const TABLE: &[Row] = &[
             only("cluster", SETTINGS),
             only("storage", SETTINGS),
             only("session", SETTINGS),
+            only("tls", SETTINGS),
             only("net", SETTINGS),
         ],
         true,
     ),
-    row("http", &[all("broker"), all("cluster"), all("net")], true),
+    row("http", &[all("broker"), all("cluster"), all("tls"), all("net")], true),
     row(
         "server",
-        &[all("broker"), all("session"), all("message"), all("topic"), all("codec"), all("net")],
+        &[all("broker"), all("session"), all("message"), all("topic"), all("codec"), all("tls"), all("net")],
         true,
     ),
     row(
@@ -132,6 +140,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("log_position", &[], false),
     row("topic", &[], false),
     row("codec", &[], false),
+    row("tls", &[all("net")], true),
     row("net", &[all("simulated")], false),
     row("metrics", &[all("incidents")], false),
     row("incidents", &[], false),

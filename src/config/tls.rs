@@ -1,0 +1,82 @@
+//! The `tls` section of a server.
+
+use std::path::PathBuf;
+
+use super::error::ConfigError;
+use super::kind::{path, word};
+use super::section::{Place, Placed, Reader, Section};
+use crate::tls::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
+
+/// Most certificates of one server. Each handshake searches them.
+const SNI_MAX: usize = 1_000;
+
+/// Reads `[parent.tls]` with the keys `cert` and `key`; `name` is its full dotted name. The place is that of `cert`.
+pub(super) fn read(
+    reader: &mut Reader,
+    parent: &mut Section,
+    name: &'static str,
+) -> Result<Option<Placed<Settings>>, ConfigError> {
+    let mut section = parent.subsection("tls", name)?;
+    let pair = read_key_pair(&mut section)?;
+    reader.close(section);
+    Ok(pair.map(|Placed { value, place }| Placed { value: Settings::new(value.cert, value.key), place }))
+}
+
+/// Reads `[listener.tls]`, which also has the keys of mutual TLS and of Server Name Indication.
+pub(super) fn read_listener(
+    reader: &mut Reader,
+    listener: &mut Section,
+) -> Result<Option<Placed<Settings>>, ConfigError> {
+    let mut section = listener.subsection("tls", "listener.tls")?;
+    let key_pair = read_key_pair(&mut section)?;
+    let client_cert = read_client_cert(&mut section)?;
+    let mut min_version = MinVersion::default();
+    section.fill("min_version", word(MinVersion::WORDS), &mut min_version)?;
+    let entries = section.sections("sni", "listener.tls.sni")?;
+    let mut sni = Vec::new();
+    for mut entry in entries.unwrap_or_else(|| vec![reader.stand_in("listener.tls.sni", String::new())]) {
+        sni.extend(read_key_pair(&mut entry)?.map(|pair| pair.value));
+        if SNI_MAX < sni.len() {
+            return Err(entry.place("cert").error(format!("a listener has at most {SNI_MAX} certificates")));
+        }
+        reader.close(entry);
+    }
+    reader.close(section);
+    Ok(key_pair.map(|Placed { value, place }| Placed {
+        value: Settings { key_pair: value, sni, client_cert, min_version },
+        place,
+    }))
+}
+
+/// Reads `cert` and `key`, which a section that is present must have.
+pub(super) fn read_key_pair(section: &mut Section) -> Result<Option<Placed<KeyPairSettings>>, ConfigError> {
+    let missing =
+        |place: Place, what| place.error(format!("is missing: {what}; `flockmq cert demo` makes one"));
+    match (section.take("cert", path)?, section.take("key", path)?) {
+        (Some(Placed { value: cert, place }), Some(key)) => {
+            Ok(Some(Placed { value: KeyPairSettings { cert, key: key.value }, place }))
+        }
+        (None, None) if !section.is_present() => Ok(None),
+        (None, _) => Err(missing(section.place("cert"), "the file of the certificate chain")),
+        (Some(_), None) => Err(missing(section.place("key"), "the file of the private key")),
+    }
+}
+
+fn read_client_cert(section: &mut Section) -> Result<Option<ClientCertSettings>, ConfigError> {
+    let ca: Option<Placed<PathBuf>> = section.take("client_ca", path)?;
+    let is_required = section.take("client_cert", word(&[("required", true), ("optional", false)]))?;
+    let crl = section.take("crl", path)?;
+    let user_name = section.take("user_name", word(UserNameField::WORDS))?;
+    let Some(ca) = ca else {
+        let places = [is_required.map(|it| it.place), crl.map(|it| it.place), user_name.map(|it| it.place)];
+        let needless = places.into_iter().flatten().next();
+        return needless
+            .map_or(Ok(None), |it| Err(it.error("needs client_ca, the authority of the clients")));
+    };
+    Ok(Some(ClientCertSettings {
+        ca: ca.value,
+        is_required: is_required.is_none_or(|it| it.value),
+        crl: crl.map(|it| it.value),
+        user_name: user_name.map(|it| it.value),
+    }))
+}

@@ -1,0 +1,50 @@
+//! The metrics of TLS servers.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// `{server="…"}`.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct ServerLabel {
+    /// The name of a listener, `http` or `cluster`.
+    pub server: String,
+}
+
+/// `{server="…",file="…"}`.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct CertificateLabels {
+    /// The name of a listener, `http` or `cluster`.
+    pub server: String,
+    /// The configured path.
+    pub file: String,
+}
+
+/// The state of the certificates in force.
+#[derive(Debug, Default)]
+pub struct TlsMetrics {
+    /// Days until a certificate expires; negative afterwards.
+    pub days_left: Family<CertificateLabels, Gauge<f64, AtomicU64>>,
+    /// 1 while a server's files have changed and cannot be used.
+    pub files_broken: Family<ServerLabel, Gauge>,
+}
+
+impl TlsMetrics {
+    pub(super) fn new(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        registry.register(
+            "tls_certificate_days_left",
+            "Days until a certificate in force expires",
+            metrics.days_left.clone(),
+        );
+        registry.register(
+            "tls_files_broken",
+            "Whether new TLS files cannot be used, so that the old ones stay in force",
+            metrics.files_broken.clone(),
+        );
+        metrics
+    }
+}

@@ -1,0 +1,156 @@
+//! The certificates of one TLS server, which can be replaced while it runs.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use rustls::crypto::aws_lc_rs::Ticketer;
+use rustls::pki_types::CertificateDer;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{ServerConfig, SupportedProtocolVersion, version};
+
+use super::files::{self, FileError, Fingerprint};
+use super::settings::{ClientCertSettings, MinVersion, Settings};
+use super::sni::Resolver;
+
+/// A server's current TLS configuration. A handshake takes the configuration of its moment, so a replacement
+/// disconnects nobody.
+#[derive(Debug)]
+pub struct Certificates {
+    name: String,
+    loaded: ArcSwap<Loaded>,
+}
+
+/// The checked contents of a server's files.
+#[derive(Debug)]
+pub struct Loaded {
+    pub(super) settings: Settings,
+    pub(super) alpn: &'static [&'static str],
+    config: Arc<ServerConfig>,
+    /// The state of the files just before they were read.
+    pub(super) fingerprints: Vec<Option<Fingerprint>>,
+    /// The end of each certificate file's validity, in seconds since 1970.
+    pub(super) expiries: Vec<(PathBuf, i64)>,
+}
+
+impl Certificates {
+    /// `name` identifies the server in logs and metrics.
+    #[must_use]
+    pub fn new(name: impl Into<String>, loaded: Loaded) -> Arc<Self> {
+        Arc::new(Self { name: name.into(), loaded: ArcSwap::from_pointee(loaded) })
+    }
+
+    /// The server's name in logs and metrics.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The configuration for a new handshake.
+    #[must_use]
+    pub fn server_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.loaded.load().config)
+    }
+
+    /// The files in force.
+    #[must_use]
+    pub fn loaded(&self) -> Arc<Loaded> {
+        self.loaded.load_full()
+    }
+
+    /// Puts other files in force.
+    pub fn replace(&self, loaded: Loaded) {
+        self.loaded.store(Arc::new(loaded));
+    }
+
+    /// Replaces `current`, unless a reload has done so meanwhile.
+    pub(super) fn replace_if(&self, current: &Arc<Loaded>, loaded: Loaded) {
+        self.loaded.compare_and_swap(current, Arc::new(loaded));
+    }
+}
+
+impl Loaded {
+    /// Reads and checks all files. With an empty `alpn`, the protocols that a client offers are ignored.
+    ///
+    /// # Errors
+    /// The first file that cannot be used.
+    pub fn read(settings: &Settings, alpn: &'static [&'static str]) -> Result<Self, FileError> {
+        let fingerprints = settings.paths().map(Fingerprint::of).collect();
+        let (mut keys, mut expiries) = (Vec::new(), Vec::new());
+        for pair in settings.key_pairs() {
+            let key = files::read_key_pair(pair)?;
+            expiries.extend(ends(&pair.cert, &key.cert).min().map(|end| (pair.cert.clone(), end)));
+            keys.push(key);
+        }
+        let verifier = match &settings.client_cert {
+            Some(client_cert) => verifier(client_cert, &mut expiries)?,
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+        let versions: &[&SupportedProtocolVersion] = match settings.min_version {
+            MinVersion::Tls12 => &[&version::TLS13, &version::TLS12],
+            MinVersion::Tls13 => &[&version::TLS13],
+        };
+        let failed = |error| FileError::new(&settings.key_pair.cert, error);
+        let mut config = ServerConfig::builder_with_provider(super::provider())
+            .with_protocol_versions(versions)
+            .map_err(failed)?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(Resolver::new(keys)));
+        config.alpn_protocols = alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        // A resumed session skips the check of the client's certificate, which may have expired since.
+        let resumes = settings.client_cert.is_none();
+        config.send_tls13_tickets = usize::from(resumes);
+        if resumes {
+            config.ticketer = Ticketer::new().map_err(failed)?;
+        }
+        Ok(Self { settings: settings.clone(), alpn, config: Arc::new(config), fingerprints, expiries })
+    }
+
+    /// The settings that name the files.
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The rustls configuration of these files.
+    #[must_use]
+    pub fn server_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// The files whose certificates have expired at `unix_ms`.
+    pub fn expired(&self, unix_ms: u64) -> impl Iterator<Item = &Path> {
+        let is_over = move |end: i64| u64::try_from(end).unwrap_or(0) < unix_ms / 1_000;
+        self.expiries.iter().filter(move |(_, end)| is_over(*end)).map(|(path, _)| path.as_path())
+    }
+}
+
+fn verifier(
+    settings: &ClientCertSettings,
+    expiries: &mut Vec<(PathBuf, i64)>,
+) -> Result<Arc<dyn ClientCertVerifier>, FileError> {
+    let authorities = files::read_certificates(&settings.ca)?;
+    // During a rotation the file holds the old and the new authority, and the new one decides.
+    expiries.extend(ends(&settings.ca, &authorities).max().map(|end| (settings.ca.clone(), end)));
+    let roots = files::roots(&settings.ca, &authorities)?;
+    let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), super::provider());
+    if let Some(path) = &settings.crl {
+        builder = builder.with_crls(files::read_crls(path)?).only_check_end_entity_revocation();
+    }
+    if !settings.is_required {
+        builder = builder.allow_unauthenticated();
+    }
+    builder.build().map_err(|error| match &settings.crl {
+        Some(path) => {
+            let remedy = "`openssl ca -gencrl` writes version 2 if its configuration has `crlnumber`";
+            FileError::new(path, format!("expected revocation lists of version 2 ({error}): {remedy}"))
+        }
+        None => FileError::new(&settings.ca, error),
+    })
+}
+
+fn ends(path: &Path, certificates: &[CertificateDer<'_>]) -> impl Iterator<Item = i64> {
+    certificates.iter().filter_map(|der| Some(files::parse(path, der).ok()?.validity().not_after.timestamp()))
+}

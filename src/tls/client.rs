@@ -1,0 +1,47 @@
+//! The TLS configuration of a client.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, RootCertStore};
+
+use super::files::{self, FileError};
+use super::settings::KeyPairSettings;
+
+/// The system's authorities on Debian and Alpine, on Fedora, and on macOS and the BSDs.
+const SYSTEM_BUNDLES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+/// Builds a client that trusts the authorities in `ca`, or else those of the system, and shows `own` to a server
+/// that asks for a certificate.
+///
+/// # Errors
+/// The first file that cannot be used.
+pub fn client_config(
+    ca: Option<&Path>,
+    own: Option<&KeyPairSettings>,
+) -> Result<Arc<ClientConfig>, FileError> {
+    let roots = match ca {
+        Some(ca) => files::roots(ca, &files::read_certificates(ca)?)?,
+        None => system_roots()?,
+    };
+    let builder = ClientConfig::builder_with_provider(super::provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| FileError::new(ca.unwrap_or(Path::new("")), error))?
+        .with_root_certificates(roots);
+    Ok(Arc::new(match own {
+        Some(own) => {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(own)?)))
+        }
+        None => builder.with_no_client_auth(),
+    }))
+}
+
+fn system_roots() -> Result<RootCertStore, FileError> {
+    let bundle = SYSTEM_BUNDLES.into_iter().find(|path| Path::new(path).exists());
+    let bundle = PathBuf::from(bundle.unwrap_or(SYSTEM_BUNDLES[0]));
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(files::read_certificates(&bundle)?);
+    Ok(roots)
+}

@@ -1,0 +1,30 @@
+//! Certificates and TLS configurations for listeners, HTTP and commands. Connections are not handled here.
+//!
+//! All configurations use rustls with aws-lc: TLS 1.2 and 1.3, forward secrecy and AEAD ciphers only.
+
+mod certificates;
+mod client;
+pub mod demo;
+mod files;
+mod names;
+mod settings;
+mod sni;
+#[cfg(test)]
+mod tests;
+mod watcher;
+
+use std::sync::Arc;
+
+pub use certificates::{Certificates, Loaded};
+pub use client::client_config;
+pub use files::FileError;
+pub use names::user_name;
+use rustls::crypto::CryptoProvider;
+pub use settings::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
+pub use watcher::Watcher;
+
+/// The cryptography of every TLS configuration.
+#[must_use]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}

@@ -26,6 +26,7 @@ use crate::storage::{
     self, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Reserve, Store, Writer,
 };
 use crate::tasks::Tasks;
+use crate::tls;
 pub use check::check;
 pub use reload::{Reloader, Source};
 
@@ -99,13 +100,11 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         metrics.incidents.tell_connections(config.log.connections);
 
-        let binds: Vec<SocketAddr> = config.server.listeners.iter().map(|listener| listener.bind).collect();
         let (listeners, session) = offered(config.server, config.session, config.cluster.is_none());
         let away_limits = widest_queue(&listeners, &session);
-        let server = Server::bind(listeners, session).map_err(|error| {
-            let number = binds.iter().position(|bind| *bind == error.bind).unwrap_or_default();
-            places.error(&format!("listener.{number}.bind"), error)
-        })?;
+        let server = Server::bind(listeners, session).map_err(|error| places.error(&error.key, &error))?;
+        let certificates = tls::Watcher::new(&metrics);
+        server.certificates().for_each(|it| certificates.add(it));
         let http =
             http::Server::bind(&config.http).await.map_err(|error| places.error("http.bind", error))?;
         let cluster = match config.cluster {
@@ -154,7 +153,8 @@ impl Node {
         }
         let (mqtt_addresses, http_address) = (server.addresses(), http.address());
         let closing = CancellationToken::new();
-        server.start(Arc::clone(&broker), Arc::clone(&metrics), &tasks, &closing);
+        let listeners = server.start(Arc::clone(&broker), Arc::clone(&metrics), &tasks, &closing);
+        certificates.start(&tasks);
         tasks.spawn_essential("broker", tick(Arc::clone(&broker), tasks.clone()));
         let token = config.http.token.clone();
         let reloader = source.map(|source| {
@@ -364,7 +364,15 @@ async fn take_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
 /// # Errors
 /// The password file cannot be used; the error names its key and place.
 pub fn authenticator(config: &Config) -> Result<Authenticator, ConfigError> {
-    Authenticator::new(&config.auth).map_err(|error| config.places.error("auth.password_file", error))
+    let failed = |key: &str, error| config.places.error(key, error);
+    let mut authenticator =
+        Authenticator::new(&config.auth).map_err(|error| failed("auth.password_file", error))?;
+    for (number, listener) in config.server.listeners.iter().enumerate() {
+        let Some(own) = config.auth.listeners.get(&listener.name) else { continue };
+        let added = authenticator.add_listener(&listener.name, own);
+        added.map_err(|error| failed(&format!("listener.{number}.auth.password_file"), error))?;
+    }
+    Ok(authenticator)
 }
 
 /// Adjusts the features offered on every listener. Exclusive subscriptions are enforced only per node, so

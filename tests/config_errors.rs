@@ -218,14 +218,55 @@ fn two_ports_of_one_node_do_not_collide() {
 }
 
 #[test]
-fn a_transport_that_is_not_built_is_refused() {
-    for kind in ["tls", "ws", "wss", "quic", "unix"] {
-        check(
-            &format!("[[listener]]\ntype = \"{kind}\"\nbind = \"127.0.0.1:1883\""),
-            &format!("node.toml:2: listener.0.type: \"{kind}\" is not built in this version: use \"tcp\""),
-        );
+fn listener_keys_must_fit_its_type() {
+    let tls = "[listener.tls]\ncert = \"c\"\nkey = \"k\"";
+    for (lines, error) in [
+        (
+            "type = \"tls\"",
+            "2: listener.0.type: needs [listener.tls] with cert and key; `flockmq cert demo` makes them",
+        ),
+        (tls, "3: listener.0.tls.cert: needs a listener of type tls, wss or quic"),
+        (
+            "type = \"wss\"\n[listener.tls]\ncert = \"c\"",
+            "3: listener.0.tls.key: is missing: the file of the private key; `flockmq cert demo` makes one",
+        ),
+        (
+            &format!("type = \"tls\"\n{tls}\nuser_name = \"cn\""),
+            "6: listener.0.tls.user_name: needs client_ca, the authority of the clients",
+        ),
+        (
+            &format!("type = \"tls\"\n{tls}\nclientca = \"x\""),
+            "6: listener.0.tls.clientca: unknown key, did you mean \"client_ca\"?",
+        ),
+        ("path = \"/mqtt\"", "2: listener.0.path: needs a listener of type ws or wss"),
+        (
+            "type = \"ws\"\npath = \"mqtt\"",
+            "3: listener.0.path: expected a path such as \"/mqtt\", or \"*\" for all, found \"mqtt\"",
+        ),
+        (
+            "type = \"ws\"\nallowed_origins = [\"example.org\"]",
+            "3: listener.0.allowed_origins.0: expected an origin such as \"https://app.example.org\", found \"example.org\"",
+        ),
+        ("type = \"unix\"", "1: listener.0.bind: is missing: the path of the socket"),
+        (
+            "type = \"unix\"\nmode = 660",
+            "3: listener.0.mode: expected octal digits in quotes, such as \"660\"",
+        ),
+        (
+            "proxy_user_name = \"cn\"",
+            "2: listener.0.proxy_user_name: needs proxy_protocol_from, the addresses of the load balancers",
+        ),
+        (
+            "name = \"a\"\n[[listener]]\nname = \"a\"",
+            "4: listener.1.name: \"a\" is taken by another listener, or by the node itself",
+        ),
+        (
+            "type = \"udp\"",
+            "2: listener.0.type: expected \"tcp\" or \"tls\" or \"ws\" or \"wss\" or \"unix\" or \"quic\", found \"udp\"",
+        ),
+    ] {
+        check(&format!("[[listener]]\n{lines}"), &format!("node.toml:{error}"));
     }
-    check("[[listener]]\ntype = \"udp\"", "node.toml:2: listener.0.type: expected \"tcp\", found \"udp\"");
 }
 
 #[test]

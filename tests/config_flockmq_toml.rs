@@ -23,6 +23,31 @@ impl Entry {
         let key = self.line.split('=').next().unwrap().trim();
         if self.section.is_empty() { key.to_owned() } else { format!("{}.{key}", self.section) }
     }
+
+    /// The sections that must come before this key's section.
+    fn preamble(&self) -> &'static str {
+        match self.section.as_str() {
+            "listener.auth" => "[[listener]]\n",
+            "listener.tls" => "[[listener]]\ntype = \"tls\"\n",
+            "listener.tls.sni" => "[[listener]]\ntype = \"tls\"\n[listener.tls]\ncert = \"c\"\nkey = \"k\"\n",
+            _ => "",
+        }
+    }
+
+    /// The key's line, with the keys that it needs in its section.
+    fn lines(&self) -> String {
+        let needed = match self.key().as_str() {
+            "listener.path" | "listener.allowed_origins" => "type = \"ws\"",
+            "listener.mode" => "type = \"unix\"\nbind = \"mqtt.sock\"",
+            "listener.proxy_user_name" => "proxy_protocol_from = [\"127.0.0.1\"]",
+            _ if self.section.contains(".tls") => {
+                let section = entries().into_iter().filter(|entry| entry.section == self.section);
+                return section.map(|entry| entry.line + "\n").collect();
+            }
+            _ => "",
+        };
+        format!("{needed}\n{}", self.line)
+    }
 }
 
 /// The file's commented-out keys with their sections. A comment that is prose has a space after its `#`.
@@ -132,7 +157,7 @@ fn every_limit_of_a_session_can_be_set_for_one_listener() {
 fn examples_of_keys_without_a_default_are_right() {
     let alone = |entry: &&Entry| !entry.has_default && !WHOLE_SECTIONS.contains(&entry.header.as_str());
     for entry in entries().iter().filter(alone) {
-        let text = format!("{}\n{}\n", entry.header, entry.line);
+        let text = format!("{}{}\n{}\n", entry.preamble(), entry.header, entry.lines());
         if matches!(entry.key().as_str(), "cluster.secret_file" | "http.token_file") {
             continue; // Its example is a file that is not there.
         }

@@ -5,3 +5,4 @@ pub mod connection;
 pub mod packets;
 pub mod session;
 pub mod topics;
+pub mod transports;

@@ -166,6 +166,11 @@ impl Credentials {
         self.users.iter().filter(is_changed).map(|(name, _)| name.as_str().to_owned()).collect()
     }
 
+    /// The names of all users.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.users.keys().map(UserName::as_str)
+    }
+
     /// Looks up the verifier for a name, or a decoy. Takes the same time for unknown names.
     pub(super) fn claim(&self, name: UserName) -> Claim {
         let stand_in = Verifier::stand_in(&self.unknown_users, name.as_str(), self.pattern(&name));

@@ -12,7 +12,7 @@ mod scram;
 mod user_name;
 mod verifier;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,6 +43,19 @@ pub struct Settings {
     pub binds_sessions: bool,
     /// Access rules for connected clients.
     pub rules: RulesSettings,
+    /// The listeners that authenticate differently, by name.
+    pub listeners: BTreeMap<String, ListenerSettings>,
+}
+
+/// The authentication of one listener. Unset values are those of the node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ListenerSettings {
+    /// Whether clients without credentials are accepted.
+    pub allow_anonymous: Option<bool>,
+    /// The file with the credentials of this listener's users.
+    pub password_file: Option<PathBuf>,
+    /// Whether a client's certificate can prove its user name.
+    pub has_certified_users: bool,
 }
 
 impl Default for Settings {
@@ -52,6 +65,7 @@ impl Default for Settings {
             password_file: None,
             binds_sessions: true,
             rules: RulesSettings::default(),
+            listeners: BTreeMap::new(),
         }
     }
 }
@@ -90,12 +104,15 @@ pub enum Proof {
 }
 
 /// Decides on each CONNECT.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Authenticator {
     allow_anonymous: bool,
     credentials: Option<Arc<Credentials>>,
     binds_sessions: bool,
     mechanisms: Vec<Arc<dyn Mechanism>>,
+    has_certified_users: bool,
+    /// The authenticators of the listeners that have their own.
+    listeners: BTreeMap<String, Self>,
 }
 
 impl Authenticator {
@@ -109,12 +126,44 @@ impl Authenticator {
         Ok(Self { binds_sessions: settings.binds_sessions, ..authenticator })
     }
 
+    /// Reads the credentials of a listener that authenticates differently.
+    ///
+    /// # Errors
+    /// When it has a password file that cannot be used.
+    pub fn add_listener(&mut self, name: &str, settings: &ListenerSettings) -> Result<(), PasswordFileError> {
+        let own = match &settings.password_file {
+            Some(path) => Self::with_credentials(false, Some(password_file::load(path)?)),
+            None => Self { listeners: BTreeMap::new(), ..self.clone() },
+        };
+        let allow_anonymous = settings.allow_anonymous.unwrap_or(self.allow_anonymous);
+        let has_certified_users = settings.has_certified_users;
+        self.listeners.insert(name.to_owned(), Self { allow_anonymous, has_certified_users, ..own });
+        Ok(())
+    }
+
+    /// The authenticator for the clients of a listener.
+    #[must_use]
+    pub fn of(&self, listener: Option<&str>) -> &Self {
+        listener.and_then(|name| self.listeners.get(name)).unwrap_or(self)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(self.listeners.values())
+    }
+
     /// Creates an authenticator from credentials that are already loaded.
     #[must_use]
     pub fn with_credentials(allow_anonymous: bool, credentials: Option<Credentials>) -> Self {
         let credentials = credentials.map(Arc::new);
         let scram = credentials.clone().map(|it| Arc::new(ScramSha256::new(it)) as Arc<dyn Mechanism>);
-        Self { allow_anonymous, credentials, binds_sessions: true, mechanisms: scram.into_iter().collect() }
+        Self {
+            allow_anonymous,
+            credentials,
+            binds_sessions: true,
+            mechanisms: scram.into_iter().collect(),
+            has_certified_users: false,
+            listeners: BTreeMap::new(),
+        }
     }
 
     /// Number of users; `None` without a source of credentials.
@@ -133,30 +182,39 @@ impl Authenticator {
     #[must_use]
     pub fn knows(&self, user: Option<&str>) -> bool {
         match (user, &self.credentials) {
+            (Some(_), _) if self.has_certified_users => true,
             (Some(user), Some(credentials)) => credentials.has(user),
             (Some(_), None) | (None, _) => self.allow_anonymous,
         }
     }
 
-    /// Users whose credentials differ from `earlier`. Their connected clients authenticated with the old
+    /// Users whose credentials differ from `earlier` or are gone. Their connected clients authenticated with the old
     /// ones.
     #[must_use]
     pub fn changed_since(&self, earlier: &Self) -> BTreeSet<String> {
-        let both = self.credentials.as_ref().zip(earlier.credentials.as_ref());
-        both.map_or_else(BTreeSet::new, |(now, earlier)| now.changed_since(earlier))
+        let Some(before) = &earlier.credentials else { return BTreeSet::new() };
+        let mut changed = self.credentials.as_ref().map(|now| now.changed_since(before)).unwrap_or_default();
+        // `knows` cannot tell a removed user from one with a certificate.
+        if self.has_certified_users {
+            let is_gone = |user: &&str| !self.credentials.as_ref().is_some_and(|now| now.has(user));
+            changed.extend(before.names().filter(is_gone).map(str::to_owned));
+        }
+        changed
     }
 
-    /// Whether sessions are bound to users, which requires a source of credentials.
+    /// Whether sessions are bound to users, which requires credentials or certificates on some listener.
     #[must_use]
     pub fn binds_sessions(&self) -> bool {
-        self.binds_sessions && self.credentials.is_some()
+        self.binds_sessions && self.all().any(|it| it.has_certified_users || it.credentials.is_some())
     }
 
-    /// Whether this user's sessions are closed to other users. False for a user without credentials, who
+    /// Whether this user's sessions are closed to other users. False for a user whom no listener would accept, who
     /// could never resume them.
     #[must_use]
     pub fn binds_sessions_of(&self, user: &str) -> bool {
-        self.binds_sessions && self.credentials.as_ref().is_some_and(|credentials| credentials.has(user))
+        let has =
+            |it: &Self| it.has_certified_users || it.credentials.as_ref().is_some_and(|all| all.has(user));
+        self.binds_sessions && self.all().any(has)
     }
 
     /// The mechanism of this name.

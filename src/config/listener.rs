@@ -1,51 +1,80 @@
 //! `[[listener]]`, `[auth]` and `[http]`: where the node can be reached, and by whom.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::{ConfigError, Origin};
-use super::kind::{Fit, boolean, duration, host_name, integer, list, network, path, socket_address, text};
+use super::kind::{boolean, duration, host_name, integer, list, name, parsed, path, socket_address};
 use super::mqtt::{self, count};
 use super::rules::read_auth_rules;
 use super::section::{Place, Placed, Reader, Section};
-use super::text_file;
-use super::tree::Node;
-use crate::auth::{RulesSettings, Settings as AuthSettings};
+use super::{text_file, transport};
+use crate::auth::{ListenerSettings, RulesSettings, Settings as AuthSettings};
 use crate::http::Settings as HttpSettings;
-use crate::server::{Listener, Settings as ServerSettings};
-use crate::session::Settings as SessionSettings;
+use crate::server::{Carrier, Listener, Settings as ServerSettings};
+use crate::session::{Mountpoint, Settings as SessionSettings};
 
 /// The listeners and their source locations.
-pub(super) struct Listeners(Vec<Placed<Listener>>);
+pub(super) struct Listeners(Vec<ListenerDraft>);
+
+/// One listener, before cross-checking.
+struct ListenerDraft {
+    value: Listener,
+    /// The source location of `bind`.
+    place: Place,
+    /// The source location of `name`, if it is set.
+    named_at: Option<Place>,
+    auth: ListenerSettings,
+    /// The source locations of the files that are opened at the start.
+    files: Vec<Place>,
+}
 
 /// Reads the listeners; the default is one on loopback. Limits that a listener does not set come from
 /// `session`.
 pub(super) fn read(reader: &mut Reader, session: &SessionSettings) -> Result<Listeners, ConfigError> {
-    let Some(sections) = reader.sections("listener")? else {
-        // Read an empty section, so that its keys are known for suggestions and listings.
-        let mut section = reader.stand_in("listener", "listener.0".to_owned());
-        let listener = read_one(reader, &mut section, session)?;
-        reader.close(section);
-        return Ok(Listeners(vec![listener]));
-    };
+    // Without any, read an empty section, so that its keys are known for suggestions and listings.
+    let sections = reader.sections("listener")?;
+    let sections = sections.unwrap_or_else(|| vec![reader.stand_in("listener", "listener.0".to_owned())]);
     let mut listeners = Vec::with_capacity(sections.len());
     for mut section in sections {
         listeners.push(read_one(reader, &mut section, session)?);
         reader.close(section);
     }
+    give_names(&mut listeners)?;
     Ok(Listeners(listeners))
+}
+
+/// Names each unnamed listener after its type: `tls`, `tls-2`, and so on.
+fn give_names(listeners: &mut [ListenerDraft]) -> Result<(), ConfigError> {
+    let mut taken = BTreeSet::from(["http", "cluster"].map(str::to_owned));
+    for listener in listeners.iter() {
+        let name = &listener.value.name;
+        if let Some(place) = listener.named_at.as_ref().filter(|_| !taken.insert(name.clone())) {
+            return Err(place.error(format!("{name:?} is taken by another listener, or by the node itself")));
+        }
+    }
+    for listener in listeners.iter_mut().filter(|listener| listener.named_at.is_none()) {
+        let kind = listener.value.kind();
+        let mut names = (1_usize..).map(|n| if n == 1 { kind.to_owned() } else { format!("{kind}-{n}") });
+        listener.value.name = names.find(|name| taken.insert(name.clone())).unwrap_or_default();
+    }
+    Ok(())
 }
 
 fn read_one(
     reader: &mut Reader,
     section: &mut Section,
     session: &SessionSettings,
-) -> Result<Placed<Listener>, ConfigError> {
-    let mut settings = Listener::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 1883)));
-    section.take("type", transport)?;
-    let place = section.fill("bind", socket_address, &mut settings.bind)?;
+) -> Result<ListenerDraft, ConfigError> {
+    let (Placed { value: mut settings, place }, tls_place) = transport::read(reader, section)?;
+    let named_at = section.take("name", name)?.map(|Placed { value, place }| {
+        settings.name = value;
+        place
+    });
+    settings.mountpoint = section.take("mountpoint", parsed(Mountpoint::parse))?.map(|it| it.value);
     section.fill("max_connections", count(1..=10_000_000), &mut settings.connections_max)?;
     section.fill("max_handshakes", count(1..=10_000_000), &mut settings.handshakes_max)?;
     let rate = |node: &_| integer(0..=10_000_000)(node).map(NonZeroU32::new);
@@ -54,22 +83,29 @@ fn read_one(
     section.fill("connect_wait", duration(wait), &mut settings.connect_wait_max)?;
     let patience = Duration::from_millis(100)..=Duration::from_secs(3_600);
     section.fill("connect_timeout", duration(patience), &mut settings.connect_timeout)?;
-    section.fill("proxy_protocol_from", list(network), &mut settings.proxies)?;
     if let Some(mut limits) = section.inner(mqtt::SECTION)? {
         mqtt::fill(&mut limits, settings.session.insert(session.clone()))?;
         reader.close(limits);
     }
-    Ok(Placed { value: settings, place })
+    let mut own = section.subsection("auth", "listener.auth")?;
+    let allow_anonymous = own.take("allow_anonymous", boolean)?.map(|placed| placed.value);
+    let (password_file, file_place) = own.take("password_file", path)?.map(|it| (it.value, it.place)).unzip();
+    reader.close(own);
+    let auth = ListenerSettings {
+        allow_anonymous,
+        password_file,
+        has_certified_users: settings.has_certified_users(),
+    };
+    let files = tls_place.into_iter().chain(file_place).collect();
+    Ok(ListenerDraft { value: settings, place, named_at, auth, files })
 }
 
-fn transport(node: &Node) -> Fit<()> {
-    let name = text(node)?;
-    match name.to_ascii_lowercase().as_str() {
-        "tcp" => Ok(()),
-        "tls" | "ws" | "wss" | "quic" | "unix" => {
-            Err(format!("{name:?} is not built in this version: use \"tcp\"").into())
-        }
-        _ => Err(format!("expected \"tcp\", found {name:?}").into()),
+impl ListenerDraft {
+    /// Whether clients from other machines can come without credentials, and the listener leaves them to `[auth]`.
+    fn is_open(&self) -> bool {
+        let client_cert = self.value.tls.as_ref().and_then(|tls| tls.client_cert.as_ref());
+        let names_all = client_cert.is_some_and(|it| it.is_required && it.user_name.is_some());
+        !self.value.bind.ip().is_loopback() && self.auth.allow_anonymous.is_none() && !names_all
     }
 }
 
@@ -110,9 +146,9 @@ pub(super) fn read_auth(reader: &mut Reader) -> Result<AuthDraft, ConfigError> {
 }
 
 impl Listeners {
-    /// The source locations of the bind addresses, in order.
+    /// The source locations of the bind addresses and files.
     pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
-        self.0.iter().map(|listener| &listener.place)
+        self.0.iter().flat_map(|listener| listener.files.iter().chain([&listener.place]))
     }
 
     /// The session limits of listeners that have their own.
@@ -123,17 +159,19 @@ impl Listeners {
     /// Cross-checks `[auth]`. Anonymous clients are allowed by default only if every listener is on loopback.
     pub(super) fn settle_auth(&self, draft: AuthDraft) -> Result<AuthSettings, ConfigError> {
         let AuthDraft { allow_anonymous, password_file, binds_sessions, rules, asking } = draft;
-        if let (None, Some(place)) = (&password_file, asking.first()) {
+        let has_users = |it: &ListenerDraft| it.auth.password_file.is_some() || it.auth.has_certified_users;
+        if let (None, false, Some(place)) = (&password_file, self.0.iter().any(has_users), asking.first()) {
             return Err(place.error("user names cannot be verified: set auth.password_file"));
         }
         let password_file = password_file.map(|placed| placed.value);
         let mut settings = AuthSettings { password_file, binds_sessions, rules, ..AuthSettings::default() };
+        let different = self.0.iter().filter(|listener| listener.auth != ListenerSettings::default());
+        settings.listeners = different.map(|it| (it.value.name.clone(), it.auth.clone())).collect();
         if let Some(allow) = allow_anonymous {
             settings.allow_anonymous = allow;
             return Ok(settings);
         }
-        let is_open = |listener: &&Placed<Listener>| !listener.value.bind.ip().is_loopback();
-        match self.0.iter().find(is_open) {
+        match self.0.iter().find(|listener| listener.is_open()) {
             None => Ok(settings),
             Some(listener) => {
                 let problem = format!(
@@ -149,7 +187,8 @@ impl Listeners {
     /// Refuses two TCP ports of this node that cannot both be opened: `others` are the ports that are not
     /// listeners.
     pub(super) fn settle(self, others: &[(&Place, SocketAddr)]) -> Result<ServerSettings, ConfigError> {
-        let listeners = self.0.iter().map(|listener| (&listener.place, listener.value.bind));
+        let tcp = self.0.iter().filter(|listener| listener.value.carrier == Carrier::Tcp);
+        let listeners = tcp.map(|listener| (&listener.place, listener.value.bind));
         let mut taken: Vec<(&Place, SocketAddr)> = Vec::new();
         for (place, bind) in others.iter().copied().chain(listeners) {
             // Only two MQTT listeners share a port by address family.

@@ -18,6 +18,7 @@ mod rules;
 mod section;
 mod text_file;
 mod tls;
+mod transport;
 mod tree;
 mod values;
 
@@ -331,7 +332,7 @@ impl Draft {
         http.host_names.extend(self.node_name.clone());
         http.host_names.extend(cluster.iter().flat_map(cluster::host_names));
         let mut warnings = Vec::new();
-        if !auth.allow_anonymous && auth.password_file.is_none() {
+        if !auth.allow_anonymous && auth.password_file.is_none() && auth.listeners.is_empty() {
             warnings.push(
                 "nobody can connect: auth.allow_anonymous is false, and there is no auth.password_file"
                     .to_owned(),

@@ -57,9 +57,28 @@ pub fn remedy(reason: &str) -> &'static str {
         }
         "not_connect" => "it speaks another protocol, or its software is broken",
         "tls" => {
-            "the client uses TLS, and this port is plain TCP: turn it off at the client, or connect to the balancer"
+            "the client uses TLS, and this listener does not: turn it off at the client, or use a listener of type tls or wss"
         }
-        "http" => "that is a web browser or an MQTT client over WebSocket: this port is plain TCP",
+        "http" => "that is a web browser or an MQTT client over WebSocket: use a listener of type ws or wss",
+        "not_tls" => {
+            "this listener needs TLS: turn it on at the client, as with `mosquitto_pub --cafile` or mqtts://"
+        }
+        "not_websocket" => "this listener needs WebSocket: give the client a ws:// or wss:// address",
+        "websocket_path" => "the client asks for another path than listener.path",
+        "websocket_origin" => "the web page is not in listener.allowed_origins",
+        "websocket_protocol" => "the client must offer the sub-protocol mqtt",
+        "certificate_missing" => "give the client a certificate of listener.tls.client_ca",
+        "certificate_revoked" => "listener.tls.crl names the certificate: give the client a new one",
+        "certificate_invalid" => {
+            "the certificate must be from listener.tls.client_ca, valid now, of X.509 version 3 and no CA itself"
+        }
+        "certificate_name" => {
+            "the certificate needs exactly one name in the field that is to be the user name"
+        }
+        "server_not_trusted" => {
+            "the client rejects the node's certificate: give it the CA, and use a host name that the certificate has"
+        }
+        "tls_incompatible" => "the client needs TLS 1.2 or 1.3 with ECDHE, and AES-GCM or ChaCha20-Poly1305",
         "proxy" => "the balancer sends the PROXY header: name its address in listener.proxy_protocol_from",
         "proxy_header" | "proxy_source" => {
             "listener.proxy_protocol_from names the balancers, and these send the header"

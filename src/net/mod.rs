@@ -19,7 +19,7 @@ pub use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 /// The listen backlog. When all clients of a failed node reconnect at once, any beyond it wait a second or
 /// more for a SYN retransmission. `net.core.somaxconn` may cap it.
-const BACKLOG: u32 = 4_096;
+pub const BACKLOG: u32 = 4_096;
 
 /// Listens for clients.
 ///

@@ -1,11 +1,13 @@
 //! Checks a configuration's paths and addresses against this machine.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
 use super::authenticator;
 use crate::config::{Config, ConfigError};
+use crate::net::clock;
+use crate::server::{Carrier, read_certificates};
 
 /// Checks everything that startup would open, without side effects. Returns notes on conditions that may have
 /// changed by the time the node starts.
@@ -17,23 +19,62 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
-    let listeners = config.server.listeners.iter().enumerate();
-    let mut binds: Vec<(String, SocketAddr)> =
-        listeners.map(|(n, listener)| (format!("listener.{n}.bind"), listener.bind)).collect();
-    binds.push(("http.bind".to_owned(), config.http.bind));
-    binds.extend(config.cluster.as_ref().map(|cluster| ("cluster.listen".to_owned(), cluster.listen)));
     let mut notes = access_notes(config, users);
-    for (key, bind) in binds {
-        match TcpListener::bind(bind) {
-            Ok(_) => {}
-            // Most likely in use by the node that this file configures.
-            Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                notes.push(format!("{key}: {bind} is in use at this moment"));
+    let mut binds: Vec<(String, SocketAddr)> = Vec::new();
+    for (n, listener) in config.server.listeners.iter().enumerate() {
+        let loaded =
+            read_certificates(n, listener).map_err(|error| config.places.error(&error.key, &error))?;
+        let expired = loaded.iter().flat_map(|loaded| loaded.expired(clock::unix_ms()));
+        notes.extend(expired.map(|path| format!("listener.{n}.tls: {} has expired", path.display())));
+        let key = format!("listener.{n}.bind");
+        match &listener.carrier {
+            Carrier::Tcp => binds.push((key, listener.bind)),
+            Carrier::Unix { path, .. } => {
+                check_socket(path).map_err(|problem| config.places.error(&key, problem))?
             }
-            Err(error) => return Err(config.places.error(&key, format!("cannot listen on {bind}: {error}"))),
+            Carrier::Quic => {
+                note_bind(config, &key, listener.bind, UdpSocket::bind(listener.bind).err(), &mut notes)?
+            }
         }
     }
+    binds.push(("http.bind".to_owned(), config.http.bind));
+    binds.extend(config.cluster.as_ref().map(|cluster| ("cluster.listen".to_owned(), cluster.listen)));
+    for (key, bind) in binds {
+        note_bind(config, &key, bind, TcpListener::bind(bind).err(), &mut notes)?;
+    }
     Ok(notes)
+}
+
+/// Judges the error of binding an address, if there was one.
+fn note_bind(
+    config: &Config,
+    key: &str,
+    bind: SocketAddr,
+    error: Option<std::io::Error>,
+    notes: &mut Vec<String>,
+) -> Result<(), ConfigError> {
+    match error {
+        None => {}
+        // Most likely in use by the node that this file configures.
+        Some(error) if error.kind() == ErrorKind::AddrInUse => {
+            notes.push(format!("{key}: {bind} is in use at this moment"));
+        }
+        Some(error) => return Err(config.places.error(key, format!("cannot listen on {bind}: {error}"))),
+    }
+    Ok(())
+}
+
+/// Whether a node could make a Unix socket there.
+fn check_socket(path: &Path) -> Result<(), String> {
+    socket2::SockAddr::unix(path).map_err(|error| format!("cannot listen on {}: {error}", path.display()))?;
+    if path.is_file() || path.is_dir() {
+        return Err(format!("{} exists and is not a socket", path.display()));
+    }
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if !directory.exists() {
+        return Err(format!("the directory {} does not exist", directory.display()));
+    }
+    check_data_dir(directory)
 }
 
 /// Notes on settings that let in fewer clients, or more peers, than is likely meant.
@@ -45,7 +86,7 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
              bind = \"0.0.0.0:1883\" below [[listener]] lets the network in",
         );
     }
-    if users == Some(0) && !config.auth.allow_anonymous {
+    if users == Some(0) && !config.auth.allow_anonymous && config.auth.listeners.is_empty() {
         notes.push("nobody can connect: auth.password_file has no user; `flockmq passwd FILE USER` adds one");
     }
     let exposed = config.cluster.as_ref().filter(|cluster| !cluster.listen.ip().is_loopback());

@@ -72,7 +72,8 @@ impl Reloader {
         let (applied, waiting): (Vec<String>, _) =
             changed.into_iter().partition(|key| key.starts_with(AT_ONCE));
         self.in_force.lock().take(&config.values, &applied);
-        let changed_users = self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules);
+        let mut changed_users =
+            self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules);
         if let Some((token, new)) = self.token.as_ref().zip(config.http.token.as_ref()) {
             token.renew(new);
         }
@@ -82,7 +83,7 @@ impl Reloader {
                 self.broker.admin().access_reload.hold_to_access(
                     clock::now(),
                     client,
-                    &changed_users,
+                    &mut changed_users,
                     &mut burst,
                 );
             }

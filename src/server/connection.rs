@@ -8,7 +8,7 @@ use std::task::Poll;
 
 use atomic_waker::AtomicWaker;
 
-use super::Place;
+use super::acceptor::Place;
 use super::socket::Socket;
 use crate::broker::{Arrival, Duty, Wire};
 use crate::metrics::Metrics;
@@ -104,6 +104,8 @@ impl Connection {
             if self.woken.swap(false, Ordering::AcqRel) {
                 return Poll::Ready(Input::Woken);
             }
+            // Bytes that a transport holds are written whatever the task waits for.
+            _ = self.socket.poll_flush(context);
             if wants.room && self.socket.poll_write_ready(context).is_ready() {
                 return Poll::Ready(Input::Writable);
             }
@@ -160,6 +162,19 @@ impl Connection {
         let read = self.socket.read_arrived(into)?;
         self.metrics.bytes_received.inc_by(read as u64);
         Ok(read)
+    }
+
+    /// The socket, for the facts that its transport knows.
+    pub(super) fn socket(&self) -> &dyn Socket {
+        &*self.socket
+    }
+
+    /// Any task may write, but only the owner waits for room for the bytes that a transport holds.
+    fn on_written(&self, written: usize) {
+        self.metrics.bytes_sent.inc_by(written as u64);
+        if self.socket.has_unsent() {
+            self.owner.wake();
+        }
     }
 
     /// Records client activity, which restarts the idle timeout.
@@ -239,15 +254,11 @@ impl Connection {
 
 impl Wire for Connection {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.socket.try_write(bytes)?;
-        self.metrics.bytes_sent.inc_by(written as u64);
-        Ok(written)
+        self.socket.try_write(bytes).inspect(|written| self.on_written(*written))
     }
 
     fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        let written = self.socket.try_write_pieces(pieces)?;
-        self.metrics.bytes_sent.inc_by(written as u64);
-        Ok(written)
+        self.socket.try_write_pieces(pieces).inspect(|written| self.on_written(*written))
     }
 
     fn count(&self, contents: Contents) {

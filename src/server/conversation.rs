@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tracing::field::display;
@@ -18,8 +19,8 @@ use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
-use super::proxied::{self, NoHeader};
 use super::throttle::{Limit, Throttle};
+use super::transport::Security;
 use super::unfinished::TooMuch;
 use crate::broker::{Admission, Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
 use crate::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode};
@@ -69,9 +70,7 @@ impl End {
 
 /// The state of a connection.
 pub(super) enum Stage {
-    /// Waiting for the load balancer's PROXY header, which carries the client's address.
-    AwaitingProxyHeader,
-    /// Waiting for the CONNECT.
+    /// Waiting for the transport's handshake and the CONNECT.
     New,
     /// Waiting for the password check. Reading is paused, and packets behind the CONNECT wait.
     Checking(Box<Negotiated>, Box<PasswordCheck>),
@@ -112,6 +111,8 @@ pub(super) struct Conversation {
     has_more: bool,
     /// The client's rate limiter, once it has a session and if rates are limited.
     throttle: Option<Box<Throttle>>,
+    /// The number of reloads before the rates in `throttle`.
+    reloads: u32,
 }
 
 impl Conversation {
@@ -119,7 +120,7 @@ impl Conversation {
         shared: Arc<Shared>,
         settings: Arc<Settings>,
         connection: Arc<Connection>,
-        stage: Stage,
+        reloads: u32,
         entrance: Entrance,
     ) -> Self {
         Self {
@@ -127,7 +128,8 @@ impl Conversation {
             settings,
             connection,
             entrance: Some(Box::new(entrance)),
-            stage,
+            stage: Stage::New,
+            reloads,
             version: ProtocolVersion::V5,
             client_packet_size_max: u32::MAX,
             tail: Vec::new(),
@@ -303,8 +305,7 @@ impl Conversation {
     fn attached(&self) -> Option<&Attached> {
         match &self.stage {
             Stage::Attached(attached) => Some(attached),
-            Stage::AwaitingProxyHeader
-            | Stage::New
+            Stage::New
             | Stage::Checking(..)
             | Stage::Proving(_)
             | Stage::Following(..)
@@ -415,6 +416,20 @@ impl Conversation {
         })
     }
 
+    /// Takes the listener's new rates after a reload.
+    fn follow_reload(&mut self) {
+        let reloads = self.shared.reloads.load(Ordering::Acquire);
+        if reloads == self.reloads || self.attached().is_none() || self.held_until().is_some() {
+            return;
+        }
+        self.reloads = reloads;
+        let limits =
+            self.settings.listener.as_ref().and_then(|name| self.shared.limits.lock().get(name).cloned());
+        if let Some(limits) = limits {
+            self.throttle = Throttle::new(clock::now(), &limits).map(Box::new);
+        }
+    }
+
     /// Whether a PUBLISH is within the client's rate. If not, it waits.
     fn may_publish(&mut self, now: Instant) -> bool {
         let may = self.throttle.as_mut().is_none_or(|throttle| throttle.take_message(now));
@@ -429,6 +444,7 @@ impl Conversation {
     /// large flush also lets another thread poll the network.
     fn read_burst(&mut self) -> (Box<Burst>, Result<(), End>, bool) {
         let (is_shared, mut burst) = (turns::begin(), Box::<Burst>::default());
+        self.follow_reload();
         self.set_being_read(true);
         let read = SCRATCH.with_borrow_mut(|scratch| self.read_all(clock::now(), scratch, &mut burst));
         self.set_being_read(false);
@@ -449,12 +465,16 @@ impl Conversation {
                 return Ok(());
             }
             let room = room.min(scratch.len());
-            let read = match self.connection.try_read(&mut scratch[..room]) {
+            let read = self.connection.try_read(&mut scratch[..room]);
+            if let Some(entrance) = &mut self.entrance {
+                entrance.address = self.connection.socket().client_address().unwrap_or(entrance.address);
+            }
+            let read = match read {
                 Ok(0) => return Err(End::Network),
                 Ok(read) => read,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return self.note_unfinished(),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(_) => return Err(End::Network),
+                Err(error) => return Err(self.on_transport_error(&error)),
             };
             if let Some(throttle) = &mut self.throttle {
                 throttle.on_read(now, read);
@@ -482,7 +502,7 @@ impl Conversation {
     /// client if the budget is exceeded.
     fn note_unfinished(&mut self) -> Result<(), End> {
         let Some(entrance) = &mut self.entrance else { return Ok(()) };
-        entrance.unfinished.set(self.tail.len()).map_err(|TooMuch| {
+        entrance.unfinished.set(self.tail.len() + self.connection.socket().held_bytes()).map_err(|TooMuch| {
             self.shared.refuse_unknown(entrance.address, "unfinished_bytes");
             End::Network
         })
@@ -503,12 +523,6 @@ impl Conversation {
     fn on_bytes(&mut self, now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
         let mut used = 0;
         self.has_backlog = false;
-        if matches!(self.stage, Stage::AwaitingProxyHeader) {
-            used = self.on_introduction(bytes)?;
-            if used == 0 {
-                return Ok(0);
-            }
-        }
         loop {
             let size_max = match self.attached() {
                 _ if self.is_waiting() => return Ok(used),
@@ -548,21 +562,6 @@ impl Conversation {
         }
     }
 
-    /// Parses the PROXY header for the client's address. Returns the header's length, or 0 while it is
-    /// incomplete.
-    fn on_introduction(&mut self, bytes: &[u8]) -> Result<usize, End> {
-        let introduction = proxied::parse(bytes).map_err(|NoHeader| {
-            self.refuse_silently("proxy_header");
-            End::Network
-        })?;
-        let Some(introduction) = introduction else { return Ok(0) };
-        if let (Some(client), Some(entrance)) = (introduction.client, &mut self.entrance) {
-            entrance.address = client;
-        }
-        self.stage = Stage::New;
-        Ok(introduction.len)
-    }
-
     fn on_packet(&mut self, now: Instant, packet: Packet<'_>, burst: &mut Burst) -> Result<(), End> {
         if let Stage::Attached(it) = &self.stage {
             let end = if matches!(packet, Packet::Disconnect(_)) { End::Goodbye } else { End::Ours };
@@ -591,8 +590,7 @@ impl Conversation {
             (Stage::Proving(_), _) => Err(self.refuse_connect(ReasonCode::ProtocolError, "")),
             // No packet is handled in these stages.
             (
-                Stage::AwaitingProxyHeader
-                | Stage::Checking(..)
+                Stage::Checking(..)
                 | Stage::Following(..)
                 | Stage::Claiming(..)
                 | Stage::Attached(_)
@@ -613,9 +611,20 @@ impl Conversation {
         if let Some(away) = self.busy() {
             return self.on_busy(now, away);
         }
+        let mut security = Security::default();
+        self.connection.socket().describe(&mut security).map_err(|error| self.on_transport_error(&error))?;
         let address = self.entrance.as_ref().map(|entrance| entrance.address.ip());
-        let admission =
-            self.shared.broker.gatekeeper().admit(connect, &self.settings, rand::random(), address);
+        let (gatekeeper, random) = (self.shared.broker.gatekeeper(), rand::random());
+        let admission = match &security.user_name {
+            Some(user) => gatekeeper.admit_certified(connect, &self.settings, random, address, user),
+            None => gatekeeper.admit(connect, &self.settings, random, address),
+        };
+        if let Some(entrance) = self.entrance.as_mut().filter(|_| security != Security::default()) {
+            if let Some((names, user)) = entrance.names.as_mut().zip(security.user_name.clone()) {
+                names.1 = Some(user);
+            }
+            entrance.security = Some(Box::new(security));
+        }
         let is_exchange = connect.properties.authentication_method.is_some();
         let outcome = self.on_admission(now, admission, is_exchange, burst);
         // From here on, other connections find this client through the broker or the connect queue.

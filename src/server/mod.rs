@@ -3,27 +3,30 @@
 //! Each client has one task with a socket and little else. It reads into a buffer that its thread's
 //! connections share, hands packets to the broker, and writes only what the socket takes at once.
 
+mod acceptor;
 mod bucket;
 mod connect_queue;
 mod connection;
 mod conversation;
 mod gate;
+mod listeners;
 mod login_backoff;
 mod logins;
 mod newcomers;
 mod password_checks;
-mod proxied;
+mod port;
 mod settings;
 mod socket;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod transport;
 mod unfinished;
 mod wheel;
 
-use std::io;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -31,39 +34,39 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub use settings::{Listener, Settings};
+pub use acceptor::Acceptor;
+pub use listeners::{Listeners, Prepared};
+pub use settings::{Carrier, Listener, Settings, WebSocketSettings};
 pub use socket::Socket;
+pub use transport::{Security, wrap};
 
 use crate::broker::Broker;
 use crate::metrics::Metrics;
 use crate::net::backoff::Backoff;
-use crate::net::places::{self, Places};
-use crate::net::{self, TcpListener, clock};
+use crate::net::{self, clock};
 use crate::session;
 use crate::tasks::Tasks;
+use crate::tls::{Certificates, Loaded};
 use connect_queue::ConnectQueue;
 use connection::Connection;
-use conversation::{Conversation, Entrance, Stage};
-use gate::{Gate, Turn};
 use newcomers::Newcomers;
 use password_checks::PasswordChecks;
-use unfinished::Unfinished;
+use port::Port;
 use wheel::{TICK, Wheel};
 
-/// A listener could not be opened.
+/// A listener's address or certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot listen on {bind}: {error}")]
+#[error("{problem}")]
 pub struct BindError {
-    /// The configured address.
-    pub bind: SocketAddr,
-    /// The operating system's error.
-    #[source]
-    pub error: io::Error,
+    /// The key of the configuration, such as `listener.0.bind`.
+    pub key: String,
+    /// The fault.
+    pub problem: String,
 }
 
 /// Open listeners that do not accept yet.
 pub struct Server {
-    listeners: Vec<(TcpListener, Listener)>,
+    listeners: Vec<(Port, Listener, Option<Arc<Certificates>>)>,
     session: Arc<session::Settings>,
 }
 
@@ -83,6 +86,9 @@ pub struct Shared {
     /// Connections of all listeners, and how many the system allows.
     open: Arc<AtomicUsize>,
     open_max: usize,
+    /// The session limits in force, by the name of the listener, and the number of reloads that replaced them.
+    limits: Mutex<BTreeMap<Arc<str>, Arc<session::Settings>>>,
+    reloads: AtomicU32,
 }
 
 /// A scheduled timeout check. Ignored if the connection's timeout has changed since, because a newer entry
@@ -96,11 +102,12 @@ impl Server {
     /// Opens all listeners. `session` are the limits of sessions where a listener has none of its own.
     ///
     /// # Errors
-    /// The first address that cannot be opened.
+    /// The first address or certificate that cannot be used.
     pub fn bind(settings: Settings, session: session::Settings) -> Result<Self, BindError> {
-        let binds: Vec<SocketAddr> = settings.listeners.iter().map(|listener| listener.bind).collect();
+        let tcp = settings.listeners.iter().filter(|listener| listener.carrier == Carrier::Tcp);
+        let binds: Vec<SocketAddr> = tcp.map(|listener| listener.bind).collect();
         let mut listeners = Vec::with_capacity(settings.listeners.len());
-        for listener in settings.listeners {
+        for (number, listener) in settings.listeners.into_iter().enumerate() {
             let bind = listener.bind;
             // If both the IPv4 and the IPv6 wildcard are configured on a port, each serves only its own
             // address family.
@@ -108,16 +115,26 @@ impl Server {
                 && binds
                     .iter()
                     .any(|it| it.is_ipv4() && it.ip().is_unspecified() && it.port() == bind.port());
-            let socket = net::listen_in(bind, is_split).map_err(|error| BindError { bind, error })?;
-            listeners.push((socket, listener));
+            let certificates =
+                read_certificates(number, &listener)?.map(|it| Certificates::new(&listener.name, it));
+            let port = Port::bind(&listener, is_split, certificates.as_ref()).map_err(|error| BindError {
+                key: format!("listener.{number}.bind"),
+                problem: format!("cannot listen on {}: {error}", listener.shown_bind()),
+            })?;
+            listeners.push((port, listener, certificates));
         }
         Ok(Self { listeners, session: Arc::new(session) })
     }
 
-    /// The addresses that clients can connect to, with the ports that the system chose.
+    /// The addresses that clients can connect to, with the ports that the system chose. Unix sockets have none.
     #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.listeners.iter().filter_map(|(socket, _)| socket.local_addr().ok()).collect()
+        self.listeners.iter().filter_map(|(port, ..)| port.address()).collect()
+    }
+
+    /// The certificates of the listeners with TLS.
+    pub fn certificates(&self) -> impl Iterator<Item = &Arc<Certificates>> {
+        self.listeners.iter().filter_map(|(.., certificates)| certificates.as_ref())
     }
 
     /// Starts to accept as soon as the broker has [caught up](Broker::caught_up), until `closing` is cancelled or `tasks` are
@@ -128,13 +145,31 @@ impl Server {
         metrics: Arc<Metrics>,
         tasks: &Tasks,
         closing: &CancellationToken,
-    ) {
+    ) -> Listeners {
         let shared = Shared::start(broker, metrics, tasks);
-        for (socket, listener) in self.listeners {
-            let acceptor = Acceptor::new(Arc::clone(&shared), listener, &self.session);
-            tasks.spawn_essential("listener", listen(socket, acceptor, closing.clone()));
+        let mut acceptors = Vec::new();
+        for (port, listener, certificates) in self.listeners {
+            let acceptor =
+                Acceptor::new(Arc::clone(&shared), listener, &self.session).with_certificates(certificates);
+            tasks.spawn_essential(
+                "listener",
+                listen(Arc::clone(&shared), port, acceptor.clone(), closing.clone()),
+            );
+            acceptors.push(acceptor);
         }
+        Listeners { shared, acceptors }
     }
+}
+
+/// Reads the TLS files of the listener with this number, if it has any.
+///
+/// # Errors
+/// The first file that cannot be used.
+pub fn read_certificates(number: usize, listener: &Listener) -> Result<Option<Loaded>, BindError> {
+    // QUIC requires an application protocol. Over TCP, clients send the names of other vendors, which are ignored.
+    let alpn: &[&str] = if listener.carrier == Carrier::Quic { &["mqtt"] } else { &[] };
+    let loaded = listener.tls.as_ref().map(|settings| Loaded::read(settings, alpn)).transpose();
+    loaded.map_err(|error| BindError { key: format!("listener.{number}.tls"), problem: error.to_string() })
 }
 
 impl Shared {
@@ -153,6 +188,8 @@ impl Shared {
             silent: Mutex::new(Wheel::new()),
             open: Arc::default(),
             open_max: net::descriptors::for_clients(),
+            limits: Mutex::default(),
+            reloads: AtomicU32::new(0),
         });
         tasks.spawn_essential("silence", watch_silence(Arc::clone(&shared)));
         shared
@@ -175,160 +212,43 @@ impl Shared {
     }
 }
 
-async fn listen(socket: TcpListener, acceptor: Acceptor, closing: CancellationToken) {
-    let stopping = acceptor.shared.tasks.stopping().clone();
+async fn listen(shared: Arc<Shared>, port: Port, acceptor: Acceptor, closing: CancellationToken) {
+    let stopping = shared.tasks.stopping().clone();
     tokio::select! {
-        () = acceptor.shared.broker.caught_up() => {}
+        () = shared.broker.caught_up() => {}
         () = stopping.cancelled() => return,
         () = closing.cancelled() => {}
     }
-    info!(bind = %acceptor.settings.bind, "listening for MQTT");
+    let listener = acceptor.listener();
+    let bind = listener.shown_bind();
+    info!(%bind, name = %listener.name, transport = %listener.kind(), "listening for MQTT");
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), 0);
     loop {
         let accepted = tokio::select! {
-            accepted = socket.accept() => accepted,
+            accepted = port.accept() => accepted,
             () = stopping.cancelled() => return,
             () = closing.cancelled() => break,
         };
         match accepted {
-            Ok((stream, address)) => {
+            Ok(accepted) => {
                 backoff.reset();
-                acceptor.shared.metrics.sockets.inc();
-                // Writes are already batched, so Nagle's algorithm would only delay them. This fails if the
-                // connection was reset before it was accepted.
-                if stream.set_nodelay(true).is_ok() {
-                    acceptor.accept(Box::new(stream), address);
+                shared.metrics.sockets.inc();
+                if let Some((socket, address)) = accepted {
+                    acceptor.accept(socket, address);
                 }
             }
             Err(error) => {
                 // Out of descriptors or memory: existing connections continue, new ones wait.
                 warn!(%error, "cannot accept a connection");
-                acceptor.shared.count_refused("accept_error");
+                shared.count_refused("accept_error");
                 tokio::time::sleep(backoff.next_pause()).await;
             }
         }
     }
     // Close the port; established connections continue.
-    drop(socket);
-    info!(bind = %acceptor.settings.bind, "not listening any more");
+    drop(port);
+    info!(%bind, "not listening any more");
     stopping.cancelled().await;
-}
-
-/// Admits the connections of one listener, on any transport, and enforces the listener's limits.
-#[derive(Clone)]
-pub struct Acceptor {
-    shared: Arc<Shared>,
-    settings: Arc<Listener>,
-    session: Arc<session::Settings>,
-    /// Connections that are open.
-    open: Arc<AtomicUsize>,
-    handshakes: Arc<Places<Weak<Connection>>>,
-    /// `None` if the connect rate is unlimited.
-    gate: Option<Arc<Mutex<Gate>>>,
-}
-
-impl Acceptor {
-    /// Creates an acceptor with no connections. `session` holds the session limits to use if the listener has
-    /// none of its own.
-    #[must_use]
-    pub fn new(shared: Arc<Shared>, mut settings: Listener, session: &Arc<session::Settings>) -> Self {
-        let session = settings.session.take().map_or_else(|| Arc::clone(session), Arc::new);
-        let handshakes = Places::new(settings.handshakes_max);
-        let gate = settings.connect_rate_max.map(|rate| Gate::new(rate, settings.connect_wait_max));
-        let gate = gate.map(|gate| Arc::new(Mutex::new(gate)));
-        Self { shared, settings: Arc::new(settings), session, open: Arc::default(), handshakes, gate }
-    }
-
-    /// Spawns the task for a new connection as soon as the connect rate allows. Closes the connection if a
-    /// limit is reached or `address` may not connect to this listener.
-    pub fn accept(&self, socket: Box<dyn Socket>, address: SocketAddr) {
-        let Self { shared, settings, gate, .. } = self;
-        let is_behind_proxy = !settings.proxies.is_empty();
-        if is_behind_proxy && !proxied::is_in(&settings.proxies, address.ip()) {
-            shared.refuse_unknown(address, "proxy_source");
-            return;
-        }
-        let came = clock::now();
-        let turn = gate.as_ref().map_or(Turn::Now, |gate| gate.lock().arrive(came, rand::random()));
-        match turn {
-            Turn::Now => self.enter(socket, address, came, None),
-            Turn::Busy(away) => self.enter(socket, address, came, Some(away)),
-            Turn::At(at) => {
-                shared.metrics.connections_delayed.inc();
-                let (acceptor, stopping) = (self.clone(), shared.tasks.stopping().clone());
-                shared.tasks.spawn("turn", async move {
-                    tokio::select! {
-                        () = tokio::time::sleep_until(at.into()) => acceptor.enter(socket, address, came, None),
-                        () = stopping.cancelled() => {}
-                    }
-                });
-            }
-        }
-    }
-
-    /// Starts the handshake. If `busy` is set, the client will be refused with that retry delay.
-    fn enter(&self, socket: Box<dyn Socket>, address: SocketAddr, came: Instant, busy: Option<Duration>) {
-        let Self { shared, settings, session, open, handshakes, .. } = self;
-        let is_behind_proxy = !settings.proxies.is_empty();
-        let now = clock::now();
-        let silence_max = u32::try_from(settings.connect_timeout.as_millis()).unwrap_or(u32::MAX);
-        // At the connection limit, too, a new connection may evict a silent handshake.
-        let is_full = settings.connections_max <= open.load(Ordering::Relaxed)
-            || shared.open_max <= shared.open.load(Ordering::Relaxed);
-        let places = [open, &shared.open].map(Place::take);
-        let metrics = Arc::clone(&shared.metrics);
-        let connection = Arc::new(Connection::new(socket, places, metrics, shared.ms(now), silence_max));
-        let stage = if is_behind_proxy { Stage::AwaitingProxyHeader } else { Stage::New };
-        let newcomer = places::Newcomer { must_replace: is_full, ..places::Newcomer::from(address.ip()) };
-        let Some((handshake, displaced)) = handshakes.take(now, newcomer, Arc::downgrade(&connection)) else {
-            shared.refuse_unknown(address, if is_full { "connections_max" } else { "handshakes_max" });
-            return;
-        };
-        if let Some(displaced) = displaced {
-            shared.count_refused("handshake_put_out");
-            // If the upgrade fails, the connection is already closing.
-            if let Some(connection) = displaced.upgrade() {
-                connection.put_out();
-            }
-        }
-        shared.watch(&connection);
-        let newcomer = Some(shared.newcomers.add(&connection));
-        let conversation = Box::new(Conversation::new(
-            Arc::clone(shared),
-            Arc::clone(session),
-            connection,
-            stage,
-            Entrance {
-                address,
-                busy,
-                handshake,
-                newcomer,
-                is_behind: false,
-                came,
-                has_end: None,
-                names: None,
-                unfinished: Unfinished::of(&shared.unfinished),
-                place: None,
-            },
-        ));
-        shared.tasks.spawn("connection", conversation.run());
-    }
-}
-
-/// A slot in a connection count, released on drop.
-struct Place(Arc<AtomicUsize>);
-
-impl Place {
-    fn take(open: &Arc<AtomicUsize>) -> Self {
-        open.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(open))
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// Closes connections whose idle timeout has expired and, at shutdown, those still in the handshake.

@@ -1,12 +1,15 @@
 //! Listener settings.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::session;
+use crate::session::{self, Mountpoint};
+use crate::tls;
 
 /// All listeners of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,11 +18,46 @@ pub struct Settings {
     pub listeners: Vec<Listener>,
 }
 
-/// One TCP listener for MQTT.
+/// The kind of socket that a listener opens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Carrier {
+    /// A TCP port.
+    Tcp,
+    /// A Unix socket.
+    Unix {
+        /// The socket's file.
+        path: PathBuf,
+        /// The permissions of that file. Connecting takes the right to write.
+        mode: u32,
+    },
+    /// A UDP port for QUIC.
+    Quic,
+}
+
+/// The requests that a WebSocket listener accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WebSocketSettings {
+    /// The path of the request; `None` accepts all.
+    pub path: Option<String>,
+    /// The origins of the web pages that may connect; `None` accepts all.
+    pub origins: Option<Vec<String>>,
+}
+
+/// One listener for MQTT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Address and port; port 0 takes a free one.
+    /// The name in logs and metrics; unique on the node.
+    pub name: String,
+    /// The kind of socket.
+    pub carrier: Carrier,
+    /// Address and port; port 0 takes a free one. [`Listener::UNIX_ADDRESS`] for a Unix socket.
     pub bind: SocketAddr,
+    /// Set for `tls`, `wss` and `quic`.
+    pub tls: Option<tls::Settings>,
+    /// Set for `ws` and `wss`.
+    pub websocket: Option<Arc<WebSocketSettings>>,
+    /// The prefix of every topic of this listener's clients.
+    pub mountpoint: Option<Mountpoint>,
     /// Most concurrent connections. At the limit a new one evicts a silent handshake, or is closed at once.
     pub connections_max: usize,
     /// Most concurrent connections whose CONNECT is not yet accepted. At the limit, the one that has been
@@ -34,16 +72,26 @@ pub struct Listener {
     /// Networks of the load balancers that connections come from, each with a header of the PROXY protocol in front;
     /// connections from elsewhere are closed. Empty: clients connect directly, and no header is expected.
     pub proxies: Vec<IpNet>,
+    /// Whether the Common Name of a certificate that the load balancer has verified is the client's user name.
+    pub trusts_proxied_name: bool,
     /// Session limits for this listener's clients; `None` uses the node-wide limits.
     pub session: Option<session::Settings>,
 }
 
 impl Listener {
-    /// A listener with the default limits.
+    /// The address that clients of a Unix socket have in logs, rules and bans.
+    pub const UNIX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+    /// A TCP listener with the default limits.
     #[must_use]
     pub fn new(bind: SocketAddr) -> Self {
         Self {
+            name: "tcp".to_owned(),
+            carrier: Carrier::Tcp,
             bind,
+            tls: None,
+            websocket: None,
+            mountpoint: None,
             connections_max: 100_000,
             // At 35 us of CPU per CONNECT, two cores accept no more in the second that each handshake is
             // granted. Silent handshakes use at most 50 MB.
@@ -52,8 +100,52 @@ impl Listener {
             connect_wait_max: Duration::from_secs(2),
             connect_timeout: Duration::from_secs(10),
             proxies: Vec::new(),
+            trusts_proxied_name: false,
             session: None,
         }
+    }
+
+    /// The value of `type` in the configuration.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        match (&self.carrier, self.tls.is_some(), self.websocket.is_some()) {
+            (Carrier::Unix { .. }, ..) => "unix",
+            (Carrier::Quic, ..) => "quic",
+            (Carrier::Tcp, false, false) => "tcp",
+            (Carrier::Tcp, true, false) => "tls",
+            (Carrier::Tcp, false, true) => "ws",
+            (Carrier::Tcp, true, true) => "wss",
+        }
+    }
+
+    /// The value of `bind` in the configuration.
+    #[must_use]
+    pub fn shown_bind(&self) -> String {
+        match &self.carrier {
+            Carrier::Unix { path, .. } => path.display().to_string(),
+            Carrier::Tcp | Carrier::Quic => self.bind.to_string(),
+        }
+    }
+
+    /// Whether a client's certificate can prove its user name.
+    #[must_use]
+    pub fn has_certified_users(&self) -> bool {
+        self.trusts_proxied_name || self.tls.as_ref().is_some_and(|tls| tls.user_name().is_some())
+    }
+
+    /// Whether a reload can turn this listener into `other`.
+    pub(super) fn can_become(&self, other: &Self) -> bool {
+        let fixed = |it: &Self| {
+            (
+                it.name.clone(),
+                it.kind(),
+                it.carrier.clone(),
+                it.bind,
+                it.mountpoint.clone(),
+                it.handshakes_max,
+            )
+        };
+        fixed(self) == fixed(other)
     }
 }
 

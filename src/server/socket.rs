@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice, Read as _};
 use std::mem::MaybeUninit;
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 
+use super::transport::Security;
 use crate::net::TcpStream;
 
 /// Idle time before TCP keepalive probes start.
@@ -66,6 +67,34 @@ pub trait Socket: Send + Sync + 'static {
 
     /// Shuts down the write side, so that the peer reads all written bytes and then EOF.
     fn finish(&self);
+
+    /// Whether the transport holds written bytes that the system has not taken yet.
+    fn has_unsent(&self) -> bool {
+        false
+    }
+
+    /// Writes those bytes. Ready when none are left.
+    fn poll_flush(&self, _context: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+
+    /// Bytes that the transport has read and not passed on.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    /// The client's address, once a load balancer has reported it.
+    fn client_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    /// Adds the transport's facts about the client. Called once, at the CONNECT.
+    ///
+    /// # Errors
+    /// The client's certificate is to prove a user name and has none.
+    fn describe(&self, _security: &mut Security) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// An interest that fires on EOF but not on data. Priority readiness serves for this, since urgent data is
@@ -76,74 +105,87 @@ const END: Interest = Interest::PRIORITY.add(Interest::ERROR);
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const END: Interest = Interest::ERROR;
 
-impl Socket for TcpStream {
-    fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Self::poll_read_ready(self, context)
-    }
+/// The runtime's streams have the same methods and no common trait.
+macro_rules! impl_socket {
+    ($stream:ty) => {
+        impl Socket for $stream {
+            fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Self::poll_read_ready(self, context)
+            }
 
-    fn hung_up(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        Box::pin(async {
-            // A failed wait shows at the next read.
-            _ = self.ready(END).await;
-        })
-    }
+            fn hung_up(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+                Box::pin(async {
+                    // A failed wait shows at the next read.
+                    _ = self.ready(END).await;
+                })
+            }
 
-    fn poll_write_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Self::poll_write_ready(self, context)
-    }
+            fn poll_write_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Self::poll_write_ready(self, context)
+            }
 
-    /// A short read has drained the socket. Clearing the runtime's readiness then saves a system call that
-    /// would find nothing.
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
-        let mut read = 0;
-        let outcome = self.try_io(Interest::READABLE, || {
-            read = (&*SockRef::from(self)).read(into)?;
-            if (1..into.len()).contains(&read) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
-        });
-        if read == 0 { outcome.map(|()| 0) } else { Ok(read) }
-    }
+            /// A short read has drained the socket. Clearing the runtime's readiness then saves a system call that
+            /// would find nothing.
+            #[cfg(any(target_os = "linux", target_os = "android"))]
+            fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
+                let mut read = 0;
+                let outcome = self.try_io(Interest::READABLE, || {
+                    read = (&*SockRef::from(self)).read(into)?;
+                    if (1..into.len()).contains(&read) {
+                        Err(io::ErrorKind::WouldBlock.into())
+                    } else {
+                        Ok(())
+                    }
+                });
+                if read == 0 { outcome.map(|()| 0) } else { Ok(read) }
+            }
 
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
-        Self::try_read(self, into)
-    }
+            #[cfg(not(any(target_os = "linux", target_os = "android")))]
+            fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
+                Self::try_read(self, into)
+            }
 
-    fn has_bytes(&self) -> bool {
-        SockRef::from(self).peek(&mut [MaybeUninit::uninit()]).is_ok_and(|bytes| bytes > 0)
-    }
+            fn has_bytes(&self) -> bool {
+                SockRef::from(self).peek(&mut [MaybeUninit::uninit()]).is_ok_and(|bytes| bytes > 0)
+            }
 
-    #[cfg(unix)]
-    fn look_at_bytes(&self, into: &mut [u8]) -> usize {
-        rustix::net::recv(self, into, rustix::net::RecvFlags::PEEK).map_or(0, |(arrived, _)| arrived)
-    }
+            #[cfg(unix)]
+            fn look_at_bytes(&self, into: &mut [u8]) -> usize {
+                rustix::net::recv(self, into, rustix::net::RecvFlags::PEEK).map_or(0, |(arrived, _)| arrived)
+            }
 
-    #[cfg(not(unix))]
-    fn look_at_bytes(&self, _into: &mut [u8]) -> usize {
-        0
-    }
+            #[cfg(not(unix))]
+            fn look_at_bytes(&self, _into: &mut [u8]) -> usize {
+                0
+            }
 
-    /// Bypasses the runtime, whose `try_read` misses bytes that arrived since it last polled for events.
-    fn read_arrived(&self, into: &mut [u8]) -> io::Result<usize> {
-        (&*SockRef::from(self)).read(into)
-    }
+            /// Bypasses the runtime, whose `try_read` misses bytes that arrived since it last polled for events.
+            fn read_arrived(&self, into: &mut [u8]) -> io::Result<usize> {
+                (&*SockRef::from(self)).read(into)
+            }
 
-    fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        Self::try_write(self, bytes)
-    }
+            fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+                Self::try_write(self, bytes)
+            }
 
-    fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.try_write_vectored(pieces)
-    }
+            fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+                self.try_write_vectored(pieces)
+            }
 
-    fn keep_alive(&self) {
-        let probes = TcpKeepalive::new().with_time(PROBE_AFTER);
-        // If this fails, a vanished client stays connected indefinitely, as its Keep Alive of 0 allows.
-        _ = SockRef::from(self).set_tcp_keepalive(&probes);
-    }
+            fn keep_alive(&self) {
+                let probes = TcpKeepalive::new().with_time(PROBE_AFTER);
+                // If this fails, a vanished client stays connected indefinitely, as its Keep Alive of 0 allows.
+                _ = SockRef::from(self).set_tcp_keepalive(&probes);
+            }
 
-    fn finish(&self) {
-        // Fails only if the connection is already broken, which has the same effect.
-        _ = SockRef::from(self).shutdown(Shutdown::Write);
-    }
+            fn finish(&self) {
+                // Fails only if the connection is already broken, which has the same effect.
+                _ = SockRef::from(self).shutdown(Shutdown::Write);
+            }
+        }
+    };
 }
+
+impl_socket!(TcpStream);
+#[cfg(unix)]
+impl_socket!(tokio::net::UnixStream);

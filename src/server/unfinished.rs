@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The budget for all connections together.
 const BYTES_MAX: usize = 16 << 20;
-/// Bytes that each connection may always buffer; most CONNECTs are smaller.
-const BYTES_FREE: usize = 1 << 10;
+/// Bytes that each connection may always buffer; most CONNECTs and TLS ClientHellos are smaller.
+const BYTES_FREE: usize = 4 << 10;
 
 /// One connection's share of the budget, released on drop.
 #[derive(Debug, Default)]

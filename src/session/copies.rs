@@ -34,6 +34,8 @@ pub(super) struct Address<'a> {
     pub(super) packet_id: Option<PacketId>,
     pub(super) subscription_ids: &'a [u32],
     pub(super) alias: Option<Alias>,
+    /// Bytes of the mountpoint, which the client does not see of the Topic Name.
+    pub(super) hidden_len: usize,
 }
 
 impl<'a> Copies<'a> {
@@ -91,7 +93,8 @@ impl<'a> Copies<'a> {
             return;
         }
         let out = out.bytes_mut();
-        let is_plain = address.subscription_ids.is_empty() && address.alias.is_none();
+        let is_plain =
+            address.subscription_ids.is_empty() && address.alias.is_none() && address.hidden_len == 0;
         let shareable = self.expected > 1 && is_plain;
         if !shareable {
             append(&outgoing(&self.publication, self.now, address, false), address.version, out);
@@ -183,7 +186,7 @@ fn outgoing<'a>(
         dup,
         qos: address.qos,
         retain: address.retain,
-        topic: if is_known { "" } else { publication.topic.as_str() },
+        topic: if is_known { "" } else { &publication.topic.as_str()[address.hidden_len..] },
         packet_id: address.packet_id,
         // The remaining interval [MQTT5-3.3.2-6], rounded up to whole seconds.
         message_expiry: publication.remaining_expiry(now).map(|left| left.unwrap_or(0)),

@@ -24,11 +24,11 @@ pub struct Incoming<'a> {
     pub packet_id: Option<PacketId>,
 }
 
-/// A Topic Name from the packet, or the one an alias stands for.
+/// A Topic Name from the packet, or the result of a Topic Alias or a mountpoint.
 #[derive(Debug)]
 enum Topic<'a> {
     Named(TopicRef<'a>),
-    Aliased(TopicName),
+    Owned(TopicName),
 }
 
 impl Incoming<'_> {
@@ -37,7 +37,7 @@ impl Incoming<'_> {
     pub fn publication<'b>(&'b self, publisher: &'b str) -> Publication<'b> {
         let topic = match &self.topic {
             Topic::Named(topic) => *topic,
-            Topic::Aliased(topic) => topic.as_ref(),
+            Topic::Owned(topic) => topic.as_ref(),
         };
         Publication {
             topic,
@@ -186,9 +186,10 @@ impl Inbound {
     }
 
     /// Returns the valid Topic Name of a PUBLISH, if any, resolving its alias. Changes nothing.
-    pub(super) fn topic_of(&self, publish: &Publish<'_>) -> Option<TopicName> {
+    pub(super) fn topic_of(&self, publish: &Publish<'_>, settings: &Settings) -> Option<TopicName> {
         if !publish.topic.is_empty() {
-            return TopicRef::parse(publish.topic).ok().map(TopicName::from);
+            let topic = TopicRef::parse(publish.topic).ok()?;
+            return Some(settings.mount_name(topic).ok()?.unwrap_or_else(|| topic.into()));
         }
         self.known.as_ref()?.aliases.get(&publish.properties.topic_alias?).cloned()
     }
@@ -217,15 +218,19 @@ impl Inbound {
         if publish.topic.is_empty() {
             // The codec lets an empty topic pass only with an alias.
             let known = alias.and_then(|alias| self.known.as_ref()?.aliases.get(&alias));
-            return known.cloned().map(Topic::Aliased).ok_or(ReasonCode::ProtocolError);
+            return known.cloned().map(Topic::Owned).ok_or(ReasonCode::ProtocolError);
         }
         let topic = TopicRef::parse(publish.topic).map_err(|_| ReasonCode::TopicNameInvalid)?;
         if !settings.takes_topic(publish.topic, topic.levels()) {
             return Err(ReasonCode::TopicNameInvalid);
         }
+        let mounted = settings.mount_name(topic)?;
         if let Some(alias) = alias {
-            self.known.get_or_insert_default().aliases.insert(alias, TopicName::from(topic));
+            self.known
+                .get_or_insert_default()
+                .aliases
+                .insert(alias, mounted.clone().unwrap_or_else(|| topic.into()));
         }
-        Ok(Topic::Named(topic))
+        Ok(mounted.map_or(Topic::Named(topic), Topic::Owned))
     }
 }

@@ -12,6 +12,7 @@ mod connect;
 mod copies;
 mod history;
 mod inbound;
+mod mountpoint;
 mod outbound;
 mod outbox;
 mod outlook;
@@ -33,6 +34,7 @@ pub use client_id::{ClientId, ClientIdError};
 pub use connect::{Expiry, Negotiated};
 pub use copies::Copies;
 pub use inbound::Incoming;
+pub use mountpoint::{Mountpoint, MountpointError};
 pub use outbound::{Delivery, queued_bytes};
 pub use outbox::{Contents, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
 pub use outlook::{Ahead, Backlog, Outlook, Wait};
@@ -188,6 +190,7 @@ impl Session {
                 version,
                 inflight_max: self.settings.inflight_max.min(negotiated.client_receive_maximum),
                 packet_size_max: negotiated.client_packet_size_max,
+                mountpoint: self.settings.mountpoint.clone(),
             },
             problem_information: negotiated.problem_information,
             is_bridge: negotiated.is_bridge,
@@ -247,7 +250,7 @@ impl Session {
     /// The Topic Name that a PUBLISH of the client has, or has an alias for. Changes nothing.
     #[must_use]
     pub fn topic_of(&self, publish: &Publish<'_>) -> Option<TopicName> {
-        self.inbound.topic_of(publish)
+        self.inbound.topic_of(publish, &self.settings)
     }
 
     /// All subscriptions, by filter.
@@ -323,7 +326,7 @@ impl Session {
                 self.pump(now, out);
             }
             Packet::Subscribe(subscribe) => return self.on_subscribe(&subscribe),
-            Packet::Unsubscribe(unsubscribe) => return Ok(on_unsubscribe(&unsubscribe)),
+            Packet::Unsubscribe(unsubscribe) => return Ok(on_unsubscribe(&unsubscribe, &self.settings)),
             Packet::PingReq => self.push(out, &Packet::PingResp),
             Packet::Disconnect(disconnect) => return self.on_disconnect(&disconnect),
             Packet::Auth(auth) => match &mut connected.authentication {
@@ -381,6 +384,7 @@ impl Session {
         options: SubscribeOptions,
     ) -> Result<Subscription, ReasonCode> {
         self.check_size(&filter, filter.filter.as_str())?;
+        let filter = self.settings.mount_filter(filter)?;
         if let Some(reason) = self.unavailable(&filter) {
             return Err(reason);
         }
@@ -660,7 +664,7 @@ impl Session {
     fn filter(&self, text: &str) -> Result<SubscriptionFilter, ReasonCode> {
         let filter = SubscriptionFilter::parse(text).map_err(|_| ReasonCode::TopicFilterInvalid)?;
         self.check_size(&filter, text)?;
-        Ok(filter)
+        self.settings.mount_filter(filter)
     }
 
     /// `text` is the whole filter, including any prefix.
@@ -737,10 +741,11 @@ fn open(connected: &Option<Connected>) -> Option<&Connected> {
     connected.as_ref().filter(|connected| !connected.said_goodbye)
 }
 
-fn on_unsubscribe<'a>(unsubscribe: &Unsubscribe<'_>) -> Request<'a> {
+fn on_unsubscribe<'a>(unsubscribe: &Unsubscribe<'_>, settings: &Settings) -> Request<'a> {
     let filters = unsubscribe.filters.iter();
     let filters =
         filters.map(|text| SubscriptionFilter::parse(text).map_err(|_| ReasonCode::TopicFilterInvalid));
+    let filters = filters.map(|filter| settings.mount_filter(filter?));
     Request::Unsubscribe { packet_id: unsubscribe.packet_id, filters: filters.collect() }
 }
 

@@ -6,12 +6,14 @@ mod moving;
 mod prospects;
 mod spilled;
 mod spilling;
+mod window;
 mod withholding;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(super) use self::window::{Window, fits};
 use super::aliases::Aliases;
 use super::changes::{Change, Journal};
 use super::copies::{Address, Copies, encode_message, is_expired, message_len};
@@ -19,7 +21,7 @@ use super::history::{History, Name};
 use super::outbox::{Outbox, QueueRoom};
 use super::settings::Settings;
 use super::shared::Returned;
-use crate::codec::{Packet, PacketId, ProtocolVersion, PubRel, Qos, ReasonCode, UserProperties};
+use crate::codec::{Packet, PacketId, PubRel, Qos, ReasonCode, UserProperties};
 use crate::message::{Message, MessageId, Receipt};
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::SubscriptionFilter;
@@ -41,14 +43,6 @@ pub struct Delivery<'a> {
     /// Held until the copy is acknowledged, sent at QoS 0 or 2, or owned by the persistent session of an
     /// offline client.
     pub receipt: Option<&'a Arc<Receipt>>,
-}
-
-/// The limits of the present connection.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Window {
-    pub(super) version: ProtocolVersion,
-    pub(super) inflight_max: u16,
-    pub(super) packet_size_max: u32,
 }
 
 /// A queued or in-flight message.
@@ -311,6 +305,10 @@ impl Outbound {
         out: &mut Outbox,
     ) -> bool {
         let topic = copies.publication().topic;
+        let Some(hidden_len) = window.hidden_len(topic.as_str()) else {
+            out.tally.withheld += 1;
+            return false;
+        };
         let mut address = Address {
             version: window.version,
             qos,
@@ -318,6 +316,7 @@ impl Outbound {
             packet_id,
             subscription_ids: delivery.subscription_ids,
             alias: self.aliases.get(topic.as_str()),
+            hidden_len,
         };
         if !window.takes(&mut address, |address| copies.encoded_len(address)) {
             out.tally.too_large += 1;
@@ -730,6 +729,10 @@ impl Pending {
         out: &mut Outbox,
     ) -> bool {
         let topic = self.message.topic().as_str();
+        let Some(hidden_len) = window.hidden_len(topic) else {
+            out.tally.withheld += 1;
+            return false;
+        };
         let mut address = Address {
             version: window.version,
             qos: self.qos,
@@ -737,6 +740,7 @@ impl Pending {
             packet_id: id,
             subscription_ids: self.subscription_ids.as_deref().unwrap_or_default(),
             alias: aliases.get(topic),
+            hidden_len,
         };
         if !window.takes(&mut address, |address| message_len(&self.message, now, address)) {
             out.tally.too_large += 1;
@@ -751,35 +755,6 @@ impl Pending {
         }
         sent
     }
-}
-
-impl Window {
-    /// Whether the packet fits the client's Maximum Packet Size. Omits a new Topic Alias if that makes it
-    /// fit.
-    fn takes(&self, address: &mut Address<'_>, len: impl Fn(&Address<'_>) -> usize) -> bool {
-        let max = self.packet_size_max as usize;
-        if self.packet_size_max == u32::MAX || len(address) <= max {
-            return true;
-        }
-        let was_new = address.alias.take_if(|alias| !alias.is_known).is_some();
-        was_new && len(address) <= max
-    }
-}
-
-/// Whether the packet fits the client's Maximum Packet Size.
-pub(super) fn fits(copies: &Copies<'_>, qos: Qos, delivery: &Delivery<'_>, window: &Window) -> bool {
-    if window.packet_size_max == u32::MAX {
-        return true;
-    }
-    let address = Address {
-        version: window.version,
-        qos,
-        retain: delivery.retain,
-        packet_id: (qos != Qos::AtMostOnce).then_some(PacketId::MAX),
-        subscription_ids: delivery.subscription_ids,
-        alias: None,
-    };
-    copies.encoded_len(&address) <= window.packet_size_max as usize
 }
 
 /// Builds a PUBREL without properties.

@@ -1,13 +1,20 @@
 //! The limits that a session works under: those of the listener that its client came through last.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::codec::Qos;
+use super::mountpoint::Mountpoint;
+use crate::codec::{Qos, ReasonCode};
+use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
 
 /// Limits of one session. All sizes are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
+    /// The name of the listener; `None` for a session whose client has not connected to this node.
+    pub listener: Option<Arc<str>>,
+    /// The prefix of all the client's topics.
+    pub mountpoint: Option<Mountpoint>,
     /// QoS 1 and 2 publishes that a client may have unacknowledged: announced to MQTT 5 clients as Receive
     /// Maximum [MQTT5-3.2.2.3.3].
     pub receive_maximum: u16,
@@ -77,6 +84,8 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            listener: None,
+            mountpoint: None,
             receive_maximum: 256,
             inflight_max: 128,
             inflight_bytes_max: 128 << 20,
@@ -141,6 +150,22 @@ impl Settings {
         topic.len() <= self.topic_len_max
             && levels <= self.topic_levels_max
             && !(self.control_characters_refused && topic.chars().any(char::is_control))
+    }
+
+    /// Puts the mountpoint in front of a client's Topic Name; `None` if there is no mountpoint.
+    pub(super) fn mount_name(&self, topic: TopicRef<'_>) -> Result<Option<TopicName>, ReasonCode> {
+        self.mountpoint.as_ref().map(|mountpoint| mountpoint.name(topic)).transpose()
+    }
+
+    /// Puts the mountpoint, if there is one, in front of a client's filter.
+    ///
+    /// # Errors
+    /// 0x8F: the result is too long.
+    pub fn mount_filter(&self, filter: SubscriptionFilter) -> Result<SubscriptionFilter, ReasonCode> {
+        match &self.mountpoint {
+            Some(mountpoint) => mountpoint.filter(filter),
+            None => Ok(filter),
+        }
     }
 
     /// The keep alive in force for a client that asks for `asked`, in seconds; 0 is none.

@@ -64,7 +64,7 @@ impl Will {
         check_payload_format(will.properties.payload_format, will.payload, settings)?;
         let seconds = |seconds: u32| Duration::from_secs(u64::from(seconds));
         Ok(Self {
-            topic,
+            topic: settings.mount_name(topic.as_ref())?.unwrap_or(topic),
             payload: will.payload.into(),
             qos: will.qos,
             // A 3.x client cannot be told that nothing is retained.

@@ -42,6 +42,7 @@ mod rumqttc;
 #[expect(dead_code, reason = "the tests of the flock use the rest")]
 mod support;
 mod sys;
+mod transports;
 
 use clients::{Clients, Library};
 use support::mqtt::Version;

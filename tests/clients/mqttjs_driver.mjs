@@ -1,6 +1,7 @@
 // Drives mqtt.js clients for the process tests: jobs come as JSON lines on stdin, answers and events leave as
 // JSON lines on stdout. The jobs, answers and events are those of paho_driver.py.
 
+import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { createRequire } from 'node:module'
 import path from 'node:path'
@@ -68,7 +69,7 @@ function connectOptions(job) {
   const options = {
     host: job.host,
     port: job.port,
-    protocol: 'mqtt',
+    protocol: { tls: 'mqtts', ws: 'ws', wss: 'wss' }[job.transport] ?? 'mqtt',
     ...PROTOCOLS[job.version],
     clientId: job.client_id ?? job.client,
     clean: job.clean ?? true,
@@ -78,6 +79,8 @@ function connectOptions(job) {
     reconnectPeriod: 0,
     resubscribe: false,
   }
+  if (job.transport !== undefined) options.ca = readFileSync(job.ca)
+  if (job.transport?.startsWith('ws')) options.path = '/mqtt'
   if (job.will !== undefined) {
     const { topic, payload, qos, retain, delay } = job.will
     options.will = { topic, payload: Buffer.from(payload, 'base64'), qos, retain }

@@ -4,7 +4,8 @@ as JSON lines on stdout. What is expected of them stands in the tests.
 Every job has "id", "do" and "client", the name by which tests know the client, and:
 
     connect      host, port, version ("3.1", "3.1.1", "5"); client_id (the name), clean (true), keep_alive (60),
-                 user, password, session_expiry, topic_aliases, will {topic, payload, qos, retain, delay}
+                 user, password, session_expiry, topic_aliases, will {topic, payload, qos, retain, delay},
+                 transport ("tls", "ws", "wss") with ca, the file of the authority
     subscribe    filter, qos; no_local, retain_as_published, retain_handling, subscription_id
     unsubscribe  filter
     publish      topic, payload, qos, retain, properties
@@ -98,8 +99,11 @@ class Client:
             client_id=job.get("client_id", self.name),
             protocol=PROTOCOLS[job["version"]],
             reconnect_on_failure=False,
+            transport="websockets" if job.get("transport") in ("ws", "wss") else "tcp",
             **arguments,
         )
+        if job.get("transport") in ("tls", "wss"):
+            self.mqtt.tls_set(job["ca"])
         self.mqtt.on_connect = self.on_connect
         self.mqtt.on_disconnect = self.on_disconnect
         self.mqtt.on_subscribe = self.on_subscribe

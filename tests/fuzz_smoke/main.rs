@@ -13,7 +13,7 @@ use std::sync::Once;
 use std::{fs, panic};
 
 use chance::Chance;
-use targets::{connection, packets, session, topics};
+use targets::{connection, packets, session, topics, transports};
 
 /// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;
@@ -99,6 +99,16 @@ fn packets_of_5_are_decoded_or_refused() {
 #[test]
 fn fuzzed_topic_matching_follows_the_standard() {
     smoke("topics", 10_000, topics::check);
+}
+
+#[test]
+fn fuzzed_websocket_does_not_depend_on_how_bytes_are_split() {
+    smoke("websocket", 10_000, transports::websocket);
+}
+
+#[test]
+fn fuzzed_proxy_header_does_not_depend_on_how_bytes_are_split() {
+    smoke("proxy", 10_000, transports::proxy);
 }
 
 #[test]

@@ -33,9 +33,11 @@ const fn row(module: &'static str, may_import: &'static [Arrow], leaves: bool) -
 /// The types that `config` may import: module settings and the types of their fields.
 const SETTINGS: &[&str] = &[
     "*Settings",
+    "Carrier",
     "Durability",
     "Listener",
     "MinVersion",
+    "Mountpoint",
     "Overlapping",
     "RetainedMode",
     "Secret",

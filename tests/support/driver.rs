@@ -27,6 +27,8 @@ pub(crate) struct Driver {
     jobs_sent: u64,
     pub(crate) inbox: Arc<Inbox>,
     connected: HashSet<String>,
+    /// Fields that every job gets.
+    defaults: serde_json::Map<String, Value>,
 }
 
 #[derive(Deserialize)]
@@ -84,12 +86,27 @@ impl Driver {
             }
             filled.end();
         });
-        Self { name, child, jobs, jobs_sent: 0, inbox, connected: HashSet::new() }
+        Self {
+            name,
+            child,
+            jobs,
+            jobs_sent: 0,
+            inbox,
+            connected: HashSet::new(),
+            defaults: serde_json::Map::new(),
+        }
+    }
+
+    /// Makes later connections use a listener of this type, and trust the authority in the file `ca`.
+    pub(crate) fn use_transport(&mut self, kind: &str, ca: &std::path::Path) {
+        self.defaults.insert("transport".to_owned(), kind.into());
+        self.defaults.insert("ca".to_owned(), ca.display().to_string().into());
     }
 
     /// Sends a job and waits for its answer.
     #[track_caller]
     pub(crate) fn answer(&mut self, mut job: Value) -> Value {
+        job.as_object_mut().expect("a job is an object").extend(self.defaults.clone());
         self.jobs_sent += 1;
         job["id"] = json!(self.jobs_sent);
         writeln!(self.jobs, "{job}").unwrap_or_else(|error| panic!("{} died: {error}", self.name));

@@ -1,6 +1,6 @@
 //! Reloading of credentials and authorization rules while clients are connected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,6 +16,12 @@ pub struct AccessReload {
     subscribe: Arc<SubscribeHandler>,
 }
 
+/// The users whose credentials a reload has changed, by listener.
+pub struct ChangedUsers {
+    earlier: Arc<Authenticator>,
+    by_listener: BTreeMap<Option<Arc<str>>, BTreeSet<String>>,
+}
+
 impl AccessReload {
     pub(in crate::broker) fn new(access: &Arc<Access>, subscribe: &Arc<SubscribeHandler>) -> Self {
         Self { access: Arc::clone(access), subscribe: Arc::clone(subscribe) }
@@ -23,11 +29,11 @@ impl AccessReload {
 
     /// Replaces the credentials and rules. [`AccessReload::hold_to_access`] applies them to connected
     /// clients. Returns the users whose credentials changed.
-    pub fn renew_access(&self, authenticator: Authenticator, rules: RulesSettings) -> BTreeSet<String> {
-        let changed = authenticator.changed_since(&self.access.authenticator());
+    pub fn renew_access(&self, authenticator: Authenticator, rules: RulesSettings) -> ChangedUsers {
+        let earlier = Arc::clone(&self.access.authenticator());
         self.access.set_authenticator(authenticator);
         self.access.set_rules(rules);
-        changed
+        ChangedUsers { earlier, by_listener: BTreeMap::new() }
     }
 
     /// Applies the current credentials and rules to a connected client: disconnects it if it would now be
@@ -37,16 +43,21 @@ impl AccessReload {
         &self,
         now: Instant,
         client: &Arc<Client>,
-        changed: &BTreeSet<String>,
+        changed: &mut ChangedUsers,
         burst: &mut Burst,
     ) {
         let known = client.with_state(|state| {
             let is_connected = state.is_connected();
-            is_connected.then(|| (state.generation, state.session.user().cloned(), state.address()))
+            let listener = state.session.settings().listener.clone();
+            is_connected.then(|| (state.generation, state.session.user().cloned(), state.address(), listener))
         });
-        let Some((generation, user, address)) = known else { return };
+        let Some((generation, user, address, listener)) = known else { return };
+        let all = self.access.authenticator();
+        let (authenticator, earlier) = (all.of(listener.as_deref()), changed.earlier.of(listener.as_deref()));
+        let changed =
+            changed.by_listener.entry(listener).or_insert_with(|| authenticator.changed_since(earlier));
         let obstacle = match user.as_deref() {
-            user if !self.access.authenticator().knows(user) => {
+            user if !authenticator.knows(user) => {
                 Some("its user is not known any more, or it is anonymous and may not be so any more")
             }
             Some(user) if changed.contains(user) => Some("its user has another password now"),

@@ -85,7 +85,8 @@ impl Gatekeeper {
             password: connect.password,
             method: properties.authentication_method,
         };
-        let proof = self.access.authenticator().begin(&presented).map_err(|denied| match denied {
+        let proof = self.access.authenticator().of(settings.listener.as_deref()).begin(&presented);
+        let proof = proof.map_err(|denied| match denied {
             Denied::BadCredentials => ReasonCode::BadUserNameOrPassword,
             Denied::Anonymous => ReasonCode::NotAuthorized,
             Denied::UnknownMethod => ReasonCode::BadAuthenticationMethod, // [MQTT5-4.12.0-1]
@@ -103,6 +104,28 @@ impl Gatekeeper {
                 candidate.step(self, properties.authentication_data)
             }
         }
+    }
+
+    /// Like [`Gatekeeper::admit`], for a client whose certificate proves that it is `user`. The User Name and the
+    /// Password of its CONNECT are ignored.
+    ///
+    /// # Errors
+    /// The reason code of the CONNACK that refuses the client.
+    pub fn admit_certified(
+        &self,
+        connect: &Connect<'_>,
+        settings: &Arc<Settings>,
+        random: u128,
+        address: Option<IpAddr>,
+        user: &str,
+    ) -> Result<Admission, ReasonCode> {
+        if connect.properties.authentication_method.is_some() {
+            return Err(ReasonCode::BadAuthenticationMethod);
+        }
+        let user = UserName::parse(user).map_err(|_| ReasonCode::BadUserNameOrPassword)?;
+        let mut negotiated = self.negotiate(connect, settings, random)?;
+        negotiated.address = address;
+        Ok(Admission::Granted(Box::new(self.settle_will(negotiated.by_password(user.into_text()))?)))
     }
 
     /// Continues after [`Admission::Password`]; `user` is the result of the check.
@@ -167,7 +190,12 @@ impl Gatekeeper {
         data: &[u8],
     ) -> Result<(), Gone> {
         let exchange = if begins {
-            self.access.authenticator().mechanism(method).map(|mechanism| mechanism.start(rand::random()))
+            let listener = client.with_state(|state| state.session.settings().listener.clone());
+            self.access
+                .authenticator()
+                .of(listener.as_deref())
+                .mechanism(method)
+                .map(|mechanism| mechanism.start(rand::random()))
         } else {
             client.with_state(|state| state.exchange.take().map(|exchange| *exchange))
         };
@@ -239,8 +267,8 @@ impl Gatekeeper {
 
     /// Returns a short label for the reason why this client and user were not authorized to connect.
     #[must_use]
-    pub fn why_not_authorized(&self, client: &str, user: Option<&str>) -> &'static str {
-        if user.is_none() && !self.access.authenticator().takes_anonymous() {
+    pub fn why_not_authorized(&self, settings: &Settings, client: &str, user: Option<&str>) -> &'static str {
+        if user.is_none() && !self.access.authenticator().of(settings.listener.as_deref()).takes_anonymous() {
             return "anonymous";
         }
         let is_anothers = |client: &Arc<Client>| {

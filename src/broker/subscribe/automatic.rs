@@ -96,7 +96,8 @@ impl AutoSubscriber {
             let user: Option<Arc<str>> = state.session.user().cloned();
             let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
             let filled = self.templates.iter().map(|it| it.filter.fill(&whose));
-            let automatic: Vec<SubscriptionFilter> = filled.filter_map(Result::ok).collect();
+            let automatic: Vec<SubscriptionFilter> =
+                filled.flatten().flat_map(|it| state.session.settings().mount_filter(it)).collect();
             state.session.subscriptions().all(|it| automatic.contains(&it.filter))
         })
     }

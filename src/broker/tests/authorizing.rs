@@ -234,7 +234,7 @@ fn reloaded_authorization_rules_apply_to_connected_clients() {
     stays.subscribe("a/#", Qos::AtMostOnce);
     stays.subscribe("b", Qos::AtMostOnce);
     let renew = |takes_anonymous, lines: &[&str]| {
-        let changed = node
+        let mut changed = node
             .broker
             .admin()
             .access_reload
@@ -242,7 +242,12 @@ fn reloaded_authorization_rules_apply_to_connected_clients() {
         let mut burst = Burst::default();
         let clients = node.broker.clients().connected();
         clients.iter().for_each(|client| {
-            node.broker.admin().access_reload.hold_to_access(node.clock.now(), client, &changed, &mut burst)
+            node.broker.admin().access_reload.hold_to_access(
+                node.clock.now(),
+                client,
+                &mut changed,
+                &mut burst,
+            )
         });
         node.broker.flush(&mut burst);
         clients.len()

@@ -20,6 +20,7 @@ use crate::server::connect_queue::Place;
 use crate::server::connection::Connection;
 use crate::server::newcomers::Newcomer;
 use crate::server::throttle::Throttle;
+use crate::server::transport::Security;
 use crate::server::unfinished::Unfinished;
 use crate::session::{ClientId, Negotiated};
 
@@ -36,6 +37,8 @@ pub(in crate::server) struct Entrance {
     pub(in crate::server) is_behind: bool,
     /// The Client Identifier and User Name, once the CONNECT has arrived.
     pub(in crate::server) names: Option<Box<(String, Option<String>)>>,
+    /// The facts of the transport, once the CONNECT has arrived and if there are any.
+    pub(in crate::server) security: Option<Box<Security>>,
     /// When the connection was accepted.
     pub(in crate::server) came: Instant,
     /// Whether the client has closed its side; `None` if not checked.
@@ -335,11 +338,15 @@ impl Conversation {
         self.throttle = Throttle::new(now, &self.settings).map(Box::new);
         let (client, user) = (negotiated.client_id.as_str(), negotiated.user.as_deref());
         let address = self.connection.arrival().map(|arrival| display(arrival.address));
-        let version = negotiated.version;
+        let (version, listener) = (negotiated.version, self.settings.listener.as_deref());
+        let security = self.entrance.as_ref().and_then(|entrance| entrance.security.as_deref());
+        let tls = security.and_then(|it| it.tls_version.as_deref());
+        let cn = security.and_then(|it| it.common_name.as_deref());
+        let authority = security.and_then(|it| it.authority.as_deref());
         if self.shared.metrics.incidents.tells_connections() {
-            info!(client, user, address, %version, "client connected");
+            info!(client, user, address, %version, listener, tls, cn, authority, "client connected");
         } else {
-            debug!(client, user, address, %version, "client connected");
+            debug!(client, user, address, %version, listener, tls, cn, authority, "client connected");
         }
         self.stage = Stage::Attached(attached);
         // The client's next connection may go on.

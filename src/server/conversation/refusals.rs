@@ -1,8 +1,8 @@
 //! Refusals: the reply to the client, and the log line for operators.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use super::{Conversation, End, Stage};
 use crate::broker::Wire as _;
@@ -14,6 +14,7 @@ use crate::metrics::ReasonLabel;
 use crate::net::clock;
 use crate::net::places::Newcomer;
 use crate::server::Shared;
+use crate::server::transport::{Violation, protocol_of};
 
 /// The User Property that tells a client after how many milliseconds to retry.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
@@ -30,8 +31,7 @@ impl Conversation {
             }
             // Reply in the CONNECT's version; enhanced authentication implies MQTT 5.
             Stage::Proving(_) => self.refuse_connect(reason, ""),
-            Stage::AwaitingProxyHeader
-            | Stage::New
+            Stage::New
             | Stage::Checking(..)
             | Stage::Following(..)
             | Stage::Claiming(..)
@@ -54,6 +54,26 @@ impl Conversation {
                 self.refuse_connect(reason, "")
             }
         }
+    }
+
+    /// Ends the connection after a failed read, and reports a client that broke its transport's protocol.
+    pub(super) fn on_transport_error(&self, error: &io::Error) -> End {
+        let Some(violation) = Violation::of(error) else { return End::Network };
+        match self.attached() {
+            Some(it) => {
+                self.shared.broker.clients().refuse_because(
+                    &it.client,
+                    it.generation,
+                    ReasonCode::ProtocolError,
+                    violation,
+                );
+            }
+            None => {
+                self.shared.count_refused(violation.reason);
+                self.tell_refused(violation.reason, &violation.detail);
+            }
+        }
+        End::Ours
     }
 
     /// Waits before a wrong password is refused, longer with each failure of the address. The connection holds nobody up meanwhile:
@@ -96,7 +116,7 @@ impl Conversation {
         let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
         let because = match (because, reason, names) {
             ("", ReasonCode::NotAuthorized, Some((client, user))) => {
-                self.shared.broker.gatekeeper().why_not_authorized(client, user.as_deref())
+                self.shared.broker.gatekeeper().why_not_authorized(&self.settings, client, user.as_deref())
             }
             ("", ..) => reason.name(),
             (because, ..) => because,
@@ -129,19 +149,6 @@ impl Conversation {
             }
         }
         End::Ours
-    }
-}
-
-/// Recognizes a protocol other than MQTT from its first bytes.
-fn protocol_of(bytes: &[u8]) -> Option<&'static str> {
-    match bytes {
-        // The record of a ClientHello.
-        [0x16, 0x03, ..] => Some("tls"),
-        [b'G', b'E', b'T', b' ', ..] | [b'P', b'O', b'S', b'T', ..] | [b'H', b'E', b'A', b'D', ..] => {
-            Some("http")
-        }
-        [b'P', b'R', b'O', b'X', b'Y', ..] | [b'\r', b'\n', b'\r', b'\n', 0, ..] => Some("proxy"),
-        _ => None,
     }
 }
 

@@ -1,0 +1,181 @@
+//! Admits new connections within the limits of their listener.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::connection::Connection;
+use super::conversation::{Conversation, Entrance};
+use super::gate::{Gate, Turn};
+use super::settings::{Carrier, Listener};
+use super::socket::Socket;
+use super::unfinished::Unfinished;
+use super::{Shared, transport};
+use crate::net::clock;
+use crate::net::places::{self, Places};
+use crate::session;
+use crate::tls::{Certificates, Loaded};
+
+/// Admits the connections of one listener, on any transport, and enforces the listener's limits.
+#[derive(Clone)]
+pub struct Acceptor {
+    shared: Arc<Shared>,
+    in_force: Arc<ArcSwap<InForce>>,
+    certificates: Option<Arc<Certificates>>,
+    /// Connections that are open.
+    open: Arc<AtomicUsize>,
+    handshakes: Arc<Places<Weak<Connection>>>,
+}
+
+/// The part of a listener that a reload replaces.
+struct InForce {
+    settings: Arc<Listener>,
+    session: Arc<session::Settings>,
+    /// `None` if the connect rate is unlimited.
+    gate: Option<Mutex<Gate>>,
+}
+
+impl InForce {
+    fn new(shared: &Shared, settings: Listener, session: &session::Settings) -> Self {
+        let name = Arc::<str>::from(settings.name.as_str());
+        let session = Arc::new(session::Settings {
+            listener: Some(Arc::clone(&name)),
+            mountpoint: settings.mountpoint.clone(),
+            ..settings.session.as_ref().unwrap_or(session).clone()
+        });
+        shared.limits.lock().insert(name, Arc::clone(&session));
+        let gate =
+            settings.connect_rate_max.map(|rate| Mutex::new(Gate::new(rate, settings.connect_wait_max)));
+        Self { settings: Arc::new(settings), session, gate }
+    }
+}
+
+impl Acceptor {
+    /// Creates an acceptor with no connections. `session` holds the session limits to use if the listener has
+    /// none of its own.
+    #[must_use]
+    pub fn new(shared: Arc<Shared>, settings: Listener, session: &Arc<session::Settings>) -> Self {
+        let handshakes = Places::new(settings.handshakes_max);
+        let in_force = Arc::new(ArcSwap::from_pointee(InForce::new(&shared, settings, session)));
+        Self { shared, in_force, certificates: None, open: Arc::default(), handshakes }
+    }
+
+    /// Sets the certificates of a listener with TLS.
+    #[must_use]
+    pub fn with_certificates(self, certificates: Option<Arc<Certificates>>) -> Self {
+        Self { certificates, ..self }
+    }
+
+    pub(super) fn listener(&self) -> Arc<Listener> {
+        Arc::clone(&self.in_force.load().settings)
+    }
+
+    /// Replaces the settings and certificates for new connections.
+    pub(super) fn renew(&self, settings: Listener, session: &session::Settings, loaded: Option<Loaded>) {
+        if let Some((certificates, loaded)) = self.certificates.as_ref().zip(loaded) {
+            certificates.replace(loaded);
+        }
+        self.in_force.store(Arc::new(InForce::new(&self.shared, settings, session)));
+    }
+
+    /// Spawns the task for a new connection as soon as the connect rate allows. Closes the connection if a
+    /// limit is reached or `address` may not connect to this listener.
+    pub fn accept(&self, socket: Box<dyn Socket>, address: SocketAddr) {
+        let (shared, in_force) = (&self.shared, self.in_force.load());
+        let InForce { settings, gate, .. } = &**in_force;
+        if !settings.proxies.is_empty() && !transport::is_in(&settings.proxies, address.ip()) {
+            shared.refuse_unknown(address, "proxy_source");
+            return;
+        }
+        // QUIC brings its own TLS.
+        let certificates = self.certificates.as_deref().filter(|_| settings.carrier != Carrier::Quic);
+        let socket = transport::wrap(socket, settings, certificates);
+        let came = clock::now();
+        let turn = gate.as_ref().map_or(Turn::Now, |gate| gate.lock().arrive(came, rand::random()));
+        match turn {
+            Turn::Now => self.enter(socket, address, came, None),
+            Turn::Busy(away) => self.enter(socket, address, came, Some(away)),
+            Turn::At(at) => {
+                shared.metrics.connections_delayed.inc();
+                let (acceptor, stopping) = (self.clone(), shared.tasks.stopping().clone());
+                shared.tasks.spawn("turn", async move {
+                    tokio::select! {
+                        () = tokio::time::sleep_until(at.into()) => acceptor.enter(socket, address, came, None),
+                        () = stopping.cancelled() => {}
+                    }
+                });
+            }
+        }
+    }
+
+    /// Starts the handshake. If `busy` is set, the client will be refused with that retry delay.
+    fn enter(&self, socket: Box<dyn Socket>, address: SocketAddr, came: Instant, busy: Option<Duration>) {
+        let Self { shared, open, handshakes, .. } = self;
+        // Read before the settings, so that a reload in between is noticed later.
+        let reloads = shared.reloads.load(Ordering::Acquire);
+        let in_force = self.in_force.load();
+        let InForce { settings, session, .. } = &**in_force;
+        let now = clock::now();
+        let silence_max = u32::try_from(settings.connect_timeout.as_millis()).unwrap_or(u32::MAX);
+        // At the connection limit, too, a new connection may evict a silent handshake.
+        let is_full = settings.connections_max <= open.load(Ordering::Relaxed)
+            || shared.open_max <= shared.open.load(Ordering::Relaxed);
+        let places = [open, &shared.open].map(Place::take);
+        let metrics = Arc::clone(&shared.metrics);
+        let connection = Arc::new(Connection::new(socket, places, metrics, shared.ms(now), silence_max));
+        let newcomer = places::Newcomer { must_replace: is_full, ..places::Newcomer::from(address.ip()) };
+        let Some((handshake, displaced)) = handshakes.take(now, newcomer, Arc::downgrade(&connection)) else {
+            shared.refuse_unknown(address, if is_full { "connections_max" } else { "handshakes_max" });
+            return;
+        };
+        if let Some(displaced) = displaced {
+            shared.count_refused("handshake_put_out");
+            // If the upgrade fails, the connection is already closing.
+            if let Some(connection) = displaced.upgrade() {
+                connection.put_out();
+            }
+        }
+        shared.watch(&connection);
+        let newcomer = Some(shared.newcomers.add(&connection));
+        let conversation = Box::new(Conversation::new(
+            Arc::clone(shared),
+            Arc::clone(session),
+            connection,
+            reloads,
+            Entrance {
+                address,
+                busy,
+                handshake,
+                newcomer,
+                is_behind: false,
+                came,
+                has_end: None,
+                names: None,
+                security: None,
+                unfinished: Unfinished::of(&shared.unfinished),
+                place: None,
+            },
+        ));
+        shared.tasks.spawn("connection", conversation.run());
+    }
+}
+
+/// A slot in a connection count, released on drop.
+pub(super) struct Place(Arc<AtomicUsize>);
+
+impl Place {
+    fn take(open: &Arc<AtomicUsize>) -> Self {
+        open.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(open))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,61 @@
+//! The listeners of a running node, and their part of a reload.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::acceptor::Acceptor;
+use super::settings::{Listener, Settings};
+use super::{BindError, Shared};
+use crate::session;
+use crate::tls::Loaded;
+
+/// A handle to the running listeners.
+#[derive(Clone)]
+pub struct Listeners {
+    pub(super) shared: Arc<Shared>,
+    pub(super) acceptors: Vec<Acceptor>,
+}
+
+/// Checked settings and certificates for every listener, not yet in force.
+pub struct Prepared {
+    listeners: Vec<(Listener, Option<Loaded>)>,
+    session: Arc<session::Settings>,
+}
+
+impl Listeners {
+    /// Whether `settings` has the running listeners, in their order, with only such differences as a reload
+    /// can apply.
+    #[must_use]
+    pub fn fit(&self, settings: &Settings) -> bool {
+        self.acceptors.len() == settings.listeners.len()
+            && self.acceptors.iter().zip(&settings.listeners).all(|(old, new)| old.listener().can_become(new))
+    }
+
+    /// The settings in force.
+    #[must_use]
+    pub fn settings(&self) -> Settings {
+        Settings { listeners: self.acceptors.iter().map(|it| Listener::clone(&it.listener())).collect() }
+    }
+
+    /// Reads the certificates of settings that [fit](Listeners::fit). Blocks on the disk.
+    ///
+    /// # Errors
+    /// The first file that cannot be used.
+    pub fn prepare(settings: Settings, session: session::Settings) -> Result<Prepared, BindError> {
+        let mut listeners = Vec::new();
+        for (number, listener) in settings.listeners.into_iter().enumerate() {
+            let loaded = super::read_certificates(number, &listener)?;
+            listeners.push((listener, loaded));
+        }
+        Ok(Prepared { listeners, session: Arc::new(session) })
+    }
+
+    /// Puts new settings in force. Connected clients get the new rates at once, and keep the limits that their
+    /// CONNACK announced.
+    pub fn apply(&self, prepared: Prepared) {
+        for (acceptor, (listener, loaded)) in self.acceptors.iter().zip(prepared.listeners) {
+            acceptor.renew(listener, &prepared.session, loaded);
+        }
+        self.shared.reloads.fetch_add(1, Ordering::Release);
+    }
+}

@@ -1,0 +1,114 @@
+//! The open port of a listener: TCP, a Unix socket, or UDP for QUIC.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::settings::{Carrier, Listener};
+use super::socket::Socket;
+use crate::net::{self, TcpListener};
+use crate::tls::Certificates;
+
+/// A port that accepts connections until it is dropped.
+pub(super) enum Port {
+    Tcp(TcpListener),
+    #[cfg(unix)]
+    Unix(unix::Port),
+    #[cfg(feature = "quic")]
+    Quic(super::transport::quic::Port),
+}
+
+impl Port {
+    /// With `is_split`, an IPv6 port leaves IPv4 to another listener.
+    pub(super) fn bind(
+        listener: &Listener,
+        is_split: bool,
+        certificates: Option<&Arc<Certificates>>,
+    ) -> io::Result<Self> {
+        match (&listener.carrier, certificates) {
+            (Carrier::Tcp, _) => net::listen_in(listener.bind, is_split).map(Self::Tcp),
+            #[cfg(unix)]
+            (Carrier::Unix { path, mode }, _) => unix::Port::bind(path, *mode).map(Self::Unix),
+            #[cfg(feature = "quic")]
+            (Carrier::Quic, Some(certificates)) => {
+                super::transport::quic::Port::bind(listener.bind, Arc::clone(certificates)).map(Self::Quic)
+            }
+            _ => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// The address with the port that the system chose; `None` for a Unix socket.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Tcp(socket) => socket.local_addr().ok(),
+            #[cfg(unix)]
+            Self::Unix(_) => None,
+            #[cfg(feature = "quic")]
+            Self::Quic(port) => port.address().ok(),
+        }
+    }
+
+    /// Waits for a connection; `None` if it was reset before it was accepted. Cancel-safe.
+    pub(super) async fn accept(&self) -> io::Result<Option<(Box<dyn Socket>, SocketAddr)>> {
+        match self {
+            Self::Tcp(socket) => {
+                let (stream, address) = socket.accept().await?;
+                // Writes are already batched, so Nagle's algorithm would only delay them.
+                Ok(stream.set_nodelay(true).ok().map(|()| (Box::new(stream) as Box<dyn Socket>, address)))
+            }
+            #[cfg(unix)]
+            Self::Unix(port) => Ok(Some((Box::new(port.socket.accept().await?.0), Listener::UNIX_ADDRESS))),
+            #[cfg(feature = "quic")]
+            Self::Quic(port) => port.accept().await.map(Some),
+        }
+    }
+}
+
+#[cfg(unix)]
+mod unix {
+    use std::fs::{self, Permissions};
+    use std::io;
+    use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+    use std::path::{Path, PathBuf};
+
+    use socket2::{Domain, SockAddr, Socket, Type};
+    use tokio::net::UnixListener;
+
+    use crate::net::BACKLOG;
+
+    /// A listening socket whose file is removed on drop.
+    pub(in crate::server) struct Port {
+        pub(super) socket: UnixListener,
+        path: PathBuf,
+    }
+
+    impl Port {
+        pub(super) fn bind(path: &Path, mode: u32) -> io::Result<Self> {
+            let address = SockAddr::unix(path)?;
+            let open = || {
+                Socket::new(Domain::UNIX, Type::STREAM, None)
+                    .and_then(|it| it.set_nonblocking(true).map(|()| it))
+            };
+            // A killed node leaves its file behind. Any other file, and the socket of a running process, stay.
+            let is_socket = fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket());
+            if is_socket
+                && open()?.connect(&address).is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
+            {
+                fs::remove_file(path)?;
+            }
+            let socket = open()?;
+            socket.bind(&address)?;
+            // Nobody can connect before `listen`, so the permissions hold from the first client on.
+            fs::set_permissions(path, Permissions::from_mode(mode))?;
+            socket.listen(BACKLOG.cast_signed())?;
+            Ok(Self { socket: UnixListener::from_std(socket.into())?, path: path.to_owned() })
+        }
+    }
+
+    impl Drop for Port {
+        fn drop(&mut self) {
+            // A file that stays is removed at the next start.
+            _ = fs::remove_file(&self.path);
+        }
+    }
+}

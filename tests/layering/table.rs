@@ -82,7 +82,7 @@ pub(crate) const TABLE: &[Row] = &[
         ],
         true,
     ),
-    row("http", &[all("broker"), all("cluster"), all("net")], true),
+    row("http", &[all("broker"), only("auth", &["http_users"]), all("cluster"), all("net")], true),
     row(
         "server",
         &[all("broker"), all("session"), all("message"), all("topic"), all("codec"), all("net")],

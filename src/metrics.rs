@@ -191,6 +191,8 @@ pub struct Metrics {
     pub throttled_seconds: Counter<f64, AtomicU64>,
     /// Rewritten or automatic Topic Filters that could not be granted to a client, by the kind of rule.
     pub filters_refused: Family<ReasonLabel, Counter>,
+    /// HTTP requests that were refused for their credentials, by reason.
+    pub http_logins_refused: Family<ReasonLabel, Counter>,
     /// Commits to the data directory.
     pub storage_commits: Counter,
     /// Keys that they wrote or removed.
@@ -319,6 +321,7 @@ impl Metrics {
             throttled: Family::default(),
             throttled_seconds: Counter::default(),
             filters_refused: Family::default(),
+            http_logins_refused: Family::default(),
             storage_commits: Counter::default(),
             storage_writes: Counter::default(),
             storage_errors: Counter::default(),
@@ -453,6 +456,11 @@ impl Metrics {
             "filters_refused",
             "Topic Filters that a client could not have by the rules of the node",
             self.filters_refused.clone(),
+        );
+        registry.register(
+            "http_logins_refused",
+            "HTTP requests that were refused for their credentials",
+            self.http_logins_refused.clone(),
         );
         registry.register("storage_commits", "Commits to the data directory", self.storage_commits.clone());
         registry.register(

@@ -1,6 +1,7 @@
 //! The composition root: makes one node out of its parts, and takes it down in reverse order.
 
 mod check;
+mod http_files;
 mod reload;
 
 use std::io::{BufRead, Write};
@@ -26,8 +27,10 @@ use crate::storage::{
     self, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Reserve, Store, Writer,
 };
 use crate::tasks::Tasks;
+use crate::tls;
 pub use check::check;
-pub use reload::{Reloader, Source};
+use http_files::HttpFiles;
+pub use reload::{Process, Reloader};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
 const BROKER_TICK: Duration = Duration::from_millis(200);
@@ -73,21 +76,23 @@ impl Node {
         Self::start_as(config, None, None).await
     }
 
-    /// Starts again after [`Node::renewal`], if there is one. `source` is where the configuration can be read again.
+    /// Starts again after [`Node::renewal`], if there is one. Without a `process` the node cannot reload.
     ///
     /// # Errors
     /// As for [`Node::start`].
     pub async fn start_as(
         config: Config,
         renewal: Option<Renewal>,
-        source: Option<Source>,
+        process: Option<Arc<dyn Process>>,
     ) -> Result<Self, ConfigError> {
+        let in_force = config.clone();
         let places = &config.places;
         let wrong_data_dir = |error: DataDirError| places.error("data_dir", error);
         let authenticator = authenticator(&config)?;
         if let Some(users) = authenticator.users() {
             info!(users, "credentials read");
         }
+        let http_files = HttpFiles::read(&config)?;
         let data_dir = match &config.data_dir {
             Some(path) => Some(take_data_dir(path).await.map_err(wrong_data_dir)?),
             None => None,
@@ -156,13 +161,28 @@ impl Node {
         let closing = CancellationToken::new();
         server.start(Arc::clone(&broker), Arc::clone(&metrics), &tasks, &closing);
         tasks.spawn_essential("broker", tick(Arc::clone(&broker), tasks.clone()));
-        let token = config.http.token.clone();
-        let reloader = source.map(|source| {
-            Reloader::new(source, Arc::clone(&broker), tasks.clone(), config.values, token.clone())
+        let watcher = tls::Watcher::new(&metrics);
+        let http_certificates = http_files.certificates.map(|loaded| tls::Certificates::new("http", loaded));
+        http_certificates.iter().for_each(|certificates| watcher.add(certificates));
+        let (accounts, configuration) = (http::Accounts::default(), http::Configuration::default());
+        accounts.renew(config.http.token.clone(), http_files.users);
+        configuration.renew(http_files::settings(&in_force), Vec::new());
+        let reloader = process.map(|process| {
+            let parts = reload::Parts {
+                process,
+                broker: Arc::clone(&broker),
+                metrics: Arc::clone(&metrics),
+                http_accounts: accounts.clone(),
+                http_certificates: http_certificates.clone(),
+                configuration: configuration.clone(),
+                in_force: in_force.into(),
+            };
+            Reloader::new(parts, tasks.clone())
         });
         let changes = http::Changes {
             allowed: config.http.changes_allowed(),
-            token,
+            accounts,
+            configuration,
             reload: reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>),
             ..http::Changes::default()
         };
@@ -177,7 +197,8 @@ impl Node {
         }
         let state =
             http::State::new(own, Arc::clone(&broker), cluster.clone(), metrics).with_changes(changes);
-        http.start(state, &tasks);
+        http.with_tls(http_certificates).start(state, &tasks);
+        watcher.start(&tasks);
         if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
             info!(
                 remedy = "bind = '0.0.0.0:1883' below [[listener]], or --listen 0.0.0.0:1883",

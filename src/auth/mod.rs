@@ -3,6 +3,7 @@
 //! passes data in and out.
 
 mod credentials;
+pub mod http_users;
 mod mechanism;
 mod password;
 mod password_file;

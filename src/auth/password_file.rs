@@ -90,7 +90,7 @@ fn parse(path: &Path, text: &str) -> Result<Credentials, PasswordFileError> {
 
 /// Rejects anything but a regular file before opening it, since opening a pipe would block until it has a
 /// writer.
-fn check_kind(path: &Path) -> Result<(), PasswordFileError> {
+pub(super) fn check_kind(path: &Path) -> Result<(), PasswordFileError> {
     match fs::metadata(path) {
         Ok(metadata) if !metadata.is_file() => Err(PasswordFileError::NotAFile(path.to_owned())),
         // Opening it shows any other fault.
@@ -99,7 +99,7 @@ fn check_kind(path: &Path) -> Result<(), PasswordFileError> {
 }
 
 /// Reads the file after checking its type, permissions and size.
-fn read(path: &Path, mut file: File) -> Result<(String, Metadata), PasswordFileError> {
+pub(super) fn read(path: &Path, mut file: File) -> Result<(String, Metadata), PasswordFileError> {
     let metadata = file.metadata().map_err(|error| io_error("read", path, error))?;
     if !metadata.is_file() {
         return Err(PasswordFileError::NotAFile(path.to_owned()));
@@ -213,7 +213,7 @@ fn is_line_of(line: &str, name: &UserName) -> bool {
 /// The temporary file that will replace the old one. Its existence locks out other edits. Removed on drop
 /// unless renamed.
 #[derive(Debug)]
-struct NewFile {
+pub(super) struct NewFile {
     file: File,
     path: PathBuf,
     /// The file was renamed, so any file now at `path` belongs to another edit.
@@ -221,7 +221,7 @@ struct NewFile {
 }
 
 impl NewFile {
-    fn create(replaces: &Path) -> Result<Self, PasswordFileError> {
+    pub(super) fn create(replaces: &Path) -> Result<Self, PasswordFileError> {
         let mut name = replaces.file_name().unwrap_or_default().to_owned();
         name.push(".new");
         let path = replaces.with_file_name(name);
@@ -238,7 +238,7 @@ impl NewFile {
         }
     }
 
-    fn write(mut self, text: &str, replaced: Option<&Metadata>, over: &Path) -> io::Result<()> {
+    pub(super) fn write(mut self, text: &str, replaced: Option<&Metadata>, over: &Path) -> io::Result<()> {
         self.file.write_all(text.as_bytes())?;
         if let Some(replaced) = replaced {
             self.resemble(replaced)?;
@@ -276,7 +276,7 @@ impl Drop for NewFile {
     }
 }
 
-fn io_error(verb: &'static str, path: &Path, error: io::Error) -> PasswordFileError {
+pub(super) fn io_error(verb: &'static str, path: &Path, error: io::Error) -> PasswordFileError {
     PasswordFileError::Io { verb, path: path.to_owned(), error }
 }
 

@@ -70,7 +70,7 @@ pub use settings::{
     RewriteSettings, SessionsSettings, Settings, SharedSettings, SharedStrategy, WrongKey,
 };
 use shared::Dispatcher;
-use subscribe::{Fetcher, Replayer, SubscribeHandler};
+use subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
 pub use takeover::{Claims, Takeover};
 use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
@@ -91,6 +91,7 @@ pub struct Broker {
     fetcher: Arc<Fetcher>,
     replayer: Arc<Replayer>,
     subscribe: Arc<SubscribeHandler>,
+    auto_subscriber: Arc<AutoSubscriber>,
     fan_out: Arc<FanOut>,
     delayed: Arc<DelayedMessages>,
     publish: Arc<PublishHandler>,

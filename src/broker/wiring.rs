@@ -58,9 +58,6 @@ impl Broker {
         let chooser =
             Chooser { strategy: settings.shared.strategy, seed: RandomState::default().hash_one(0) };
         let me = cluster.as_ref().map(|cluster| cluster.identity().id);
-        metrics.queued.set_max(settings.sessions.queued_max);
-        metrics.queued_bytes.set_max(settings.sessions.queued_bytes_max);
-        metrics.outbox_bytes.set_max(settings.sessions.outbox_memory_max);
 
         // A feature can call only features that are built before it.
         let context = Context { metrics, cluster, store };
@@ -178,6 +175,7 @@ impl Broker {
             fetcher,
             replayer,
             subscribe,
+            auto_subscriber,
             fan_out,
             delayed,
             publish,
@@ -195,6 +193,17 @@ impl Broker {
             sys,
             ledger_told: AtomicI64::default(),
         }
+    }
+
+    /// Gives the features the settings that can change while the node runs. The caller keeps the others as they
+    /// were at the start.
+    pub fn renew(&self, settings: Settings) {
+        self.clients.renew(settings.sessions);
+        self.retained.renew(settings.retained);
+        self.bans.renew(settings.flapping);
+        self.topics.renew(settings.rewrite.rules, settings.delayed.clone());
+        self.delayed.renew(settings.delayed);
+        self.auto_subscriber.renew(settings.auto_subscribe.subscriptions);
     }
 
     /// Creates a broker that admits every client, for the tests of higher modules.

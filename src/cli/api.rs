@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -11,58 +12,90 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::console::{Failure, visible};
+use super::login::Login;
 use super::serve::environment;
-use crate::config;
-use crate::net::ask::{Answer, AskError, Method, ask_with};
+use crate::config::{self, CliSettings};
+use crate::net::ask::{Access, Answer, AskError, Method, ask_with};
 
 /// Request timeout. A healthy node on the same network answers in milliseconds.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Size limit of a response; far above the JSON listing of a million routes.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// Which node to ask.
-#[derive(Clone, Debug, clap::Args)]
+/// Which node to ask, and as whom.
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Target {
-    /// The node's HTTP address; defaults to FLOCKMQ__HTTP__BIND, then http.bind of --config, then
-    /// 127.0.0.1:8080
-    #[arg(long, value_name = "HOST:PORT", global = true, value_parser = parse_host_port)]
-    node: Option<String>,
-    /// The node's configuration file, for its http.bind
+    /// The node's HTTP address, with https:// before it for TLS; defaults to cli.node, then FLOCKMQ__HTTP__BIND,
+    /// then http.bind of --config, then 127.0.0.1:8080
+    #[arg(long, value_name = "HOST:PORT", global = true, value_parser = parse_node)]
+    node: Option<NodeAddress>,
+    /// A configuration file, for the keys of its sections cli and http
     #[arg(short, long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
-    /// File with the node's token, for making changes from another machine; defaults to http.token_file of
-    /// --config
-    #[arg(long, value_name = "FILE", global = true, env = "FLOCKMQ_TOKEN_FILE")]
-    token_file: Option<String>,
+    #[command(flatten)]
+    login: Login,
 }
 
-/// The bearer token that this process sends to nodes.
-static TOKEN: OnceLock<String> = OnceLock::new();
-
-fn token() -> Option<&'static str> {
-    TOKEN.get().map(String::as_str)
+/// The address of a node's HTTP server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct NodeAddress {
+    host_port: String,
+    /// `None` if the address has no scheme.
+    is_https: Option<bool>,
 }
+
+/// The credentials that this process sends to nodes, and its transport.
+static ACCESS: OnceLock<Access> = OnceLock::new();
+/// Whether a node has refused those credentials.
+static IS_TURNED_AWAY: AtomicBool = AtomicBool::new(false);
 
 impl Target {
-    /// `host:port` to connect to.
+    /// `host:port` to connect to. The first call also collects the credentials for all requests.
     pub(super) fn address(&self) -> Result<String, Failure> {
         let failed = |error: config::ConfigError| Failure::new(error.to_string());
-        // An empty variable counts as unset.
-        if let Some(file) = self.token_file.as_ref().filter(|file| !file.is_empty()) {
-            let token = config::read_token(file.as_ref())
-                .map_err(|error| Failure::new(format!("cannot read {}: {error}", visible(file))))?;
-            TOKEN.get_or_init(|| token);
-        } else if let Some(token) = config::http_token(self.config.as_deref(), environment()) {
-            TOKEN.get_or_init(|| token);
-        }
-        match &self.node {
-            Some(node) => Ok(node.clone()),
-            None => {
-                let bind = config::http_bind(self.config.as_deref(), environment()).map_err(failed)?;
-                Ok(reachable(bind).to_string())
+        let file = self.config.as_deref();
+        let cli = match config::cli_settings(file, environment()) {
+            Err(_) if self.node.is_some() => CliSettings::default(),
+            read => read.and_then(|cli| cli).map_err(failed)?,
+        };
+        let node = match (&self.node, &cli.node) {
+            (Some(node), _) => node.clone(),
+            (None, Some(node)) => {
+                parse_node(node).map_err(|error| Failure::new(format!("cli.node: {error}")))?
             }
+            (None, None) => {
+                let bind = config::http_bind(file, environment()).map_err(failed)?;
+                NodeAddress { host_port: reachable(bind).to_string(), is_https: None }
+            }
+        };
+        if ACCESS.get().is_none() {
+            _ = ACCESS.set(self.login.access(&cli, file, node.is_https)?);
         }
+        Ok(node.host_port)
     }
+}
+
+/// Takes the credentials from the environment, for a command that has no flags for them.
+pub(super) fn log_in_by_environment() -> Result<(), Failure> {
+    if ACCESS.get().is_some() {
+        return Ok(());
+    }
+    Target { login: Login::of_environment(), ..Target::default() }.address().map(drop)
+}
+
+/// Whether a node has refused the credentials. Asking again would only get this address locked out.
+pub(super) fn is_turned_away() -> bool {
+    IS_TURNED_AWAY.load(Ordering::Relaxed)
+}
+
+fn parse_node(text: &str) -> Result<NodeAddress, String> {
+    let (is_https, rest) = match text.split_once("://") {
+        None => (None, text),
+        Some(("https", rest)) => (Some(true), rest.trim_end_matches('/')),
+        Some(("http", rest)) => (Some(false), rest.trim_end_matches('/')),
+        Some(_) => return Err("the address begins with https://, http:// or the host".to_owned()),
+    };
+    Ok(NodeAddress { host_port: parse_host_port(rest)?, is_https })
 }
 
 /// Checks that an address has the form HOST:PORT, and returns it unchanged.
@@ -199,6 +232,22 @@ fn error_of(address: &str, status: StatusCode, path: &str, body: &[u8]) -> Failu
     })
 }
 
+/// Sends one request with the credentials of this process. The caller applies the timeout.
+pub(super) async fn send(
+    address: &str,
+    method: Method,
+    path: &str,
+    body: String,
+) -> Result<Answer, AskError> {
+    let anonymous = Access::default();
+    let answer =
+        ask_with(ACCESS.get().unwrap_or(&anonymous), address, method, path, body, ANSWER_BYTES_MAX).await?;
+    if [StatusCode::UNAUTHORIZED, StatusCode::TOO_MANY_REQUESTS].contains(&answer.status) {
+        IS_TURNED_AWAY.store(true, Ordering::Relaxed);
+    }
+    Ok(answer)
+}
+
 async fn ask(
     patience: Duration,
     address: &str,
@@ -206,11 +255,15 @@ async fn ask(
     path: &str,
     body: String,
 ) -> Result<Answer, Failure> {
-    let asked = ask_with(token(), address, method, path, body, ANSWER_BYTES_MAX);
+    let asked = send(address, method, path, body);
     let answered = match tokio::time::timeout(patience, asked).await {
         Ok(answered) => answered.map_err(|error| match error {
             AskError::Connect(error) => format!(
                 "cannot reach a node at {address}: {error}; is it running? --node HOST:PORT names another"
+            ),
+            AskError::Tls(error) => format!(
+                "no TLS connection to {address}: {error}; the node needs [http.tls], --cafile FILE names its \
+                 authority, and --node needs a name that is in its certificate"
             ),
             AskError::Talk(error) => format!("{address} does not answer like a node: {error}"),
             AskError::Request(error) => format!("{address} is not an address: {error}"),
@@ -257,11 +310,23 @@ mod tests {
     }
 
     #[test]
+    fn a_node_address_may_have_a_scheme() {
+        let parsed = |text| parse_node(text).ok().map(|node| (node.host_port, node.is_https));
+        assert_eq!(parsed("a:1"), Some(("a:1".to_owned(), None)));
+        assert_eq!(parsed("https://[::1]:1/"), Some(("[::1]:1".to_owned(), Some(true))));
+        assert_eq!(parsed("http://a:1"), Some(("a:1".to_owned(), Some(false))));
+        assert_eq!((parsed("https://a"), parsed("mqtt://a:1")), (None, None));
+    }
+
+    #[test]
     fn node_flag_overrides_the_config_file() {
-        let target =
-            Target { node: Some("node1:8080".to_owned()), config: Some("/nowhere".into()), token_file: None };
+        let target = Target {
+            node: parse_node("node1:8080").ok(),
+            config: Some("/nowhere".into()),
+            ..Target::default()
+        };
         assert_eq!(target.address().unwrap(), "node1:8080");
-        let target = Target { node: None, config: Some("/nowhere".into()), token_file: None };
+        let target = Target { config: Some("/nowhere".into()), ..Target::default() };
         assert!(target.address().is_err());
     }
 }

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use super::api::{delete, look_up, parse};
 use super::console::{Failure, say, say_json, say_list, say_table, visible};
 use super::listing::{Scope, path, span};
+use super::login::without_user_flag;
 use super::serve::runtime;
 use crate::net::ask::encode_segment;
 
@@ -18,11 +19,12 @@ use crate::net::ask::encode_segment;
   flockmq clients --on node2 --json | jq '.clients[].client'
 
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
+#[command(mut_arg("login", without_user_flag))]
 pub(super) struct Arguments {
     /// Show this one client
     #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "limit"])]
     client: Option<String>,
-    /// Disconnect the client; requires http.allow_changes on its node
+    /// Disconnect the client; this is a change, like a ban
     #[arg(long, requires = "client")]
     kick: bool,
     /// With --kick: end its session as well, with its subscriptions and messages
@@ -41,6 +43,7 @@ pub(super) struct Arguments {
   flockmq sessions --id 'meter-*' --limit 10000 --json
 
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
+#[command(mut_arg("login", without_user_flag))]
 pub(super) struct SessionArguments {
     /// Only sessions of connected clients
     #[arg(long, conflicts_with = "offline")]

@@ -7,13 +7,13 @@ use clap::{ArgGroup, Subcommand};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::api::{Target, get, parse, parse_host_port, post};
+use super::api::{Target, get, is_turned_away, parse, parse_host_port, post, send};
 use super::console::{Failure, Progress, say, say_json, say_list, say_table, visible};
 use super::drain;
 use super::serve::runtime;
 use super::status::{Status, get_status, status, yes};
 use super::verify;
-use crate::net::ask::{AskError, Method, ask};
+use crate::net::ask::{AskError, Method};
 use crate::net::clock::now;
 
 /// Polling interval of `wait` and `leave`.
@@ -22,8 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_PATIENCE: Duration = Duration::from_secs(1);
 /// Time allowed for a node to leave: the shutdown timeouts of its links, gossip and tasks, plus a margin.
 const LEAVE_MAX: Duration = Duration::from_secs(20);
-/// Response size limit; far above the status of the largest cluster.
-const STATUS_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -203,7 +201,7 @@ pub(super) async fn await_end(address: &str, node: &str, leaving: &Value) -> Res
 
 /// Whether that incarnation still holds its HTTP port. A new one may have been started there already.
 async fn still_answers(address: &str, leaving: &Value) -> bool {
-    let asked = ask(address, Method::GET, "/api/v1/cluster", String::new(), STATUS_BYTES_MAX);
+    let asked = send(address, Method::GET, "/api/v1/cluster", String::new());
     let answer = match tokio::time::timeout(POLL_PATIENCE, asked).await {
         Ok(Err(AskError::Connect(_))) => return false,
         Ok(Ok(answer)) => answer,
@@ -296,6 +294,7 @@ pub(super) async fn wait(address: &str, goal: &Goal) -> Result<Value, Failure> {
                 None => return Ok(value),
                 Some(missing) => missing,
             },
+            Ok(Err(failure)) if is_turned_away() => return Err(failure),
             Ok(Err(Failure::Message(message))) => message,
             Ok(Err(Failure::OutputClosed)) | Err(_) => format!("no answer from {address}"),
         };

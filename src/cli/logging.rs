@@ -2,31 +2,62 @@
 
 use std::fmt;
 use std::io::{self, IsTerminal};
+use std::sync::OnceLock;
 
 use tracing::field::{Field, Visit};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::reload::Handle;
 
 use crate::config::log::{Format, Settings};
 use crate::visible::{quoted, visible};
 
 /// Silences the storage engine's messages about its files, which mean nothing to operators.
 const QUIET: &str = "fjall=warn,lsm_tree=warn";
+/// Keeps the audit log at every level that does not name it.
+const AUDIT: &str = "flockmq::audit=info";
+
+/// Replaces the filter of the running log.
+static SET_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 
 /// Sends the log to stdout, so that stderr holds only the one line that says why the process stopped.
 pub(super) fn start(settings: &Settings) {
     let builder = tracing_subscriber::fmt()
-        // The user's directives come later, so they override these.
-        .with_env_filter(EnvFilter::new(format!("{QUIET},{}", settings.level)))
+        .with_env_filter(filter(&settings.level))
         .with_writer(io::stdout)
         .with_ansi(io::stdout().is_terminal());
     // This fails only if logging is already set up, which is fine.
     let _ = match settings.format {
-        Format::Text => builder.fmt_fields(Plain).try_init(),
-        Format::Json => builder.json().flatten_event(true).try_init(),
+        Format::Text => {
+            let builder = builder.fmt_fields(Plain).with_filter_reloading();
+            keep(builder.reload_handle());
+            builder.try_init()
+        }
+        Format::Json => {
+            let builder = builder.json().flatten_event(true).with_filter_reloading();
+            keep(builder.reload_handle());
+            builder.try_init()
+        }
     };
+}
+
+/// Changes the level of the running log.
+pub(super) fn set_level(level: &str) {
+    if let Some(set_filter) = SET_FILTER.get() {
+        set_filter(filter(level));
+    }
+}
+
+fn filter(level: &str) -> EnvFilter {
+    // The user's directives come later, so they override the others.
+    EnvFilter::new(format!("{QUIET},{AUDIT},{level}"))
+}
+
+fn keep<S: 'static>(handle: Handle<EnvFilter, S>) {
+    // A reload fails only if the log is gone.
+    SET_FILTER.get_or_init(|| Box::new(move |filter| _ = handle.reload(filter)));
 }
 
 /// Formats fields as `name=value` after the message. Escapes untrusted text, such as Client Identifiers and

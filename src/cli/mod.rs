@@ -8,6 +8,7 @@ mod check_config;
 mod client;
 mod clients;
 mod cluster;
+mod configuration;
 mod console;
 mod demo;
 mod drain;
@@ -15,6 +16,7 @@ mod explain;
 mod ledger;
 mod listing;
 mod logging;
+mod login;
 mod manual;
 mod message;
 mod passwd;
@@ -72,8 +74,10 @@ enum Command {
     Passwd(passwd::Arguments),
     /// Make certificates for trying TLS
     Cert(cert::Arguments),
-    /// Reload the users and access rules of a running node
+    /// Have a running node read its configuration again
     Reload(reload::Arguments),
+    /// Show the configuration of a running node, or compare those of a cluster
+    Config(configuration::Arguments),
     /// Inspect or change a cluster
     Cluster(cluster::Arguments),
     /// List the connected clients of all nodes, or show or disconnect one
@@ -128,6 +132,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Passwd(arguments) => passwd::run(&arguments),
         Command::Cert(arguments) => cert::run(&arguments),
         Command::Reload(arguments) => reload::run(&arguments),
+        Command::Config(arguments) => configuration::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Sessions(arguments) => clients::run_sessions(&arguments),

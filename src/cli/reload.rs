@@ -1,4 +1,4 @@
-//! `flockmq reload`: a running node reads its configuration and its password file again.
+//! `flockmq reload`: a running node reads its configuration and the files that it names again.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -13,8 +13,9 @@ use crate::visible::visible;
   flockmq passwd /etc/flockmq/passwords fin && flockmq reload
   flockmq reload --config /etc/flockmq/node.toml
 
-Users and rules ([auth]) are in force at once; clients that are no longer allowed are disconnected. Other keys that have \
-changed are named: they are read at the next start. When anything is wrong nothing changes. SIGHUP does the same.")]
+Users, rules, certificates, the log level, rewrites, automatic subscriptions and most limits are in force at once; \
+clients that are no longer allowed are disconnected. Other keys that have changed are named: they are read at the next \
+start. When anything is wrong nothing changes. SIGHUP does the same.")]
 pub(super) struct Arguments {
     /// Print JSON
     #[arg(long)]
@@ -46,7 +47,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Some(1) => ", 1 user".to_owned(),
             Some(users) => format!(", {users} users"),
         };
-        say(format_args!("{address} has read users and rules again{users}"))?;
+        say(format_args!("{address} has read its configuration again{users}"))?;
         for (keys, meaning) in [(applied, "in force now"), (needs_restart, "at the next start")] {
             if !keys.is_empty() {
                 say(format_args!("{meaning}: {}", visible(&keys.join(", "))))?;

@@ -12,9 +12,9 @@ use tracing::{info, warn};
 use super::console::Failure;
 use super::logging;
 use super::signal::{HangUp, HangUps, StopSignals};
-use crate::config::{self, Config, ConfigError, Machine, Overrides};
+use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
 use crate::net::turns;
-use crate::node::{Node, Renewal, Source};
+use crate::node::{Node, Process, Renewal};
 
 const FAILED: &str = "the node failed: its log says why";
 /// Time that startup may continue after a stop signal, so that a nearly started node shuts down gracefully
@@ -91,8 +91,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         (StopSignals::listen(), HangUps::listen())
     };
     let (file, overrides) = arguments.overrides();
-    let source: Source =
-        Arc::new(move || config::load_for(Machine::here, file.as_deref(), environment(), &overrides));
+    let source = Arc::new(Sources { file, overrides });
     let mut start = Start::First;
     loop {
         // Start on a separate thread: a slow disk or large store may block it, and signals must still be
@@ -110,10 +109,31 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
                 return Ok(());
             }
         };
+        let reloader = node.reloader();
         match runtime.block_on(serve(node, is_asked_to_stop, &mut signals, &mut hang_ups))? {
-            Some(renewal) => start = Start::Again(config, renewal),
+            Some(renewal) => {
+                // The node comes back with what it has reloaded meanwhile.
+                let config = reloader.map_or(config, |reloader| Box::new(reloader.in_force()));
+                start = Start::Again(config, renewal);
+            }
             None => return Ok(()),
         }
+    }
+}
+
+/// The file and the flags that the node was started with.
+struct Sources {
+    file: Option<PathBuf>,
+    overrides: Overrides,
+}
+
+impl Process for Sources {
+    fn read_config(&self, basis: Basis) -> Result<Config, ConfigError> {
+        config::load_again(basis, self.file.as_deref(), environment(), &self.overrides)
+    }
+
+    fn set_log_level(&self, level: &str) {
+        logging::set_level(level);
     }
 }
 
@@ -125,11 +145,13 @@ enum Start {
 }
 
 impl Start {
-    async fn run(self, source: Source) -> Result<(Node, Box<Config>), Failure> {
+    async fn run(self, source: Arc<Sources>) -> Result<(Node, Box<Config>), Failure> {
         let refused = |error: ConfigError| Failure::new(error.to_string());
         let (config, renewal) = match self {
             Self::First => {
-                let config = source().map_err(refused)?;
+                let config =
+                    config::load_for(Machine::here, source.file.as_deref(), environment(), &source.overrides)
+                        .map_err(refused)?;
                 logging::start(&config.log);
                 config.warnings.iter().for_each(|warning| warn!("{warning}"));
                 info!(machine = %config.machine, limits = config.chosen_limits.join(" "), "limits chosen for this machine");

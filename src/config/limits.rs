@@ -30,6 +30,14 @@ pub(super) struct Needs {
     pub(super) is_in_cluster: bool,
 }
 
+/// The facts that automatic limits are derived from, and that cannot change while a node runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Basis {
+    pub(super) machine: Machine,
+    pub(super) has_data_dir: bool,
+    pub(super) is_in_cluster: bool,
+}
+
 /// The settings for an empty configuration.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Defaults {

@@ -1,4 +1,4 @@
-//! `[[listener]]`, `[auth]` and `[http]`: where the node can be reached, and by whom.
+//! `[[listener]]` and `[auth]`: where the node can be reached, and by whom.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
@@ -6,14 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::{ConfigError, Origin};
-use super::kind::{Fit, boolean, duration, host_name, integer, list, network, path, socket_address, text};
+use super::kind::{Fit, boolean, duration, integer, list, network, path, socket_address, text};
 use super::mqtt::{self, count};
 use super::rules::read_auth_rules;
 use super::section::{Place, Placed, Reader, Section};
-use super::text_file;
 use super::tree::Node;
 use crate::auth::{RulesSettings, Settings as AuthSettings};
-use crate::http::Settings as HttpSettings;
 use crate::server::{Listener, Settings as ServerSettings};
 use crate::session::Settings as SessionSettings;
 
@@ -71,21 +69,6 @@ fn transport(node: &Node) -> Fit<()> {
         }
         _ => Err(format!("expected \"tcp\", found {name:?}").into()),
     }
-}
-
-/// Reads the HTTP settings, and the source location of `http.bind`.
-pub(super) fn read_http(reader: &mut Reader) -> Result<(HttpSettings, Place), ConfigError> {
-    let mut settings = HttpSettings::default();
-    let mut section = reader.section("http")?;
-    let place = section.fill("bind", socket_address, &mut settings.bind)?;
-    settings.allow_changes = section.take("allow_changes", boolean)?.map(|placed| placed.value);
-    if let Some(Placed { value: file, place }) = section.take("token_file", path)? {
-        let text = text_file::read_secret(&file).map_err(|problem| place.error(problem))?;
-        settings.set_token(text_file::trim_token(&text)).map_err(|problem| place.error(problem))?;
-    }
-    section.fill("host_names", list(host_name), &mut settings.host_names)?;
-    reader.close(section);
-    Ok((settings, place))
 }
 
 /// The values of `[auth]`, before cross-checking.

@@ -4,9 +4,11 @@
 //! file or the environment. `config/flockmq.toml` describes every key.
 
 mod cluster;
+mod effective;
 mod environment;
 mod error;
 mod hints;
+mod http;
 mod kind;
 mod limits;
 mod listener;
@@ -14,6 +16,7 @@ pub mod log;
 mod machine;
 mod mqtt;
 mod places;
+mod reloadable;
 mod rules;
 mod section;
 mod text_file;
@@ -26,13 +29,17 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use effective::{CHOSEN, is_same_value};
 pub use error::ConfigError;
 use error::Origin;
+pub use http::{CliSettings, cli_settings};
+pub use limits::Basis;
 use limits::{Defaults, Needs};
 pub use machine::Machine;
 pub use places::Places;
+pub use reloadable::Changed;
 use section::{Placed, Reader};
-pub use text_file::read_token;
+pub use text_file::{read_password, read_token};
 use tree::{Node, Table, Value, overlay};
 pub use values::Values;
 
@@ -73,6 +80,18 @@ pub struct Config {
     pub machine: Machine,
     /// The automatic limits, each as `section.key=value`.
     pub chosen_limits: Vec<String>,
+}
+
+impl Config {
+    /// The facts from which this configuration's automatic limits were derived.
+    #[must_use]
+    pub fn basis(&self) -> Basis {
+        Basis {
+            machine: self.machine,
+            has_data_dir: self.data_dir.is_some(),
+            is_in_cluster: self.cluster.is_some(),
+        }
+    }
 }
 
 /// Values from command-line flags, which override all other sources.
@@ -141,6 +160,37 @@ pub fn load_for(
     environment: impl IntoIterator<Item = (String, String)>,
     flags: &Overrides,
 ) -> Result<Config, ConfigError> {
+    let basis = |draft: &Draft| {
+        let data_dir = draft.data_dir.as_ref().map(|placed| placed.value.as_path());
+        Basis {
+            machine: machine(data_dir),
+            has_data_dir: data_dir.is_some(),
+            is_in_cluster: draft.cluster.is_some(),
+        }
+    };
+    load_on(basis, file, environment, flags)
+}
+
+/// Like `load`, for a reload. The automatic limits are derived from the `basis` of the running node, so they do
+/// not follow the free disk space or a `data_dir` that is not in force.
+///
+/// # Errors
+/// As for `load`.
+pub fn load_again(
+    basis: Basis,
+    file: Option<&Path>,
+    environment: impl IntoIterator<Item = (String, String)>,
+    flags: &Overrides,
+) -> Result<Config, ConfigError> {
+    load_on(|_| basis, file, environment, flags)
+}
+
+fn load_on(
+    basis: impl FnOnce(&Draft) -> Basis,
+    file: Option<&Path>,
+    environment: impl IntoIterator<Item = (String, String)>,
+    flags: &Overrides,
+) -> Result<Config, ConfigError> {
     let environment: Vec<(String, String)> = environment.into_iter().collect();
     let names: Vec<String> = environment.iter().map(|(name, _)| name.clone()).collect();
     let (root, host_name) = read_sources(file, environment, flags)?;
@@ -150,9 +200,8 @@ pub fn load_for(
     let mut warnings: Vec<String> =
         names.iter().filter_map(|name| environment::misnamed(name, &keys)).collect();
     // The automatic defaults depend on configured values, so read the sources again with those defaults.
-    let data_dir = draft.data_dir.as_ref().map(|placed| placed.value.as_path());
-    let machine = machine(data_dir);
-    let defaults = limits::choose(&machine, draft.needs());
+    let Basis { machine, has_data_dir, is_in_cluster } = basis(&draft);
+    let defaults = limits::choose(&machine, Needs { has_data_dir, is_in_cluster, ..draft.needs() });
     let values = Values::of(&root);
     let mut reader = Reader::new(root);
     let draft = Draft::read(&mut reader, defaults)?;
@@ -176,8 +225,7 @@ pub fn http_bind(
         // The token file may be readable only by the node.
         http.remove("token_file");
     }
-    let (settings, _) = listener::read_http(&mut Reader::new(root))?;
-    Ok(settings.bind)
+    Ok(http::read(&mut Reader::new(root))?.settings.bind)
 }
 
 /// The HTTP token in this configuration, if readable, for CLI commands that contact the node.
@@ -187,8 +235,7 @@ pub fn http_token(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Option<String> {
     let (root, _) = read_sources(file, environment, &Overrides::default()).ok()?;
-    let (settings, _) = listener::read_http(&mut Reader::new(root)).ok()?;
-    settings.token.map(|token| token.expose())
+    http::read(&mut Reader::new(root)).ok()?.settings.token.map(|token| token.expose())
 }
 
 /// Every key there is, as `section.key`, sorted.
@@ -249,7 +296,7 @@ struct Draft {
     broker: crate::broker::Settings,
     listeners: listener::Listeners,
     auth: listener::AuthDraft,
-    http: (crate::http::Settings, section::Place),
+    http: http::Draft,
     log: log::Settings,
     chosen_limits: Vec<String>,
 }
@@ -274,7 +321,8 @@ impl Draft {
         broker.auto_subscribe = rules::read_auto_subscribe(reader)?;
         let listeners = listener::read(reader, &session)?;
         let auth = listener::read_auth(reader)?;
-        let http = listener::read_http(reader)?;
+        let http = http::read(reader)?;
+        http::read_cli(reader)?;
         let log = log::read(reader)?;
         let is_in_force = |limit: &&String| cluster.is_some() || !limit.starts_with("cluster.");
         let chosen_limits = reader.left_to_node().iter().filter(is_in_force).cloned().collect();
@@ -314,18 +362,19 @@ impl Draft {
         host_name: Option<String>,
         values: Values,
     ) -> Result<Config, ConfigError> {
-        let mut places: Vec<&section::Place> = vec![&self.http.1];
+        let mut places: Vec<&section::Place> = vec![&self.http.bind];
+        places.extend(&self.http.files);
         places.extend(self.data_dir.as_ref().map(|data_dir| &data_dir.place));
         places.extend(self.auth.password_file.as_ref().map(|file| &file.place));
         places.extend(self.cluster.as_ref().map(|cluster| cluster.listen().0));
         places.extend(self.listeners.places());
         let places = Places::new(places);
         let auth = self.listeners.settle_auth(self.auth)?;
-        let mut ports = vec![(&self.http.1, self.http.0.bind)];
+        let mut ports = vec![(&self.http.bind, self.http.settings.bind)];
         ports.extend(self.cluster.as_ref().map(cluster::Draft::listen));
         let server = self.listeners.settle(&ports)?;
         let cluster = self.cluster.map(cluster::Draft::settle).transpose()?;
-        let mut http = self.http.0;
+        let mut http = self.http.settings;
         // Accept the names by which peers and the machine's operator know this node.
         http.host_names.extend(host_name.clone().or_else(system_host_name));
         http.host_names.extend(self.node_name.clone());

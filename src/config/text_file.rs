@@ -124,6 +124,15 @@ pub fn read_token(file: &Path) -> io::Result<String> {
     read(file, SECRET_BYTES_MAX).map(|text| trim_token(&text).to_owned())
 }
 
+/// Reads the password that a command sends to a node. Spaces belong to it, and the end of the line does not.
+///
+/// # Errors
+/// As for [`read_token`].
+pub fn read_password(file: &Path) -> io::Result<String> {
+    let text = read(file, SECRET_BYTES_MAX)?;
+    Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r']).to_owned())
+}
+
 /// Strips the byte order mark and the white space that editors put around a token.
 pub(super) fn trim_token(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim()

@@ -3,21 +3,25 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::error::Origin;
+use super::http::CLI;
 use super::tree::{Node, Table, Value};
 
 /// Keys whose values are never displayed.
 const SECRETS: &[&str] = &["cluster.secret"];
 const HIDDEN: &str = "(not shown)";
 
-/// All keys that a source sets, as `section.key`, entries of lists with their numbers.
+/// The source of a value that no source sets.
+pub(super) const DEFAULT: &str = "default";
+
+/// Keys with their values, as `section.key`, entries of lists with their numbers.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Values(BTreeMap<String, Set>);
 
 #[derive(Clone, Debug)]
 struct Set {
     text: String,
-    origin: Origin,
+    /// The source, as people read it.
+    from: String,
 }
 
 /// Equality compares values and ignores their origin.
@@ -33,31 +37,48 @@ impl Values {
     pub(super) fn of(root: &Table) -> Self {
         let mut values = BTreeMap::new();
         add(&mut values, String::new(), root);
+        // A node has none of these in force.
+        values.retain(|key, _| key.split('.').next() != Some(CLI));
         Self(values)
     }
 
-    /// Keys that were changed, added or removed since `before`.
-    #[must_use]
-    pub fn changed_since(&self, before: &Self) -> Vec<String> {
-        let all: std::collections::BTreeSet<&String> = self.0.keys().chain(before.0.keys()).collect();
-        all.into_iter().filter(|key| self.0.get(*key) != before.0.get(*key)).cloned().collect()
+    pub(super) fn set(&mut self, key: String, text: &str, from: &str) {
+        self.0.insert(key, Set { text: text.to_owned(), from: from.to_owned() });
     }
 
-    /// Copies these keys from `other`, removing those that it lacks.
-    pub fn take(&mut self, other: &Self, keys: &[String]) {
-        for key in keys {
-            match other.0.get(key) {
-                Some(set) => _ = self.0.insert(key.clone(), set.clone()),
-                None => _ = self.0.remove(key),
+    /// Takes all values of `over`, except an `"auto"` for which this has the chosen value.
+    pub(super) fn overlay(&mut self, over: &Self) {
+        for (key, set) in &over.0 {
+            if set.text != "\"auto\"" || !self.0.contains_key(key) {
+                self.0.insert(key.clone(), set.clone());
             }
         }
     }
 
+    /// Keys that were changed, added or removed since `before`. Defaults that come and go with their section do not
+    /// count.
+    #[must_use]
+    pub fn changed_since(&self, before: &Self) -> Vec<String> {
+        let all: std::collections::BTreeSet<&String> = self.0.keys().chain(before.0.keys()).collect();
+        let is_changed = |key: &&String| {
+            let both = [self.0.get(*key), before.0.get(*key)];
+            both[0] != both[1] && both.iter().flatten().any(|set| set.from != DEFAULT)
+        };
+        all.into_iter().filter(is_changed).cloned().collect()
+    }
+
+    /// Copies the wanted keys from `other`, removing those that it lacks.
+    pub(super) fn take(&mut self, other: &Self, is_wanted: impl Fn(&str) -> bool) {
+        self.0.retain(|key, _| !is_wanted(key));
+        let wanted = other.0.iter().filter(|(key, _)| is_wanted(key));
+        self.0.extend(wanted.map(|(key, set)| (key.clone(), set.clone())));
+    }
+
     /// Each key, its value in TOML syntax, and its source location.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, String)> {
-        self.0.iter().map(|(key, Set { text, origin })| {
+        self.0.iter().map(|(key, Set { text, from })| {
             let text = if SECRETS.contains(&key.as_str()) { HIDDEN } else { text.as_str() };
-            (key.as_str(), text, origin.to_string().trim_end_matches([':', ' ']).to_owned())
+            (key.as_str(), text, from.clone())
         })
     }
 }
@@ -81,7 +102,10 @@ fn add(values: &mut BTreeMap<String, Set>, prefix: String, table: &Table) {
                     }
                 }
             }
-            value => _ = values.insert(key, Set { text: shown(value), origin: node.origin.clone() }),
+            value => {
+                let from = node.origin.to_string().trim_end_matches([':', ' ']).to_owned();
+                values.insert(key, Set { text: shown(value), from });
+            }
         }
     }
 }
@@ -136,7 +160,7 @@ mod tests {
         );
         assert_eq!(new.changed_since(&old), ["auth.no_match", "data_dir"]);
         let mut known = old.clone();
-        known.take(&new, &["auth.no_match".to_owned()]);
+        known.take(&new, |key| key == "auth.no_match");
         assert_eq!(new.changed_since(&known), ["data_dir"]);
         assert_eq!(
             values("[auth]\n\nno_match = \"deny\"\n").changed_since(&old),

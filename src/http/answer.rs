@@ -11,7 +11,10 @@ use serde_json::json;
 
 use super::explain::explain;
 use super::settings::BODY_BYTES_MAX;
-use super::{State, bans, beliefs, changes, clients, ledger, listings, publish, questions, retained, routes};
+use super::{
+    State, bans, beliefs, changes, clients, configuration, ledger, listings, publish, questions, retained,
+    routes,
+};
 use crate::cluster::{NodeStatus, Status};
 
 /// The Prometheus text format, for scrapers that do not accept OpenMetrics.
@@ -39,6 +42,7 @@ pub(super) fn router(state: State) -> Router {
         .route("/api/v1/cluster/beliefs/{owner}", get(beliefs::of_owner))
         .route("/api/v1/cluster/forget", post(changes::forget))
         .route("/api/v1/cluster/join", post(changes::join))
+        .route("/api/v1/config", get(configuration::show))
         .route("/api/v1/reload", post(changes::reload))
         .route("/api/v1/cluster/leave", post(changes::leave))
         .route("/api/v1/cluster/drain", get(changes::drained).post(changes::drain))

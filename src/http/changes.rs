@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::State;
 use super::answer::refuse;
-use super::token::Token;
+use super::configuration::Configuration;
+use super::logins::Accounts;
 use crate::broker::DrainOrder;
 use crate::cluster::{Cluster, ForgetError, Identity, JoinError};
 
@@ -26,8 +27,10 @@ use crate::cluster::{Cluster, ForgetError, Identity, JoinError};
 pub struct Changes {
     /// `http.allow_changes`, or what follows from `http.bind`.
     pub allowed: bool,
-    /// The bearer token that allows changes regardless of `allowed`.
-    pub token: Option<Token>,
+    /// The token and the users. Their rights do not depend on `allowed`.
+    pub accounts: Accounts,
+    /// The configuration in force.
+    pub configuration: Configuration,
     /// Cancelled when the node is to leave.
     pub leave: CancellationToken,
     /// Triggered when the node is to be drained before it leaves.
@@ -47,6 +50,8 @@ pub trait Reload: fmt::Debug + Send + Sync + 'static {
 pub struct Reloaded {
     /// Users in the password file; `None` without one.
     pub users: Option<usize>,
+    /// Users in `http.users_file`; `None` without one.
+    pub http_users: Option<usize>,
     /// Keys that have changed and are in force.
     pub applied: Vec<String>,
     /// Keys that have changed and are read at the next start only.
@@ -81,6 +86,10 @@ pub(super) type Body<T> = Result<Json<T>, JsonRejection>;
 /// Refuses a mutating request unless changes are allowed. Also prevents CSRF: an HTML form can send neither
 /// JSON nor DELETE, and a script's requests carry an `Origin` header.
 pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
+    if !state.changes.allowed && state.changes.accounts.has_users() {
+        let error = "changes and payloads need the role operator: `flockmq passwd FILE USER --role operator`";
+        return Err(Refusal(StatusCode::FORBIDDEN, error.to_owned()));
+    }
     if !state.changes.allowed {
         let error = "changes over HTTP are not allowed here: http.allow_changes is false, the default unless http.bind \
                      is loopback; with the token of http.token_file they are (--token-file)";

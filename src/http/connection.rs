@@ -1,36 +1,45 @@
 //! Accepting connections and keeping each within its limits.
 
-use std::net::IpAddr;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::body::{Body, HttpBody};
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::answer::refuse;
-use super::hosts::HostNames;
+use super::gate::{Gate, Sender};
 use super::settings::{
-    ANSWER_TIME_MAX, BODY_BYTES_MAX, CONNECTION_TIME_MAX, CONNECTIONS_MAX, GOODBYE_TIME_MAX,
+    ANSWER_TIME_MAX, CONNECTION_TIME_MAX, CONNECTIONS_MAX, GOODBYE_TIME_MAX, HANDSHAKE_TIME_MAX,
     HEADER_BYTES_MAX, HEADER_TIME_MAX, HEADERS_MAX,
 };
-use super::token::{self, Claim, Token};
 use crate::net::backoff::Backoff;
 use crate::net::places::{Newcomer, Place, Places};
 use crate::net::{TcpListener, TcpStream, clock};
 use crate::tasks::Tasks;
+use crate::tls::Certificates;
+
+/// The first byte of a TLS connection: the type of a handshake record.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Accepts until the tasks are asked to stop.
-pub(super) async fn accept(listener: TcpListener, answers: Answers, tasks: Tasks) {
+pub(super) async fn accept(
+    listener: TcpListener,
+    certificates: Option<Arc<Certificates>>,
+    gate: Gate,
+    tasks: Tasks,
+) {
     let places = Places::without_grace(CONNECTIONS_MAX);
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), 0);
     loop {
@@ -49,8 +58,11 @@ pub(super) async fn accept(listener: TcpListener, answers: Answers, tasks: Tasks
                     continue;
                 };
                 displaced.inspect(CancellationToken::cancel);
-                let presence = Presence { place: Mutex::new(place), source: peer.ip(), end };
-                tasks.spawn("http-connection", converse(stream, answers.clone(), tasks.clone(), presence));
+                let presence = Presence { place: Mutex::new(place), address: peer, end };
+                tasks.spawn(
+                    "http-connection",
+                    open(stream, certificates.clone(), gate.clone(), tasks.clone(), presence),
+                );
             }
             Err(error) => {
                 // Mostly a lack of file descriptors: accepting at once again would burn the processor.
@@ -64,7 +76,7 @@ pub(super) async fn accept(listener: TcpListener, answers: Answers, tasks: Tasks
 /// A connection's slot. The connection may be evicted while it is idle or is not reading its response.
 struct Presence {
     place: Mutex<Place<CancellationToken>>,
-    source: IpAddr,
+    address: SocketAddr,
     /// Cancelled when the connection is evicted.
     end: CancellationToken,
 }
@@ -76,36 +88,71 @@ impl Presence {
     }
 
     fn on_answered(&self) {
-        self.place.lock().await_again(clock::now(), Newcomer::from(self.source), self.end.clone());
+        self.place.lock().await_again(clock::now(), Newcomer::from(self.address.ip()), self.end.clone());
     }
 }
 
-/// The routers, and the checks that decide which one serves a request.
-#[derive(Clone)]
-pub(super) struct Answers {
-    router: TowerToHyperService<Router>,
-    /// The router for requests with the correct token.
-    trusted: TowerToHyperService<Router>,
-    token: Option<Token>,
-    host_names: Arc<HostNames>,
+/// A connection to a port with TLS.
+enum Opened {
+    Tls(Box<TlsStream<TcpStream>>),
+    /// The client has begun in plain text.
+    Plain(TcpStream),
 }
 
-impl Answers {
-    pub(super) fn new(host_names: HostNames, router: Router, trusted: Router, token: Option<Token>) -> Self {
-        let [router, trusted] = [router, trusted].map(TowerToHyperService::new);
-        Self { router, trusted, token, host_names: Arc::new(host_names) }
-    }
-}
-
-async fn converse(stream: TcpStream, answers: Answers, tasks: Tasks, presence: Presence) {
+async fn open(
+    stream: TcpStream,
+    certificates: Option<Arc<Certificates>>,
+    gate: Gate,
+    tasks: Tasks,
+    presence: Presence,
+) {
     // If this fails, responses are only slower.
     let _ = stream.set_nodelay(true);
+    let sender = Sender { address: presence.address, lacks_tls: false };
+    let Some(certificates) = certificates else {
+        return converse(stream, sender, gate, tasks, presence).await;
+    };
+    let opened = tokio::select! {
+        opened = handshake(stream, &certificates) => opened,
+        () = tokio::time::sleep(HANDSHAKE_TIME_MAX) => return,
+        () = presence.end.cancelled() => return,
+        () = tasks.stopping().cancelled() => return,
+    };
+    match opened {
+        Ok(Opened::Tls(stream)) => converse(stream, sender, gate, tasks, presence).await,
+        Ok(Opened::Plain(stream)) => {
+            converse(stream, Sender { lacks_tls: true, ..sender }, gate, tasks, presence).await;
+        }
+        Err(error) => debug!(peer = %sender.address, %error, "TLS handshake at the HTTP port failed"),
+    }
+}
+
+async fn handshake(stream: TcpStream, certificates: &Certificates) -> io::Result<Opened> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if first != [TLS_HANDSHAKE] {
+        return Ok(Opened::Plain(stream));
+    }
+    let stream = TlsAcceptor::from(certificates.server_config()).accept(stream).await?;
+    Ok(Opened::Tls(Box::new(stream)))
+}
+
+async fn converse(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    sender: Sender,
+    gate: Gate,
+    tasks: Tasks,
+    presence: Presence,
+) {
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIME_MAX)
         .max_buf_size(HEADER_BYTES_MAX)
         .max_headers(HEADERS_MAX)
-        .serve_connection(TokioIo::new(stream), service_fn(|request| answer(&presence, &answers, request)));
+        .serve_connection(
+            TokioIo::new(stream),
+            service_fn(|request| answer(&presence, &gate, sender, request)),
+        );
     let mut connection = std::pin::pin!(connection);
     tokio::select! {
         ended = connection.as_mut() => {
@@ -125,28 +172,14 @@ async fn converse(stream: TcpStream, answers: Answers, tasks: Tasks, presence: P
 
 async fn answer(
     presence: &Presence,
-    answers: &Answers,
+    gate: &Gate,
+    sender: Sender,
     request: Request<Incoming>,
 ) -> Result<Response, std::convert::Infallible> {
     presence.on_asked();
-    let claim = token::claim(answers.token.as_ref(), request.headers());
-    let mut response = if let Err(host) = answers.host_names.check(request.headers()) {
-        let error = format!(
-            "this node has no name {host:?}: ask it by its address, or add the name to http.host_names"
-        );
-        refuse(StatusCode::FORBIDDEN, &error)
-    } else if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
-        refuse(StatusCode::PAYLOAD_TOO_LARGE, "the request's body is too large")
-    } else if claim == Claim::Wrong {
-        refuse(StatusCode::UNAUTHORIZED, "the token is not that of http.token_file")
-    } else {
-        let router = if claim == Claim::Proven { &answers.trusted } else { &answers.router };
-        let answered = tokio::time::timeout(ANSWER_TIME_MAX, router.call(request.map(Body::new))).await;
-        match answered {
-            Ok(Ok(response)) => response,
-            Err(_) => refuse(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long"),
-        }
-    };
+    let answered = tokio::time::timeout(ANSWER_TIME_MAX, gate.answer(sender, request)).await;
+    let mut response =
+        answered.unwrap_or_else(|_| refuse(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long"));
     presence.on_answered();
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -2,16 +2,21 @@
 //! clients, sessions, subscriptions and retained messages, and a few administrative changes.
 
 mod answer;
+mod audit;
 mod bans;
 mod beliefs;
 mod changes;
 mod clients;
+mod configuration;
 mod connection;
 mod explain;
+mod failed_logins;
 mod flock;
+mod gate;
 mod hosts;
 mod ledger;
 mod listings;
+mod logins;
 mod merge;
 mod publish;
 mod query;
@@ -27,6 +32,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub use changes::{Changes, Reload, Reloaded};
+pub use configuration::{Configuration, Setting};
+pub use logins::Accounts;
 use settings::QUESTIONS_MAX;
 pub use settings::Settings;
 pub use token::Token;
@@ -37,6 +44,8 @@ use crate::cluster::{Cluster, FORGOTTEN_ADVICE, Identity};
 use crate::metrics::Metrics;
 use crate::net::TcpListener;
 use crate::tasks::Tasks;
+use crate::tls::Certificates;
+use gate::Gate;
 use hosts::HostNames;
 use questions::Desk;
 use readers::Readers;
@@ -133,6 +142,7 @@ pub struct Server {
     listener: TcpListener,
     address: SocketAddr,
     host_names: HostNames,
+    certificates: Option<Arc<Certificates>>,
 }
 
 impl Server {
@@ -143,7 +153,13 @@ impl Server {
         let refused = |error| BindError { bind, error };
         let listener = TcpListener::bind(bind).await.map_err(refused)?;
         let address = listener.local_addr().map_err(refused)?;
-        Ok(Self { listener, address, host_names: HostNames::new(&settings.host_names) })
+        Ok(Self { listener, address, host_names: HostNames::new(&settings.host_names), certificates: None })
+    }
+
+    /// Serves HTTPS with these certificates, if there are any.
+    #[must_use]
+    pub fn with_tls(self, certificates: Option<Arc<Certificates>>) -> Self {
+        Self { certificates, ..self }
     }
 
     /// The bound address.
@@ -158,16 +174,17 @@ impl Server {
         if let Some(cluster) = &state.cluster {
             cluster.queries().set_handler(Arc::new(Desk::new(&state, tasks.clone())));
         }
-        let token = state.changes.token.clone();
-        // The token allows changes regardless of the bind address.
-        let trusted = State { changes: Changes { allowed: true, ..state.changes.clone() }, ..state.clone() };
-        let answers =
-            connection::Answers::new(self.host_names, answer::router(state), answer::router(trusted), token);
-        tasks.spawn_essential("http", connection::accept(self.listener, answers, tasks.clone()));
+        let gate = Gate::new(&state, self.host_names, tasks.clone());
+        tasks.spawn_essential(
+            "http",
+            connection::accept(self.listener, self.certificates, gate, tasks.clone()),
+        );
     }
 }
 
 #[cfg(test)]
 mod listing_tests;
+#[cfg(test)]
+mod login_tests;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::State;
 use super::answer::router;
+use super::audit::Entry;
 use super::changes::{Changes, Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
@@ -25,24 +26,23 @@ pub(super) const PREFIX: &str = "/api/v1/at/";
 
 /// Handles remote queries from peers.
 pub(super) struct Desk {
-    /// The router for callers that may make changes on the node they contacted. This node's own permissions
-    /// also apply.
+    /// The router for callers that may make changes on the node they contacted.
     answers: Router,
     answers_to_others: Router,
+    /// This node's own permissions, which also apply.
+    changes: Changes,
     free: Arc<Semaphore>,
     tasks: Tasks,
 }
 
 impl Desk {
     pub(super) fn new(state: &State, tasks: Tasks) -> Self {
-        // A peer that requests a change has already authorized the caller, by its own bind address or by the
-        // token.
-        let allowed = state.changes.allowed || state.changes.token.is_some();
-        let own = State { changes: Changes { allowed, ..state.changes.clone() }, ..state.clone() };
+        let own = State { changes: Changes { allowed: true, ..state.changes.clone() }, ..state.clone() };
         let others = State { changes: Changes { allowed: false, ..state.changes.clone() }, ..state.clone() };
         Self {
             answers: router(own),
             answers_to_others: router(others),
+            changes: state.changes.clone(),
             free: Arc::new(Semaphore::new(PEER_QUESTIONS_MAX)),
             tasks,
         }
@@ -54,7 +54,11 @@ impl QueryHandler for Desk {
         let Ok(place) = Arc::clone(&self.free).try_acquire_owned() else {
             return reply(refusal(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once"));
         };
-        let router = if question.may_change { &self.answers } else { &self.answers_to_others };
+        // A peer that requests a change has already authorized the caller, by its own bind address or by
+        // credentials.
+        let takes_changes = self.changes.allowed || self.changes.accounts.has_any();
+        let router =
+            if question.may_change && takes_changes { &self.answers } else { &self.answers_to_others };
         let answers = TowerToHyperService::new(router.clone());
         self.tasks.spawn("peer-question", async move {
             let answer = tokio::time::timeout(ANSWER_TIME_MAX, look_up(answers, question)).await;
@@ -67,11 +71,14 @@ impl QueryHandler for Desk {
 
 async fn look_up(answers: TowerToHyperService<Router>, question: RemoteQuery) -> Answer {
     let method = if question.removes { Method::DELETE } else { Method::GET };
-    let Ok(request) = Request::builder().method(method).uri(&question.path).body(Body::empty()) else {
+    let Ok(request) = Request::builder().method(&method).uri(&question.path).body(Body::empty()) else {
         return refusal(StatusCode::BAD_REQUEST, "that is no path");
     };
     let Ok(response) = answers.call(request).await;
     let status = response.status();
+    if question.removes && status.is_success() {
+        Entry::log_for_peer(&method, &question.path, status);
+    }
     match to_bytes(response.into_body(), PEER_ANSWER_BYTES_MAX).await {
         Ok(body) => Answer { status: status.as_u16(), body: body.into() },
         Err(_) => refusal(StatusCode::INSUFFICIENT_STORAGE, "the answer is too large"),

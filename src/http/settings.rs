@@ -1,6 +1,7 @@
 //! Settings and limits of the HTTP server.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::token::Token;
@@ -14,6 +15,10 @@ pub struct Settings {
     pub allow_changes: Option<bool>,
     /// The bearer token that allows changes regardless of `allow_changes`.
     pub token: Option<Token>,
+    /// The file with the users. With one, every request except the health checks needs a login.
+    pub users_file: Option<PathBuf>,
+    /// The certificate; `None` serves plain HTTP.
+    pub tls: Option<crate::tls::Settings>,
     /// Names allowed in `Host`, besides IP addresses and names without a dot.
     pub host_names: Vec<String>,
 }
@@ -41,6 +46,8 @@ impl Default for Settings {
             bind: SocketAddr::from((Ipv4Addr::LOCALHOST, 8080)),
             allow_changes: None,
             token: None,
+            users_file: None,
+            tls: None,
             host_names: Vec::new(),
         }
     }
@@ -57,6 +64,8 @@ pub(super) const HEADERS_MAX: usize = 64;
 pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 /// Timeout for a request's headers, counted from the end of the previous request.
 pub(super) const HEADER_TIME_MAX: Duration = Duration::from_secs(15);
+/// Timeout for the first byte at a port with TLS, and for the handshake that follows.
+pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(15);
 /// Most concurrent queries from peers; further ones are refused.
 pub(super) const PEER_QUESTIONS_MAX: usize = 64;
 /// Most concurrent explain queries; further ones wait.

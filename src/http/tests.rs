@@ -16,6 +16,7 @@ pub(super) struct Fixture {
     is_ready: Arc<AtomicBool>,
     leave: CancellationToken,
     questions: Arc<Semaphore>,
+    pub(super) accounts: Accounts,
 }
 
 impl Fixture {
@@ -32,6 +33,7 @@ impl Fixture {
             if asked.load(Ordering::SeqCst) { Vec::new() } else { vec!["routes are missing".to_owned()] }
         };
         let changes = Changes { allowed, leave: leave.clone(), ..Changes::default() };
+        let accounts = changes.accounts.clone();
         let metrics = Arc::new(Metrics::new());
         let broker = Broker::for_tests(Arc::clone(&metrics), cluster.clone());
         let state = State::new(identity(), broker, cluster, metrics)
@@ -39,11 +41,11 @@ impl Fixture {
             .with_changes(changes);
         let questions = Arc::clone(&state.questions);
         let bind = (Ipv4Addr::LOCALHOST, 0).into();
-        let settings = Settings { bind, allow_changes: None, token: None, host_names: vec!["x".to_owned()] };
+        let settings = Settings { bind, host_names: vec!["x".to_owned()], ..Settings::default() };
         let server = Server::bind(&settings).await.unwrap();
         let address = server.address();
         server.start(state, &tasks);
-        Self { address, tasks, is_ready, leave, questions }
+        Self { address, tasks, is_ready, leave, questions, accounts }
     }
 
     /// Sends these bytes and reads until the server closes: status, head, body.

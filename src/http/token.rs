@@ -1,27 +1,17 @@
 //! The bearer token that lets an operator make changes remotely.
 
 use std::fmt;
-use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use axum::http::{HeaderMap, header};
+use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 /// Shortest token in bytes; a shorter one could be guessed.
 const BYTES_MIN: usize = 16;
 
-/// The content of `http.token_file`. Never displayed. Clones share the value, so a renewal reaches all of
-/// them.
-#[derive(Clone)]
-pub struct Token(Arc<ArcSwap<String>>);
-
-impl PartialEq for Token {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.load().as_str() == other.0.load().as_str()
-    }
-}
-
-impl Eq for Token {}
+/// The content of `http.token_file`. Never displayed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token(String);
 
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -54,28 +44,29 @@ impl Token {
         if !text.chars().all(|c| c.is_ascii_graphic()) {
             return Err("the token has other characters than letters, digits and signs".to_owned());
         }
-        Ok(Self(Arc::new(ArcSwap::from_pointee(text.to_owned()))))
+        Ok(Self(text.to_owned()))
     }
 
     /// The token in plain text, for sending.
     #[must_use]
     pub fn expose(&self) -> String {
-        self.0.load().as_str().to_owned()
-    }
-
-    /// Replaces the value with that of `other`.
-    pub fn renew(&self, other: &Self) {
-        self.0.store(other.0.load_full());
+        self.0.clone()
     }
 }
 
+/// The credentials in `Authorization`, if they are of this scheme.
+pub(super) fn credentials<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a [u8]> {
+    let (said, rest) = headers.get(header::AUTHORIZATION)?.as_bytes().split_at_checked(scheme.len())?;
+    (said.eq_ignore_ascii_case(scheme.as_bytes()) && rest.starts_with(b" ")).then(|| rest.trim_ascii())
+}
+
 pub(super) fn claim(token: Option<&Token>, headers: &HeaderMap) -> Claim {
-    let (Some(token), Some(said)) = (token, headers.get(header::AUTHORIZATION)) else { return Claim::None };
-    let said = said.as_bytes();
-    let bearer = said.split_at_checked(7).filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Bearer "));
-    let is_right =
-        bearer.is_some_and(|(_, said)| bool::from(said.trim_ascii().ct_eq(token.0.load().as_bytes())));
-    if is_right { Claim::Proven } else { Claim::Wrong }
+    let Some(token) = token.filter(|_| headers.contains_key(header::AUTHORIZATION)) else {
+        return Claim::None;
+    };
+    // Comparing digests hides the token's length too.
+    let is_token = |said| bool::from(Sha256::digest(said).ct_eq(&Sha256::digest(&token.0)));
+    if credentials(headers, "Bearer").is_some_and(is_token) { Claim::Proven } else { Claim::Wrong }
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! A gauge with a limit, for node-wide totals.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 
 use prometheus_client::metrics::gauge::Gauge;
 
@@ -9,7 +8,8 @@ use prometheus_client::metrics::gauge::Gauge;
 #[derive(Debug, Default)]
 pub struct Level {
     gauge: Gauge,
-    max: OnceLock<i64>,
+    max: AtomicI64,
+    has_max: AtomicBool,
     /// The last result of [`fullness`]. Rarely written, so per-message readers find it in their CPU cache.
     fullness: AtomicU8,
 }
@@ -26,19 +26,21 @@ pub enum Fullness {
 }
 
 impl Level {
-    /// Sets the limit, once. Without one the level is unlimited.
+    /// Sets the limit. Without one the level is unlimited.
     pub fn set_max(&self, max: usize) {
-        // A node has one limit, so later calls are ignored.
-        _ = self.max.set(i64::try_from(max).unwrap_or(i64::MAX));
+        self.max.store(i64::try_from(max).unwrap_or(i64::MAX), Ordering::Relaxed);
+        self.has_max.store(true, Ordering::Release);
         self.add(0);
     }
 
     /// Adds a positive or negative amount.
     pub fn add(&self, change: i64) {
         let there = self.gauge.inc_by(change).saturating_add(change);
-        let Some(max) = self.max.get() else { return };
+        if !self.has_max.load(Ordering::Acquire) {
+            return;
+        }
         // Concurrent updates may leave a stale result, which is off by no more than those changes.
-        let fullness = fullness(there, *max) as u8;
+        let fullness = fullness(there, self.max.load(Ordering::Relaxed)) as u8;
         if self.fullness.load(Ordering::Relaxed) != fullness {
             self.fullness.store(fullness, Ordering::Relaxed);
         }
@@ -95,6 +97,8 @@ mod tests {
             level.add(there - level.get());
             assert_eq!(level.fullness(), fullness, "{there}");
         }
+        level.set_max(74);
+        assert_eq!(level.fullness(), Fullness::Full, "a new limit counts at once");
         let none = Level::default();
         none.set_max(0);
         assert_eq!(none.fullness(), Fullness::Full);

@@ -1,12 +1,28 @@
 //! A single HTTP request to a node, used by peers and by the CLI. The caller applies the timeout.
 
+use std::io;
+use std::sync::Arc;
+
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 pub use hyper::{Method, StatusCode};
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
 
 use super::{TcpStream, names};
+
+/// The credentials and the transport of a request. The default is anonymous, in plain text.
+#[derive(Default)]
+pub struct Access {
+    /// The value of the `Authorization` header.
+    pub authorization: Option<String>,
+    /// The configuration for HTTPS.
+    pub tls: Option<Arc<ClientConfig>>,
+}
 
 /// A node's response.
 #[derive(Clone, Debug)]
@@ -22,7 +38,10 @@ pub struct Answer {
 pub enum AskError {
     /// The connection could not be established.
     #[error("{0}")]
-    Connect(std::io::Error),
+    Connect(io::Error),
+    /// The TLS handshake failed.
+    #[error("{0}")]
+    Tls(io::Error),
     /// The server does not speak HTTP.
     #[error("{0}")]
     Talk(hyper::Error),
@@ -46,15 +65,15 @@ pub async fn ask(
     body: String,
     answer_bytes_max: usize,
 ) -> Result<Answer, AskError> {
-    ask_with(None, address, method, path, body, answer_bytes_max).await
+    ask_with(&Access::default(), address, method, path, body, answer_bytes_max).await
 }
 
-/// Like `ask`, with an optional bearer token.
+/// Like `ask`, with credentials or over TLS.
 ///
 /// # Errors
 /// As for `ask`.
 pub async fn ask_with(
-    token: Option<&str>,
+    access: &Access,
     address: &str,
     method: Method,
     path: &str,
@@ -62,10 +81,8 @@ pub async fn ask_with(
     answer_bytes_max: usize,
 ) -> Result<Answer, AskError> {
     let stream = names::connect(address, TcpStream::connect).await.map_err(AskError::Connect)?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(AskError::Talk)?;
-    let request = match token {
-        Some(token) => Request::builder().header(header::AUTHORIZATION, format!("Bearer {token}")),
+    let request = match &access.authorization {
+        Some(credentials) => Request::builder().header(header::AUTHORIZATION, credentials),
         None => Request::builder(),
     };
     let request = request
@@ -76,6 +93,21 @@ pub async fn ask_with(
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::new(Bytes::from(body)))
         .map_err(AskError::Request)?;
+    let Some(tls) = &access.tls else { return exchange(stream, request, answer_bytes_max).await };
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let name =
+        ServerName::try_from(host.to_owned()).map_err(|error| AskError::Tls(io::Error::other(error)))?;
+    let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await.map_err(AskError::Tls)?;
+    exchange(stream, request, answer_bytes_max).await
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Full<Bytes>>,
+    answer_bytes_max: usize,
+) -> Result<Answer, AskError> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(AskError::Talk)?;
     let talk = async {
         let response = sender.send_request(request).await.map_err(AskError::Talk)?;
         let status = response.status();

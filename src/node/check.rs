@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 use super::authenticator;
+use super::http_files::HttpFiles;
 use crate::config::{Config, ConfigError};
 
 /// Checks everything that startup would open, without side effects. Returns notes on conditions that may have
@@ -14,6 +15,7 @@ use crate::config::{Config, ConfigError};
 /// The first problem that would prevent startup, with its key and source location.
 pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     let users = authenticator(config)?.users();
+    let http = HttpFiles::read(config)?;
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
@@ -23,6 +25,11 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     binds.push(("http.bind".to_owned(), config.http.bind));
     binds.extend(config.cluster.as_ref().map(|cluster| ("cluster.listen".to_owned(), cluster.listen)));
     let mut notes = access_notes(config, users);
+    if http.users.is_some_and(|users| users.is_empty()) {
+        notes.push(
+            "http.users_file has no user; `flockmq passwd FILE USER --role operator` adds one".to_owned(),
+        );
+    }
     for (key, bind) in binds {
         match TcpListener::bind(bind) {
             Ok(_) => {}

@@ -1,36 +1,125 @@
-//! Reloads the configuration of a running node. Reloadable settings are applied all together or not at all.
+//! Reloads the configuration of a running node, all or nothing.
+//!
+//! A reload has two steps. [`Prepared::read`] does everything that can fail and changes nothing.
+//! [`Parts::apply`] changes everything and cannot fail.
 
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::authenticator;
+use super::http_files::{self, HttpFiles};
+use crate::auth::Authenticator;
 use crate::broker::{Broker, Burst};
-use crate::config::{Config, ConfigError, Values};
-use crate::http::{Reload, Reloaded, Token};
+use crate::config::{Basis, Changed, Config, ConfigError};
+use crate::http::{Accounts, Configuration, Reload, Reloaded};
+use crate::metrics::Metrics;
 use crate::net::clock;
 use crate::tasks::Tasks;
+use crate::tls::Certificates;
 
-/// Reads the configuration again from its original sources.
-pub type Source = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
-
-/// Prefix of the keys that take effect on reload. Others need a restart.
-const AT_ONCE: &str = "auth.";
 /// Number of clients rechecked before yielding.
 const CLIENTS_AT_ONCE: usize = 200;
+const STOPPING: &str = "the node is stopping";
+
+/// The process around a node, which has the sources of the configuration and the log.
+pub trait Process: Send + Sync + 'static {
+    /// Reads the configuration again, with automatic limits on the basis of the running node.
+    ///
+    /// # Errors
+    /// The first problem, with its key and source location.
+    fn read_config(&self, basis: Basis) -> Result<Config, ConfigError>;
+
+    /// Applies a checked value of `log.level`.
+    fn set_log_level(&self, level: &str);
+}
+
+/// A new configuration and the contents of its files, checked and not yet in force.
+struct Prepared {
+    /// The configuration that will be in force: the running one with the reloadable settings of the new one.
+    config: Config,
+    changed: Changed,
+    warnings: Vec<String>,
+    authenticator: Authenticator,
+    http: HttpFiles,
+}
+
+impl Prepared {
+    /// Reads files, so it blocks.
+    fn read(process: &dyn Process, mut config: Config) -> Result<Self, ConfigError> {
+        let new = process.read_config(config.basis())?;
+        let changed = config.adopt(&new);
+        config.places = new.places;
+        Ok(Self {
+            authenticator: authenticator(&config)?,
+            http: HttpFiles::read(&config)?,
+            config,
+            changed,
+            warnings: new.warnings,
+        })
+    }
+}
+
+/// The parts of a running node that a reload changes.
+pub(super) struct Parts {
+    pub(super) process: Arc<dyn Process>,
+    pub(super) broker: Arc<Broker>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) http_accounts: Accounts,
+    pub(super) http_certificates: Option<Arc<Certificates>>,
+    pub(super) configuration: Configuration,
+    pub(super) in_force: Mutex<Config>,
+}
+
+impl Parts {
+    /// Puts everything in force. Also returns the MQTT users whose credentials have changed.
+    fn apply(&self, prepared: Prepared) -> (Reloaded, BTreeSet<String>) {
+        let Prepared { config, changed, warnings, authenticator, http } = prepared;
+        let Changed { applied, needs_restart } = changed;
+        let (users, http_users) = (authenticator.users(), http.users.as_ref().map(|users| users.len()));
+
+        self.process.set_log_level(&config.log.level);
+        self.metrics.incidents.tell_connections(config.log.connections);
+        self.broker.renew(config.broker.clone());
+        let changed_users =
+            self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());
+        self.http_accounts.renew(config.http.token.clone(), http.users);
+        if let Some((certificates, loaded)) = self.http_certificates.as_ref().zip(http.certificates) {
+            certificates.replace(loaded);
+        }
+
+        self.configuration.renew(http_files::settings(&config), needs_restart.clone());
+        *self.in_force.lock() = config;
+        (Reloaded { users, http_users, applied, needs_restart, warnings }, changed_users)
+    }
+
+    /// Applies the new users and rules to the connected clients.
+    async fn recheck_clients(&self, changed_users: &BTreeSet<String>) {
+        let access = &self.broker.admin().access_reload;
+        for clients in self.broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
+            let mut burst = Burst::default();
+            for client in clients {
+                access.hold_to_access(clock::now(), client, changed_users, &mut burst);
+            }
+            self.broker.flush(&mut burst);
+            tokio::task::yield_now().await;
+        }
+    }
+}
 
 /// Reads the configuration of a running node again when somebody asks for it.
 #[derive(Clone)]
 pub struct Reloader {
-    source: Source,
-    broker: Arc<Broker>,
+    parts: Arc<Parts>,
     tasks: Tasks,
-    in_force: Arc<Mutex<Values>>,
-    /// The bearer token for mutating HTTP requests.
-    token: Option<Token>,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -41,62 +130,49 @@ impl std::fmt::Debug for Reloader {
 }
 
 impl Reloader {
-    pub(super) fn new(
-        source: Source,
-        broker: Arc<Broker>,
-        tasks: Tasks,
-        in_force: Values,
-        token: Option<Token>,
-    ) -> Self {
-        Self { source, broker, tasks, in_force: Arc::new(Mutex::new(in_force)), token, turn: Arc::default() }
+    pub(super) fn new(parts: Parts, tasks: Tasks) -> Self {
+        Self { parts: Arc::new(parts), tasks, turn: Arc::default() }
     }
 
-    /// Applies the current users and rules, and reports which other changes need a restart.
+    /// The configuration of the start, with the changes of all reloads since.
+    #[must_use]
+    pub fn in_force(&self) -> Config {
+        self.parts.in_force.lock().clone()
+    }
+
+    /// Applies the reloadable settings, and reports which other changes need a restart.
     ///
     /// # Errors
-    /// The first problem in the configuration or the password file. Nothing is changed then.
+    /// The first problem in the configuration or in a file that it names. Nothing is changed then.
     pub async fn reload(&self) -> Result<Reloaded, String> {
-        let _turn = self.turn.lock().await;
-        let source = Arc::clone(&self.source);
-        let read = self.tasks.compute("reload", move || {
-            let config = source()?;
-            authenticator(&config).map(|authenticator| (config, authenticator))
+        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let (this, (tell, told)) = (self.clone(), oneshot::channel());
+        // A task of its own finishes the reload even if the requester hangs up.
+        self.tasks.spawn("reload", async move {
+            _ = tell.send(this.run().await);
+            drop(turn);
         });
-        let read = read.await.unwrap_or_else(|| Err(ConfigError::unreadable("the node is stopping")));
-        let (config, authenticator) = read.map_err(|error| {
+        told.await.unwrap_or_else(|_| Err(STOPPING.to_owned()))
+    }
+
+    async fn run(&self) -> Result<Reloaded, String> {
+        let (process, in_force) = (Arc::clone(&self.parts.process), self.in_force());
+        let read = self.tasks.compute("reload", move || Prepared::read(&*process, in_force)).await;
+        let prepared = read.ok_or(STOPPING)?.map_err(|error| {
             warn!(%error, "the configuration is not read again: nothing has changed");
             error.to_string()
         })?;
-        let users = authenticator.users();
-        let changed = config.values.changed_since(&self.in_force.lock());
-        let (applied, waiting): (Vec<String>, _) =
-            changed.into_iter().partition(|key| key.starts_with(AT_ONCE));
-        self.in_force.lock().take(&config.values, &applied);
-        let changed_users = self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules);
-        if let Some((token, new)) = self.token.as_ref().zip(config.http.token.as_ref()) {
-            token.renew(new);
-        }
-        for clients in self.broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
-            let mut burst = Burst::default();
-            for client in clients {
-                self.broker.admin().access_reload.hold_to_access(
-                    clock::now(),
-                    client,
-                    &changed_users,
-                    &mut burst,
-                );
-            }
-            self.broker.flush(&mut burst);
-            tokio::task::yield_now().await;
-        }
+        let (reloaded, changed_users) = self.parts.apply(prepared);
+        self.parts.recheck_clients(&changed_users).await;
         info!(
-            users,
-            applied = applied.join(" "),
-            needs_restart = waiting.join(" "),
-            "users and rules read again"
+            users = reloaded.users,
+            http_users = reloaded.http_users,
+            applied = reloaded.applied.join(" "),
+            needs_restart = reloaded.needs_restart.join(" "),
+            "configuration read again"
         );
-        config.warnings.iter().for_each(|warning| warn!("{warning}"));
-        Ok(Reloaded { users, applied, needs_restart: waiting, warnings: config.warnings })
+        reloaded.warnings.iter().for_each(|warning| warn!("{warning}"));
+        Ok(reloaded)
     }
 }
 

@@ -175,6 +175,12 @@ impl Rewrites {
         fits
     }
 
+    /// Whether there is no rule.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The rule for a topic that a message is sent to; `None` leaves it as it is.
     #[must_use]
     pub fn for_name<'a>(&'a self, topic: &'a str) -> Option<Rewriting<'a>> {

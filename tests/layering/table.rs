@@ -90,7 +90,11 @@ pub(crate) const TABLE: &[Row] = &[
         ],
         true,
     ),
-    row("http", &[all("broker"), only("auth", &["http_users"]), all("cluster"), all("tls"), all("net")], true),
+    row(
+        "http",
+        &[all("broker"), only("auth", &["http_users"]), all("cluster"), all("tls"), all("net")],
+        true,
+    ),
     row(
         "server",
         &[all("broker"), all("session"), all("message"), all("topic"), all("codec"), all("tls"), all("net")],

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tracing::{debug, info, warn};
@@ -45,7 +46,7 @@ pub struct Bans {
     clients: Arc<Clients>,
     /// The ban table.
     table: Mutex<BanTable>,
-    flapping_settings: FlappingSettings,
+    flapping_settings: ArcSwap<FlappingSettings>,
     flapping: Mutex<Flapping>,
 }
 
@@ -59,9 +60,14 @@ impl Bans {
             context: context.clone(),
             clients: Arc::clone(clients),
             table: Mutex::default(),
-            flapping_settings,
+            flapping_settings: ArcSwap::from_pointee(flapping_settings),
             flapping: Mutex::default(),
         }
+    }
+
+    /// Replaces the settings of flapping detection. Existing bans keep their duration.
+    pub(super) fn renew(&self, flapping_settings: FlappingSettings) {
+        self.flapping_settings.store(Arc::new(flapping_settings));
     }
 
     /// Bans a target on every node, for `time` or permanently, replacing any earlier ban. Returns the number
@@ -139,13 +145,13 @@ impl Bans {
 
     /// Counts a CONNECT and temporarily bans the client if it is flapping.
     pub(super) fn count_connect(&self, now: Instant, negotiated: &Negotiated) {
-        let settings = &self.flapping_settings;
+        let settings = self.flapping_settings.load();
         if settings.connects_max == 0 {
             return;
         }
         let Negotiated { client_id: client, user, address, .. } = negotiated;
         let who = Banned::one(client.as_str(), user.as_deref(), *address);
-        if !self.flapping.lock().on_connect(now, &who, settings) {
+        if !self.flapping.lock().on_connect(now, &who, &settings) {
             return;
         }
         let reason = format!("flapping: more than {} connects", settings.connects_max);

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use arc_swap::ArcSwap;
 use dashmap::{DashMap, Entry};
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
@@ -45,18 +46,26 @@ use timers::Timers;
 pub struct Clients {
     context: Context,
     by_id: DashMap<ClientId, Arc<Client>, RandomState>,
-    settings: SessionsSettings,
+    settings: ArcSwap<SessionsSettings>,
     /// The limits for sessions whose clients have never connected to this node.
     away_limits: Arc<session::Settings>,
     timers: Mutex<Timers>,
 }
 
+/// Gives the node-wide totals their limits.
+fn limit_totals(context: &Context, settings: &SessionsSettings) {
+    context.metrics.queued.set_max(settings.queued_max);
+    context.metrics.queued_bytes.set_max(settings.queued_bytes_max);
+    context.metrics.outbox_bytes.set_max(settings.outbox_memory_max);
+}
+
 impl Clients {
     pub(super) fn new(context: &Context, settings: SessionsSettings, away_limits: session::Settings) -> Self {
+        limit_totals(context, &settings);
         Self {
             context: context.clone(),
             by_id: DashMap::default(),
-            settings,
+            settings: ArcSwap::from_pointee(settings),
             away_limits: Arc::new(away_limits),
             timers: Mutex::default(),
         }
@@ -110,8 +119,14 @@ impl Clients {
         self.timers.lock().pop(now)
     }
 
-    pub(super) fn settings(&self) -> &SessionsSettings {
-        &self.settings
+    pub(super) fn settings(&self) -> Arc<SessionsSettings> {
+        self.settings.load_full()
+    }
+
+    /// Replaces the limits. Sessions and messages beyond a lowered limit stay.
+    pub(super) fn renew(&self, settings: SessionsSettings) {
+        limit_totals(&self.context, &settings);
+        self.settings.store(Arc::new(settings));
     }
 
     /// The limits of sessions whose clients have not been connected since the node started, or since the sessions came here.

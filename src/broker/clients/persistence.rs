@@ -380,7 +380,7 @@ impl Clients {
     }
 
     pub(in crate::broker) fn new_kept(&self) -> Option<Kept> {
-        self.context.store.as_ref().map(|store| Kept::new(store, None, self.settings.queue_memory_max))
+        self.context.store.as_ref().map(|store| Kept::new(store, None, self.settings().queue_memory_max))
     }
 
     pub(in crate::broker) fn is_kept(&self, client: &Client) -> bool {

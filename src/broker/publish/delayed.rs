@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -152,7 +153,7 @@ pub(in crate::broker) struct DelayedMessages {
     wall_clock: Arc<WallClock>,
     access: Arc<Access>,
     fan_out: Arc<FanOut>,
-    settings: DelayedSettings,
+    settings: ArcSwap<DelayedSettings>,
     queue: Mutex<DelayQueue>,
     /// Accounts for the messages in `queue`. Locked only while holding that lock.
     account: Mutex<Account>,
@@ -171,10 +172,15 @@ impl DelayedMessages {
             wall_clock: Arc::clone(wall_clock),
             access: Arc::clone(access),
             fan_out: Arc::clone(fan_out),
-            settings,
+            settings: ArcSwap::from_pointee(settings),
             queue: Mutex::default(),
             account: Mutex::new(Account::new(&context.metrics, metrics::Place::Delayed)),
         }
+    }
+
+    /// Replaces the limits. Messages that are waiting stay.
+    pub(in crate::broker) fn renew(&self, settings: DelayedSettings) {
+        self.settings.store(Arc::new(settings));
     }
 
     /// Takes a message for later; `author` as in [`Later`]. Returns the code to acknowledge it with.
@@ -188,7 +194,7 @@ impl DelayedMessages {
         let message = Publication { topic: delay.topic, ..*publication }.to_message();
         let later = Later { message, author };
         let kept = self.with_delayed(|delayed, account| {
-            let kept = delayed.keep(now, delay.after, later.clone(), &self.settings);
+            let kept = delayed.keep(now, delay.after, later.clone(), &self.settings.load());
             account.add(Arrival::Published, usize::from(kept.is_ok()));
             if let (Ok((due, serial)), Some(store)) = (kept, &self.context.store) {
                 // Push under the lock: the message may be due at once, and its removal must be written after

@@ -10,6 +10,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tracing::warn;
 
@@ -62,7 +63,7 @@ pub(super) type SharedFetch = Arc<Mutex<Fetch>>;
 /// All retained messages.
 pub(super) struct Retained {
     context: Context,
-    settings: RetainedSettings,
+    settings: ArcSwap<RetainedSettings>,
     store: RwLock<RetainedTable>,
     /// The time of the last warning that the store is full.
     told_at: Mutex<Option<Instant>>,
@@ -147,6 +148,7 @@ impl Retained {
             buried: BTreeSet::new(),
             buried_max: BURIED_KEPT,
         };
+        let settings = ArcSwap::from_pointee(settings);
         Self { context: context.clone(), settings, store: RwLock::new(store), told_at: Mutex::default() }
     }
 
@@ -211,7 +213,7 @@ impl Retained {
     pub(super) fn tell_if_beyond_limits(&self) {
         let store = self.store.read();
         let (messages, bytes) = (store.messages.len() - store.own, store.bytes);
-        let RetainedSettings { messages_max, bytes_max, .. } = self.settings;
+        let RetainedSettings { messages_max, bytes_max, .. } = **self.settings();
         if messages_max < messages || bytes_max < bytes {
             warn!(
                 messages,
@@ -234,7 +236,7 @@ impl Retained {
             *told_at = Some(now);
         }
         let (topic, payload_bytes) = (publication.topic.as_str(), publication.payload.len());
-        let limit = match self.settings.payload_max < payload_bytes {
+        let limit = match self.settings().payload_max < payload_bytes {
             true => "retained.max_payload",
             false => "retained.max_bytes or retained.max_messages",
         };
@@ -251,7 +253,7 @@ impl Retained {
 
     /// Whether [`Retained::set`] would refuse the message.
     pub(super) fn is_full_for(&self, publication: &Publication<'_>) -> bool {
-        self.store.read().check(publication, &self.settings).is_err()
+        self.store.read().check(publication, &self.settings()).is_err()
     }
 
     /// Replaces the topic's retained message; an empty payload removes it [MQTT5-3.3.1-6]. In a cluster,
@@ -268,7 +270,7 @@ impl Retained {
             store.clear(now, publication.topic, stamp);
             return Ok(stamp);
         }
-        store.check(publication, &self.settings)?;
+        store.check(publication, &self.settings())?;
         let stamp = stamp();
         store.version += 1;
         let version = store.version;
@@ -277,8 +279,13 @@ impl Retained {
     }
 
     /// Returns the settings.
-    pub(super) fn settings(&self) -> &RetainedSettings {
-        &self.settings
+    pub(super) fn settings(&self) -> Guard<Arc<RetainedSettings>> {
+        self.settings.load()
+    }
+
+    /// Replaces the limits. Messages beyond a lowered limit stay.
+    pub(super) fn renew(&self, settings: RetainedSettings) {
+        self.settings.store(Arc::new(settings));
     }
 
     /// Reports live messages that match the filter to the fetch, for as long as the fetch exists.
@@ -326,7 +333,7 @@ impl Retained {
                 Taken::Changed
             }
             News::Newer => {
-                if store.check(publication, &self.settings).is_err() {
+                if store.check(publication, &self.settings()).is_err() {
                     // The local message is superseded and must no longer be served.
                     store.drop_message(topic);
                     return Taken::Refused;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 
@@ -30,7 +31,7 @@ pub(in crate::broker) struct AutoSubscriber {
     dispatcher: Arc<Dispatcher>,
     replayer: Arc<Replayer>,
     subscribe: Arc<SubscribeHandler>,
-    templates: Vec<AutoSubscription>,
+    templates: ArcSwap<Vec<AutoSubscription>>,
     warned_at: Mutex<Option<Instant>>,
 }
 
@@ -47,9 +48,14 @@ impl AutoSubscriber {
             dispatcher: Arc::clone(dispatcher),
             replayer: Arc::clone(replayer),
             subscribe: Arc::clone(subscribe),
-            templates,
+            templates: ArcSwap::from_pointee(templates),
             warned_at: Mutex::default(),
         }
+    }
+
+    /// Replaces the subscriptions that clients get from their next CONNECT on.
+    pub(in crate::broker) fn renew(&self, templates: Vec<AutoSubscription>) {
+        self.templates.store(Arc::new(templates));
     }
 
     /// Adds the automatic subscriptions of a newly connected client, as far as its identity and the limits
@@ -58,7 +64,7 @@ impl AutoSubscriber {
         let Attached { client, generation } = attached;
         let mut refused = None;
         let mut made = Vec::new();
-        for automatic in &self.templates {
+        for automatic in self.templates.load().iter() {
             let subscription = match self.automatic_subscription(attached, automatic) {
                 Ok(Some(subscription)) => subscription,
                 Ok(None) => continue,
@@ -95,7 +101,8 @@ impl AutoSubscriber {
         client.with_state(|state| {
             let user: Option<Arc<str>> = state.session.user().cloned();
             let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
-            let filled = self.templates.iter().map(|it| it.filter.fill(&whose));
+            let templates = self.templates.load();
+            let filled = templates.iter().map(|it| it.filter.fill(&whose));
             let automatic: Vec<SubscriptionFilter> = filled.filter_map(Result::ok).collect();
             state.session.subscriptions().all(|it| automatic.contains(&it.filter))
         })

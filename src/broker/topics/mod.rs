@@ -4,6 +4,9 @@ mod delay;
 mod rewriting;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
 
 use super::clients::Clients;
 use super::context::Context;
@@ -21,8 +24,10 @@ pub(super) const SYS_PREFIX: &str = "$SYS/";
 pub(super) struct TopicRules {
     context: Context,
     clients: Arc<Clients>,
-    rewrites: Rewrites,
-    delay_limits: DelayedSettings,
+    rewrites: ArcSwap<Rewrites>,
+    /// Whether `rewrites` has a rule. Reading it is cheaper than loading the rules for each message.
+    has_rewrites: AtomicBool,
+    delay_limits: ArcSwap<DelayedSettings>,
 }
 
 /// The destination of a client's message. A value proves that clients may publish to the topic.
@@ -41,7 +46,26 @@ impl TopicRules {
         rewrites: Rewrites,
         delay_limits: DelayedSettings,
     ) -> Self {
-        Self { context: context.clone(), clients: Arc::clone(clients), rewrites, delay_limits }
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            has_rewrites: AtomicBool::new(!rewrites.is_empty()),
+            rewrites: ArcSwap::from_pointee(rewrites),
+            delay_limits: ArcSwap::from_pointee(delay_limits),
+        }
+    }
+
+    /// Replaces the rules. Existing subscriptions and Wills keep the topics that they were given.
+    pub(super) fn renew(&self, rewrites: Rewrites, delay_limits: DelayedSettings) {
+        let has_rewrites = !rewrites.is_empty();
+        self.rewrites.store(Arc::new(rewrites));
+        self.has_rewrites.store(has_rewrites, Ordering::Release);
+        self.delay_limits.store(Arc::new(delay_limits));
+    }
+
+    /// The rewrite rules; `None` if there are none.
+    fn rewrites(&self) -> Option<Guard<Arc<Rewrites>>> {
+        self.has_rewrites.load(Ordering::Acquire).then(|| self.rewrites.load())
     }
 
     /// Resolves the Topic Name of a PUBLISH or Will. Topics that begin with `$` are reserved for the node
@@ -62,7 +86,7 @@ impl TopicRules {
         if !topic.is_dollar() {
             return Ok(Destination::Now);
         }
-        match Delay::parse(topic, &self.delay_limits) {
+        match Delay::parse(topic, &self.delay_limits.load()) {
             Some(Ok(delay)) => Ok(Destination::Later(delay)),
             Some(Err(NoDelay)) => Err(ReasonCode::TopicNameInvalid),
             None => Err(ReasonCode::NotAuthorized),
@@ -71,7 +95,7 @@ impl TopicRules {
 
     pub(super) fn refusal(&self, reason: ReasonCode, topic: TopicRef<'_>) -> String {
         if reason == ReasonCode::TopicNameInvalid {
-            let seconds_max = self.delay_limits.seconds_max;
+            let seconds_max = self.delay_limits.load().seconds_max;
             return format!(
                 "a delayed message goes to $delayed/SECONDS/TOPIC, with at most {seconds_max} seconds and a topic that does not begin with $"
             );

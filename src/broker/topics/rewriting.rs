@@ -15,7 +15,8 @@ use crate::codec::ReasonCode;
 use crate::metrics::{DropReason, ReasonLabel};
 use crate::session::{Negotiated, Settings};
 use crate::topic::{
-    RewriteRefusal, Rewriting, SubscriptionFilter, TopicFilter, TopicName, TopicRef, Unfilled, Whose,
+    RewriteRefusal, Rewrites, Rewriting, SubscriptionFilter, TopicFilter, TopicName, TopicRef, Unfilled,
+    Whose,
 };
 
 impl TopicRules {
@@ -25,7 +26,8 @@ impl TopicRules {
         client: &Client,
         topic: TopicRef<'_>,
     ) -> Result<Option<TopicName>, ReasonCode> {
-        let Some((delay, rule)) = self.rule_for(topic) else { return Ok(None) };
+        let Some(rewrites) = self.rewrites() else { return Ok(None) };
+        let Some((delay, rule)) = rule_for(&rewrites, topic) else { return Ok(None) };
         let (user, settings) =
             client.with_state(|state| (state.session.user().cloned(), Arc::clone(state.session.settings())));
         let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
@@ -39,7 +41,8 @@ impl TopicRules {
         client_id: Option<&str>,
         topic: TopicRef<'_>,
     ) -> Result<Option<TopicName>, String> {
-        let Some((delay, rule)) = self.rule_for(topic) else { return Ok(None) };
+        let Some(rewrites) = self.rewrites() else { return Ok(None) };
+        let Some((delay, rule)) = rule_for(&rewrites, topic) else { return Ok(None) };
         let client = client_id.and_then(|id| self.clients.get(id));
         let known = client.map(|it| {
             it.with_state(|state| (state.session.user().cloned(), Arc::clone(state.session.settings())))
@@ -68,8 +71,9 @@ impl TopicRules {
         &self,
         mut negotiated: Negotiated,
     ) -> Result<Negotiated, ReasonCode> {
+        let Some(rewrites) = self.rewrites() else { return Ok(negotiated) };
         let Some(topic) = negotiated.will_topic().cloned() else { return Ok(negotiated) };
-        let Some((delay, rule)) = self.rule_for(topic.as_ref()) else { return Ok(negotiated) };
+        let Some((delay, rule)) = rule_for(&rewrites, topic.as_ref()) else { return Ok(negotiated) };
         let user = negotiated.user.clone();
         let client_id = negotiated.client_id.clone();
         let whose = Whose { client_id: client_id.as_str(), user: user.as_deref() };
@@ -102,7 +106,8 @@ impl TopicRules {
         client: &Client,
         filter: &TopicFilter,
     ) -> Result<Option<TopicFilter>, ReasonCode> {
-        let Some(rule) = self.rewrites.for_filter(filter.as_str()) else { return Ok(None) };
+        let Some(rewrites) = self.rewrites() else { return Ok(None) };
+        let Some(rule) = rewrites.for_filter(filter.as_str()) else { return Ok(None) };
         let (user, settings) =
             client.with_state(|state| (state.session.user().cloned(), Arc::clone(state.session.settings())));
         let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
@@ -113,17 +118,6 @@ impl TopicRules {
         }
         self.context.metrics.filters_refused.get_or_create(&ReasonLabel { reason: "rewrite" }).inc();
         Err(ReasonCode::TopicFilterInvalid)
-    }
-
-    /// Finds the rule for a topic or, failing that, for the target of a `$delayed/` topic. Also returns the
-    /// delay prefix, if it was split off.
-    fn rule_for<'a>(&'a self, topic: TopicRef<'a>) -> Option<(&'a str, Rewriting<'a>)> {
-        let topic = topic.as_str();
-        let whole = self.rewrites.for_name(topic).map(|rule| ("", rule));
-        whole.or_else(|| {
-            let (delay, delayed) = split_delay(topic)?;
-            Some((delay, self.rewrites.for_name(delayed)?))
-        })
     }
 
     fn name<'a>(
@@ -141,6 +135,17 @@ impl TopicRules {
         self.context.metrics.dropped(DropReason::RewriteRefused).inc();
         Err(ReasonCode::TopicNameInvalid)
     }
+}
+
+/// Finds the rule for a topic or, failing that, for the target of a `$delayed/` topic. Also returns the delay
+/// prefix, if it was split off.
+fn rule_for<'a>(rewrites: &'a Rewrites, topic: TopicRef<'a>) -> Option<(&'a str, Rewriting<'a>)> {
+    let topic = topic.as_str();
+    let whole = rewrites.for_name(topic).map(|rule| ("", rule));
+    whole.or_else(|| {
+        let (delay, delayed) = split_delay(topic)?;
+        Some((delay, rewrites.for_name(delayed)?))
+    })
 }
 
 fn takes(settings: &Settings, topic: &str) -> bool {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-use crate::cli::api::{get, parse};
+use crate::cli::api::{get, log_in_by_environment, parse};
 use crate::cli::console::{Failure, Progress};
 use crate::net::clock::now;
 
@@ -35,6 +35,7 @@ pub(super) async fn reached(
     timeout: Duration,
     progress: &mut Progress,
 ) -> Result<Instant, Failure> {
+    log_in_by_environment()?;
     let deadline = now() + timeout;
     loop {
         let mut statuses = Vec::with_capacity(http.len());

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::clients::run_all;
 use super::latencies::{Latencies, Summary};
 use super::load::CONNECTING_MAX;
-use crate::cli::api::{get, parse};
+use crate::cli::api::{get, log_in_by_environment, parse};
 use crate::cli::client::{Client, ClientError, Session};
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
@@ -239,6 +239,7 @@ struct Node {
 
 /// The ids of the nodes at these addresses.
 async fn ids(http: &[String]) -> Result<BTreeSet<String>, Failure> {
+    log_in_by_environment()?;
     let mut ids = BTreeSet::new();
     for address in http {
         let status: Status = parse(address, get(address, "/api/v1/cluster").await?)?;

@@ -144,6 +144,7 @@ impl Arguments {
     async fn frames(&self) -> Result<f64, Failure> {
         let mut sum = 0.0;
         for address in &self.http {
+            api::log_in_by_environment()?;
             let page = api::text(address, "/metrics").await?;
             let of_sessions = page.lines().filter(|line| line.starts_with(FRAMES));
             sum += of_sessions.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum::<f64>();

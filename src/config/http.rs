@@ -1,0 +1,98 @@
+//! `[http]`: the node's HTTP server. `[cli]`: the way in which commands reach one.
+
+use std::path::{Path, PathBuf};
+
+use super::error::ConfigError;
+use super::kind::{boolean, host_name, list, path, socket_address, text};
+use super::section::{Place, Placed, Reader};
+use super::tree::{Table, Value};
+use super::{Overrides, read_sources, text_file, tls};
+use crate::http::Settings;
+
+/// The section that only commands read.
+pub(super) const CLI: &str = "cli";
+
+/// The values of `[http]` and their source locations.
+pub(super) struct Draft {
+    pub(super) settings: Settings,
+    pub(super) bind: Place,
+    /// The source locations of the files that are opened at the start.
+    pub(super) files: Vec<Place>,
+}
+
+pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
+    let mut settings = Settings::default();
+    let mut section = reader.section("http")?;
+    let bind = section.fill("bind", socket_address, &mut settings.bind)?;
+    let allow_changes = section.take("allow_changes", boolean)?;
+    if let Some(Placed { value: file, place }) = section.take("token_file", path)? {
+        let text = text_file::read_secret(&file).map_err(|problem| place.error(problem))?;
+        settings.set_token(text_file::trim_token(&text)).map_err(|problem| place.error(problem))?;
+    }
+    let users_file = section.take("users_file", path)?;
+    section.fill("host_names", list(host_name), &mut settings.host_names)?;
+    let tls = tls::read(reader, &mut section, "http.tls")?;
+    if let Some(users_file) = &users_file {
+        if let Some(allow_changes) = &allow_changes {
+            section.warn(&allow_changes.place, "has no effect with http.users_file: the user's role decides");
+        }
+        if tls.is_none() && !settings.bind.ip().is_loopback() {
+            let problem =
+                "passwords and tokens cross the network in clear text: set cert and key in [http.tls]";
+            section.warn(&users_file.place, problem);
+        }
+    }
+    reader.close(section);
+    let files =
+        users_file.iter().map(|it| &it.place).chain(tls.iter().map(|it| &it.place)).cloned().collect();
+    settings.allow_changes = allow_changes.map(|placed| placed.value);
+    settings.users_file = users_file.map(|placed| placed.value);
+    settings.tls = tls.map(|placed| placed.value);
+    Ok(Draft { settings, bind, files })
+}
+
+/// The defaults of commands that contact a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CliSettings {
+    /// The node's address, as for `--node`.
+    pub node: Option<String>,
+    /// The user to log in as.
+    pub user: Option<String>,
+    /// The file with that user's password.
+    pub password_file: Option<PathBuf>,
+    /// The file with a token.
+    pub token_file: Option<PathBuf>,
+    /// The authorities that the node's certificate is checked against.
+    pub cafile: Option<PathBuf>,
+    /// Whether the same configuration has `[http.tls]`.
+    pub node_has_tls: bool,
+}
+
+pub(super) fn read_cli(reader: &mut Reader) -> Result<CliSettings, ConfigError> {
+    let mut section = reader.section(CLI)?;
+    let settings = CliSettings {
+        node: section.take("node", text)?.map(|placed| placed.value),
+        user: section.take("user", text)?.map(|placed| placed.value),
+        password_file: section.take("password_file", path)?.map(|placed| placed.value),
+        token_file: section.take("token_file", path)?.map(|placed| placed.value),
+        cafile: section.take("cafile", path)?.map(|placed| placed.value),
+        node_has_tls: false,
+    };
+    reader.close(section);
+    Ok(settings)
+}
+
+/// Reads `[cli]`. The rest of the configuration may be invalid or meant for another machine.
+///
+/// # Errors
+/// The outer error is for a configuration that cannot be read at all, the inner one for a fault in `[cli]`.
+pub fn cli_settings(
+    file: Option<&Path>,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> Result<Result<CliSettings, ConfigError>, ConfigError> {
+    let (mut root, _) = read_sources(file, environment, &Overrides::default())?;
+    let http = root.get("http").map(|http| &http.value);
+    let node_has_tls = matches!(http, Some(Value::Table(http)) if http.contains_key("tls"));
+    let mut reader = Reader::new(root.remove_entry(CLI).into_iter().collect::<Table>());
+    Ok(read_cli(&mut reader).and_then(|cli| reader.finish().map(|_| CliSettings { node_has_tls, ..cli })))
+}

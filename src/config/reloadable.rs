@@ -1,0 +1,139 @@
+//! The keys that a running node can take from a new configuration.
+
+use super::Config;
+
+/// The keys that a reload applies. An entry that ends with a dot stands for a whole section. [`Config::adopt`]
+/// copies the settings of exactly these keys, and docs/configuration.md lists them.
+const RELOADABLE: &[&str] = &[
+    "auth.",
+    "auto_subscribe.",
+    "delayed.",
+    "flapping.",
+    "http.token_file",
+    "http.users_file",
+    "log.connections",
+    "log.level",
+    "retained.max_bytes",
+    "retained.max_messages",
+    "retained.max_payload",
+    "rewrite.",
+    "sessions.max_outbox_memory",
+    "sessions.max_queued",
+    "sessions.max_queued_bytes",
+    "sessions.max_sessions",
+    "sessions.max_will_bytes",
+];
+
+/// The keys in which a new configuration differs from the one in force, sorted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changed {
+    /// The keys that were adopted.
+    pub applied: Vec<String>,
+    /// The keys that only a start can apply.
+    pub needs_restart: Vec<String>,
+}
+
+impl Config {
+    /// Takes the reloadable settings of `new`, and keeps all others.
+    pub fn adopt(&mut self, new: &Self) -> Changed {
+        // TLS can get other files, but cannot be turned on or off.
+        let keeps_tls = self.http.tls.is_some() && new.http.tls.is_some();
+        let is_applied = |key: &str| is_reloadable(key) || (keeps_tls && key.starts_with("http.tls."));
+        let changed = new.effective().changed_since(&self.effective());
+        let (applied, needs_restart) = changed.into_iter().partition(|key| is_applied(key));
+
+        self.values.take(&new.values, is_applied);
+        let is_applied_limit = |limit: &String| limit.split('=').next().is_some_and(is_applied);
+        self.chosen_limits.retain(|limit| !is_applied_limit(limit));
+        self.chosen_limits.extend(new.chosen_limits.iter().filter(|limit| is_applied_limit(limit)).cloned());
+
+        self.auth.clone_from(&new.auth);
+        self.http.token.clone_from(&new.http.token);
+        self.http.users_file.clone_from(&new.http.users_file);
+        if keeps_tls {
+            self.http.tls.clone_from(&new.http.tls);
+        }
+        self.log.level.clone_from(&new.log.level);
+        self.log.connections = new.log.connections;
+        adopt_broker(&mut self.broker, &new.broker);
+        Changed { applied, needs_restart }
+    }
+}
+
+fn adopt_broker(own: &mut crate::broker::Settings, new: &crate::broker::Settings) {
+    own.auto_subscribe.clone_from(&new.auto_subscribe);
+    own.delayed.clone_from(&new.delayed);
+    own.flapping.clone_from(&new.flapping);
+    own.retained.bytes_max = new.retained.bytes_max;
+    own.retained.messages_max = new.retained.messages_max;
+    own.retained.payload_max = new.retained.payload_max;
+    own.rewrite.clone_from(&new.rewrite);
+    own.sessions.outbox_memory_max = new.sessions.outbox_memory_max;
+    own.sessions.queued_max = new.sessions.queued_max;
+    own.sessions.queued_bytes_max = new.sessions.queued_bytes_max;
+    own.sessions.sessions_max = new.sessions.sessions_max;
+    own.sessions.will_bytes_max = new.sessions.will_bytes_max;
+}
+
+fn is_reloadable(key: &str) -> bool {
+    RELOADABLE.iter().any(|entry| match entry.strip_suffix('.') {
+        // A variable can set a whole array of sections under the section's own name.
+        Some(section) => key == section || key.starts_with(entry),
+        None => key == *entry,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Overrides, keys, load};
+
+    #[test]
+    fn the_manual_lists_exactly_the_reloadable_keys() {
+        let page = include_str!("../../docs/configuration.md");
+        let table = page.split_once("| applied by a reload |").unwrap().1.split("\n\n").next().unwrap();
+        let cells = table.lines().skip(2).map(|row| row.split('|').nth(1).unwrap());
+        let name = |code: &str| match code.strip_prefix('[') {
+            Some(section) => format!("{}.", section.trim_matches(['[', ']'])),
+            None => code.to_owned(),
+        };
+        let mut listed: Vec<String> =
+            cells.flat_map(|it| it.split('`').skip(1).step_by(2)).map(name).collect();
+        listed.retain(|key| key != "http.tls.");
+        listed.sort();
+        assert_eq!(listed, RELOADABLE);
+    }
+
+    /// Changes each key that has a default, one at a time. A key that is reported as applied must leave the
+    /// same settings as a start with it, and any other key the same settings as before.
+    #[test]
+    fn the_list_of_keys_agrees_with_the_settings_that_are_copied() {
+        let with = |key: &str, value: &str| {
+            let variable = (format!("FLOCKMQ__{}", key.replace('.', "__").to_uppercase()), value.to_owned());
+            let cluster = ("FLOCKMQ__CLUSTER__NAME".to_owned(), "flock".to_owned());
+            let variables = [Some(cluster).filter(|_| key != "cluster.name"), Some(variable)];
+            load(None, variables.into_iter().flatten(), &Overrides::default()).ok()
+        };
+        let settings = |config: &Config| {
+            let Config { data_dir, storage, cluster, server, session, broker, auth, http, log, .. } = config;
+            format!("{:?}", (data_dir, storage, cluster, server, session, broker, auth, http, log))
+        };
+        let before = with("cluster.name", "flock").unwrap();
+        let values =
+            ["true", "false", "77", "77s", "77KiB", "debug", "json", "deny", "filter", "fetch", "each"];
+        let mut tried = Vec::new();
+        for key in keys() {
+            let mut candidates = values.iter().filter_map(|value| with(&key, value));
+            let Some(new) = candidates.find(|new| settings(new) != settings(&before)) else { continue };
+            let mut in_force = before.clone();
+            let Changed { applied, needs_restart } = in_force.adopt(&new);
+            assert!(if is_reloadable(&key) { &applied } else { &needs_restart }.contains(&key), "{key}");
+            // An automatic limit may follow a key of the other kind, so that neither list is empty.
+            assert_eq!(settings(&in_force) == settings(&new), needs_restart.is_empty(), "{key}");
+            assert_eq!(settings(&in_force) == settings(&before), applied.is_empty(), "{key}");
+            assert_eq!(in_force.adopt(&new), Changed { applied: Vec::new(), needs_restart }, "{key}");
+            tried.push(key);
+        }
+        assert!(60 < tried.len(), "{tried:?}");
+    }
+}

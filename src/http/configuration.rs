@@ -1,0 +1,93 @@
+//! `GET /api/v1/config`: the configuration that is in force on each node.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use axum::Json;
+use axum::extract::{RawQuery, State as Shared};
+use axum::http::StatusCode;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::State;
+use super::changes::Refusal;
+use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
+use super::query::Query;
+use crate::net::ask::Method;
+
+/// One key of the configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Setting {
+    /// The dotted key.
+    pub key: String,
+    /// The value as TOML writes it; a placeholder for a secret.
+    pub value: String,
+    /// The source: a file and line, a variable, a flag, or the default.
+    pub from: String,
+}
+
+/// The configuration in force, as the API shows it. Clones share it, so a renewal reaches all.
+#[derive(Clone, Debug, Default)]
+pub struct Configuration(Arc<ArcSwap<(Vec<Setting>, Vec<String>)>>);
+
+impl Configuration {
+    /// Replaces the settings, and the list of changed keys that wait for a restart.
+    pub fn renew(&self, settings: Vec<Setting>, needs_restart: Vec<String>) {
+        self.0.store(Arc::new((settings, needs_restart)));
+    }
+}
+
+/// GET /api/v1/config
+pub(super) async fn show(
+    Shared(state): Shared<State>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Value>, Refusal> {
+    let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
+    let audience = Audience::of(&state, &query)?;
+    let (id, name) = (state.identity.id, &state.identity.name);
+    let own = audience.is_here.then(|| {
+        let (settings, needs_restart) = &*state.changes.configuration.0.load_full();
+        json!({ "node": name, "node_id": id, "settings": settings, "needs_restart": needs_restart })
+    });
+    let (replies, mut unreachable) = audience.ask(&Method::GET, "/api/v1/config").await;
+    let mut nodes: Vec<Value> = own.into_iter().collect();
+    for reply in replies {
+        match rows_of(reply) {
+            Ok(rows) => nodes.extend(rows),
+            Err(silent) => unreachable.push(silent),
+        }
+    }
+    Ok(Json(json!({ "id": id, "name": name, "nodes": nodes, "unreachable": unreachable })))
+}
+
+fn rows_of(mut reply: Reply) -> Result<Vec<Value>, Unreachable> {
+    match (reply.status, reply.value["nodes"].as_array()) {
+        (StatusCode::OK, Some(rows)) => return Ok(rows.clone()),
+        (StatusCode::NOT_FOUND, _) => {
+            reply.value =
+                json!({ "error": "it runs an earlier release, which cannot show its configuration" });
+        }
+        _ => {}
+    }
+    Err(Unreachable::refused(&reply))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::NodeId;
+
+    #[test]
+    fn a_peer_that_cannot_show_its_configuration_is_named_with_the_reason() {
+        let reply = |status, value| Reply { id: NodeId::new(2), name: "node2".to_owned(), status, value };
+        let check = |status, error: &str, expected: &str| {
+            let silent = json!(rows_of(reply(status, json!({ "error": error }))).unwrap_err());
+            assert_eq!(silent["name"], "node2");
+            assert!(silent["reason"].as_str().unwrap().contains(expected), "{silent}");
+        };
+        check(StatusCode::NOT_FOUND, "there is nothing at /api/v1/config", "an earlier release");
+        check(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once", "too many questions");
+        let rows = rows_of(reply(StatusCode::OK, json!({ "nodes": [{ "node": "node2" }] })));
+        assert_eq!(rows, Ok(vec![json!({ "node": "node2" })]));
+    }
+}

@@ -1,0 +1,117 @@
+//! The checks that each request passes on its way to the router: host name, size, login and role.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::{Body, HttpBody};
+use axum::http::{Method, Request, StatusCode};
+use axum::response::{IntoResponse, Response};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+
+use super::State;
+use super::answer::{refuse, router};
+use super::audit::Entry;
+use super::changes::Changes;
+use super::hosts::HostNames;
+use super::logins::{Caller, Logins};
+use super::settings::BODY_BYTES_MAX;
+use crate::auth::http_users::Role;
+use crate::tasks::Tasks;
+
+/// The paths that need neither a login nor TLS, because the probes of balancers and orchestrators have neither.
+const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
+
+/// The origin of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sender {
+    pub(super) address: SocketAddr,
+    /// Whether the connection is in plain text although the port has TLS.
+    pub(super) lacks_tls: bool,
+}
+
+/// The routers, and the checks that decide which one serves a request.
+#[derive(Clone)]
+pub(super) struct Gate {
+    reader: TowerToHyperService<Router>,
+    /// The router for callers that may make changes.
+    changer: TowerToHyperService<Router>,
+    anonymous_may_change: bool,
+    logins: Logins,
+    host_names: Arc<HostNames>,
+}
+
+impl Gate {
+    pub(super) fn new(state: &State, host_names: HostNames, tasks: Tasks) -> Self {
+        let [reader, changer] = [false, true].map(|allowed| {
+            let changes = Changes { allowed, ..state.changes.clone() };
+            TowerToHyperService::new(router(State { changes, ..state.clone() }))
+        });
+        Self {
+            reader,
+            changer,
+            anonymous_may_change: state.changes.allowed,
+            logins: Logins::new(state.changes.accounts.clone(), Arc::clone(&state.metrics), tasks),
+            host_names: Arc::new(host_names),
+        }
+    }
+
+    pub(super) async fn answer(&self, sender: Sender, request: Request<Incoming>) -> Response {
+        if let Err(host) = self.host_names.check(request.headers()) {
+            let error = format!(
+                "this node has no name {host:?}: ask it by its address, or add the name to http.host_names"
+            );
+            return refuse(StatusCode::FORBIDDEN, &error);
+        }
+        if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
+            return too_large();
+        }
+        if OPEN_PATHS.contains(&request.uri().path()) {
+            return route(&self.reader, request.map(Body::new)).await;
+        }
+        if sender.lacks_tls {
+            let error = "this port speaks HTTPS: use https:// in the address, and --cafile for a private CA";
+            return refuse(StatusCode::BAD_REQUEST, error);
+        }
+        let caller = match self.logins.identify(sender.address.ip(), request.headers()).await {
+            Ok(caller) => caller,
+            Err(denial) => return denial.into_response(),
+        };
+        let may_change = match &caller {
+            Caller::Anonymous => self.anonymous_may_change,
+            Caller::TokenHolder => true,
+            Caller::User(user) => user.role == Role::Operator,
+        };
+        let router = if may_change { &self.changer } else { &self.reader };
+        // Strangers who can change nothing must not be able to fill the log.
+        let is_stranger = caller == Caller::Anonymous && !may_change;
+        if is_stranger || ![Method::POST, Method::DELETE].contains(request.method()) {
+            return route(router, request.map(Body::new)).await;
+        }
+        let mut entry = Entry::new(&caller, sender.address, request.method(), request.uri());
+        let (head, body) = request.into_parts();
+        let response = match Limited::new(body, BODY_BYTES_MAX).collect().await {
+            Ok(body) => {
+                let body = body.to_bytes();
+                entry.on_body(&body);
+                route(router, Request::from_parts(head, body.into())).await
+            }
+            Err(error) if error.is::<LengthLimitError>() => too_large(),
+            Err(_) => refuse(StatusCode::BAD_REQUEST, "the request's body broke off"),
+        };
+        entry.finish(response.status());
+        response
+    }
+}
+
+async fn route(router: &TowerToHyperService<Router>, request: Request<Body>) -> Response {
+    let Ok(response) = router.call(request).await;
+    response
+}
+
+fn too_large() -> Response {
+    refuse(StatusCode::PAYLOAD_TOO_LARGE, "the request's body is too large")
+}

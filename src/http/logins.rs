@@ -1,0 +1,203 @@
+//! Identifies the sender of a request: by the token of `http.token_file`, or as a user of `http.users_file`.
+//!
+//! Tokens are too long to be guessed, so a right one is accepted even from an address that is locked out. The
+//! passwords of such an address are not looked at, because any answer would continue the guessing.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use super::answer::refuse;
+use super::failed_logins::{FAILURES_MAX, FailedLogins};
+use super::token::{self, Claim, Token, credentials};
+use crate::auth::http_users::{User, Users};
+use crate::metrics::{Metrics, ReasonLabel};
+use crate::net::clock;
+use crate::net::places::Source;
+use crate::tasks::Tasks;
+
+/// Most password checks at a time. One leaves the other cores to the clients, and lets no guess pass the limit on
+/// failures while another is being checked.
+const PASSWORD_CHECKS_MAX: usize = 1;
+
+/// The token and the users that the server accepts. Clones share them, so a renewal reaches all.
+#[derive(Clone, Debug, Default)]
+pub struct Accounts(Arc<ArcSwap<Known>>);
+
+#[derive(Debug, Default)]
+struct Known {
+    token: Option<Token>,
+    users: Option<Arc<Users>>,
+}
+
+impl Accounts {
+    /// Replaces the token and the users, from the next request on.
+    pub fn renew(&self, token: Option<Token>, users: Option<Users>) {
+        self.0.store(Arc::new(Known { token, users: users.map(Arc::new) }));
+    }
+
+    /// Whether requests need a login.
+    pub(super) fn has_users(&self) -> bool {
+        self.0.load().users.is_some()
+    }
+
+    /// Whether credentials can allow changes.
+    pub(super) fn has_any(&self) -> bool {
+        self.has_users() || self.0.load().token.is_some()
+    }
+}
+
+/// The sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Caller {
+    /// A sender without credentials, on a node without users.
+    Anonymous,
+    /// A holder of the token of `http.token_file`.
+    TokenHolder,
+    /// A user of `http.users_file`.
+    User(User),
+}
+
+/// The reason why a request's sender is not let in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Denial {
+    /// The request has no credentials.
+    Missing,
+    /// The token is wrong, on a node without users.
+    WrongToken,
+    /// The user, password or token is wrong.
+    Wrong,
+    /// The address has failed too often, and may try again after this time.
+    LockedOut(Duration),
+    /// The password cannot be checked, because the node stops.
+    Stopping,
+}
+
+/// Checks the credentials of requests, and counts the failures of each address.
+#[derive(Clone)]
+pub(super) struct Logins {
+    accounts: Accounts,
+    failed: Arc<Mutex<FailedLogins>>,
+    checks: Arc<Semaphore>,
+    metrics: Arc<Metrics>,
+    tasks: Tasks,
+}
+
+impl Logins {
+    pub(super) fn new(accounts: Accounts, metrics: Arc<Metrics>, tasks: Tasks) -> Self {
+        let checks = Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX));
+        Self { accounts, failed: Arc::default(), checks, metrics, tasks }
+    }
+
+    pub(super) async fn identify(&self, address: IpAddr, headers: &HeaderMap) -> Result<Caller, Denial> {
+        let source = Source::of(address);
+        let known = self.accounts.0.load_full();
+        let users = match (token::claim(known.token.as_ref(), headers), &known.users) {
+            (Claim::Proven, _) => return Ok(Caller::TokenHolder),
+            (Claim::None, None) => return Ok(Caller::Anonymous),
+            (Claim::Wrong, None) => return Err(self.on_failure(source, Denial::WrongToken)),
+            (Claim::None | Claim::Wrong, Some(users)) => users,
+        };
+        if !headers.contains_key(header::AUTHORIZATION) {
+            return Err(self.count("missing", Denial::Missing));
+        }
+        if let Some((name, password)) = basic(headers) {
+            return self.check_password(source, users, name, password).await.map(Caller::User);
+        }
+        let owner = credentials(headers, "Bearer").and_then(|token| users.check_token(token));
+        owner.cloned().map(Caller::User).ok_or_else(|| self.on_failure(source, Denial::Wrong))
+    }
+
+    async fn check_password(
+        &self,
+        source: Source,
+        users: &Arc<Users>,
+        name: String,
+        password: Vec<u8>,
+    ) -> Result<User, Denial> {
+        self.admit(source)?;
+        // The quick check waits for its turn too. Otherwise many guesses at once would all be answered before
+        // the first is counted.
+        let turn = Arc::clone(&self.checks).acquire_owned().await.map_err(|_| Denial::Stopping)?;
+        self.admit(source)?;
+        if let Some(user) = users.recall_password(&name, &password) {
+            return Ok(user.clone());
+        }
+        let (this, users) = (self.clone(), Arc::clone(users));
+        // The thread counts the failure, because the sender may hang up meanwhile.
+        let checked = self.tasks.compute("http-password", move || {
+            let _turn = turn;
+            let user = users.check_password(&name, &password).cloned();
+            user.ok_or_else(|| this.on_failure(source, Denial::Wrong))
+        });
+        checked.await.unwrap_or(Err(Denial::Stopping))
+    }
+
+    /// Refuses an address that is locked out.
+    fn admit(&self, source: Source) -> Result<(), Denial> {
+        let lockout = self.failed.lock().lockout(clock::now(), source);
+        lockout.map_or(Ok(()), |left| Err(self.count("locked_out", Denial::LockedOut(left))))
+    }
+
+    /// Counts wrong credentials. The name is not logged: people type passwords into that field.
+    fn on_failure(&self, source: Source, denial: Denial) -> Denial {
+        if let Err(locked_out) = self.admit(source) {
+            return locked_out;
+        }
+        let failures = self.failed.lock().on_failure(clock::now(), source);
+        match failures {
+            1 => warn!(from = %source, "HTTP login failed"),
+            FAILURES_MAX => {
+                warn!(from = %source, failures, "HTTP logins keep failing: the address is locked out")
+            }
+            _ => {}
+        }
+        self.count("wrong", denial)
+    }
+
+    fn count(&self, reason: &'static str, denial: Denial) -> Denial {
+        self.metrics.http_logins_refused.get_or_create(&ReasonLabel { reason }).inc();
+        denial
+    }
+}
+
+/// The name and password of Basic authentication (RFC 7617).
+fn basic(headers: &HeaderMap) -> Option<(String, Vec<u8>)> {
+    let pair = BASE64_STANDARD.decode(credentials(headers, "Basic")?).ok()?;
+    let colon = pair.iter().position(|byte| *byte == b':')?;
+    Some((String::from_utf8(pair[..colon].to_vec()).ok()?, pair[colon + 1..].to_vec()))
+}
+
+impl IntoResponse for Denial {
+    fn into_response(self) -> Response {
+        let challenge = |scheme, error: &str| {
+            let header = [(header::WWW_AUTHENTICATE, HeaderValue::from_static(scheme))];
+            (header, refuse(StatusCode::UNAUTHORIZED, error)).into_response()
+        };
+        let basic = r#"Basic realm="FlockMQ", charset="UTF-8""#;
+        match self {
+            Self::Missing => challenge(
+                basic,
+                "this node needs a login: a user of http.users_file (--user NAME) or a token (--token-file FILE)",
+            ),
+            Self::WrongToken => challenge("Bearer", "the token is not that of http.token_file"),
+            Self::Wrong => challenge(basic, "the user, password or token is wrong"),
+            Self::LockedOut(left) => {
+                let seconds = left.as_secs() + 1;
+                let error = format!("too many failed logins from this address: try again in {seconds} s");
+                let header = [(header::RETRY_AFTER, HeaderValue::from(seconds))];
+                (header, refuse(StatusCode::TOO_MANY_REQUESTS, &error)).into_response()
+            }
+            Self::Stopping => refuse(StatusCode::SERVICE_UNAVAILABLE, "the node stops"),
+        }
+    }
+}

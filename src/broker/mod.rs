@@ -45,12 +45,12 @@ use crate::session::{ClientId, Request};
 use access::Access;
 use admin::SysTopics;
 pub use admin::{
-    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, ClientReport,
-    ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation, GroupNode,
-    GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern, PatternError,
-    PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin, RetainedListing,
-    RetainedQuery, RetainedReport, SessionListing, SessionQuery, SessionReport, SubscriptionListing,
-    SubscriptionQuery,
+    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, ChangedUsers,
+    ClientReport, ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation,
+    GroupNode, GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern,
+    PatternError, PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin,
+    RetainedListing, RetainedQuery, RetainedReport, SessionListing, SessionQuery, SessionReport,
+    SubscriptionListing, SubscriptionQuery,
 };
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
 pub use clients::{
@@ -70,7 +70,7 @@ pub use settings::{
     RewriteSettings, SessionsSettings, Settings, SharedSettings, SharedStrategy, WrongKey,
 };
 use shared::Dispatcher;
-use subscribe::{Fetcher, Replayer, SubscribeHandler};
+use subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
 pub use takeover::{Claims, Takeover};
 use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
@@ -91,6 +91,7 @@ pub struct Broker {
     fetcher: Arc<Fetcher>,
     replayer: Arc<Replayer>,
     subscribe: Arc<SubscribeHandler>,
+    auto_subscriber: Arc<AutoSubscriber>,
     fan_out: Arc<FanOut>,
     delayed: Arc<DelayedMessages>,
     publish: Arc<PublishHandler>,

@@ -1,4 +1,4 @@
-//! `[[listener]]`, `[auth]` and `[http]`: where the node can be reached, and by whom.
+//! `[[listener]]` and `[auth]`: where the node can be reached, and by whom.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -7,13 +7,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::{ConfigError, Origin};
-use super::kind::{boolean, duration, host_name, integer, list, name, parsed, path, socket_address};
+use super::kind::{boolean, duration, integer, name, parsed, path};
 use super::mqtt::{self, count};
 use super::rules::read_auth_rules;
 use super::section::{Place, Placed, Reader, Section};
-use super::{text_file, transport};
+use super::transport;
 use crate::auth::{ListenerSettings, RulesSettings, Settings as AuthSettings};
-use crate::http::Settings as HttpSettings;
 use crate::server::{Carrier, Listener, Settings as ServerSettings};
 use crate::session::{Mountpoint, Settings as SessionSettings};
 
@@ -107,21 +106,6 @@ impl ListenerDraft {
         let names_all = client_cert.is_some_and(|it| it.is_required && it.user_name.is_some());
         !self.value.bind.ip().is_loopback() && self.auth.allow_anonymous.is_none() && !names_all
     }
-}
-
-/// Reads the HTTP settings, and the source location of `http.bind`.
-pub(super) fn read_http(reader: &mut Reader) -> Result<(HttpSettings, Place), ConfigError> {
-    let mut settings = HttpSettings::default();
-    let mut section = reader.section("http")?;
-    let place = section.fill("bind", socket_address, &mut settings.bind)?;
-    settings.allow_changes = section.take("allow_changes", boolean)?.map(|placed| placed.value);
-    if let Some(Placed { value: file, place }) = section.take("token_file", path)? {
-        let text = text_file::read_secret(&file).map_err(|problem| place.error(problem))?;
-        settings.set_token(text_file::trim_token(&text)).map_err(|problem| place.error(problem))?;
-    }
-    section.fill("host_names", list(host_name), &mut settings.host_names)?;
-    reader.close(section);
-    Ok((settings, place))
 }
 
 /// The values of `[auth]`, before cross-checking.

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
 use super::authenticator;
+use super::http_files::HttpFiles;
 use crate::config::{Config, ConfigError};
 use crate::net::clock;
 use crate::server::{Carrier, read_certificates};
@@ -20,6 +21,11 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
     let mut notes = access_notes(config, users);
+    if HttpFiles::read(config)?.users.is_some_and(|users| users.is_empty()) {
+        notes.push(
+            "http.users_file has no user; `flockmq passwd FILE USER --role operator` adds one".to_owned(),
+        );
+    }
     let mut binds: Vec<(String, SocketAddr)> = Vec::new();
     for (n, listener) in config.server.listeners.iter().enumerate() {
         let loaded =

@@ -23,21 +23,7 @@ pub struct Prepared {
 }
 
 impl Listeners {
-    /// Whether `settings` has the running listeners, in their order, with only such differences as a reload
-    /// can apply.
-    #[must_use]
-    pub fn fit(&self, settings: &Settings) -> bool {
-        self.acceptors.len() == settings.listeners.len()
-            && self.acceptors.iter().zip(&settings.listeners).all(|(old, new)| old.listener().can_become(new))
-    }
-
-    /// The settings in force.
-    #[must_use]
-    pub fn settings(&self) -> Settings {
-        Settings { listeners: self.acceptors.iter().map(|it| Listener::clone(&it.listener())).collect() }
-    }
-
-    /// Reads the certificates of settings that [fit](Listeners::fit). Blocks on the disk.
+    /// Reads the certificates of settings that the running ones [can become](Settings::can_become). Blocks on the disk.
     ///
     /// # Errors
     /// The first file that cannot be used.

@@ -134,7 +134,7 @@ impl Listener {
     }
 
     /// Whether a reload can turn this listener into `other`.
-    pub(super) fn can_become(&self, other: &Self) -> bool {
+    fn can_become(&self, other: &Self) -> bool {
         let fixed = |it: &Self| {
             (
                 it.name.clone(),
@@ -146,6 +146,15 @@ impl Listener {
             )
         };
         fixed(self) == fixed(other)
+    }
+}
+
+impl Settings {
+    /// Whether `other` has the same listeners in the same order, with only such differences as a reload can apply.
+    #[must_use]
+    pub fn can_become(&self, other: &Self) -> bool {
+        self.listeners.len() == other.listeners.len()
+            && self.listeners.iter().zip(&other.listeners).all(|(old, new)| old.can_become(new))
     }
 }
 

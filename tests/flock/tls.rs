@@ -7,7 +7,9 @@ use std::process::{Command, Stdio};
 use crate::door::{Door, Peer, TLS, connect_packet, publish_packet, tcp, tls};
 use crate::reloading::set_password;
 use crate::support::mqtt::{Client, Options, Version};
+use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_for, wait_until};
+use crate::terminal::Terminal;
 
 const LISTENER: &str = "[[listener]]\ntype = \"tls\"\nbind = \"ADDRESS0\"\n";
 const MUTUAL: &str = "client_ca = \"DIR/a/ca.crt\"\nuser_name = \"cn\"\n";
@@ -30,8 +32,28 @@ fn shell(door: &Door, command: &str) -> (bool, String) {
 }
 
 #[test]
+fn tls_section_of_the_manual_works_as_printed() {
+    let page =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/listeners.md")).expect("the page");
+    let section =
+        page.split("\n## TLS\n").nth(1).and_then(|rest| rest.split("\n##").next()).expect("a section");
+    let config = section.split("```").nth(1).and_then(|block| block.strip_prefix("toml")).expect("a file");
+    let commands: Vec<&str> = section.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    let [make, serve, publish] = commands[..] else { panic!("{commands:?}") };
+    let (mut terminal, port) = (Terminal::new(), free_port());
+    terminal.replace("0.0.0.0", "127.0.0.1");
+    terminal.replace("8883", port);
+    terminal.export("FLOCKMQ__HTTP__BIND", "127.0.0.1:0");
+    terminal.run(make);
+    terminal.save("flockmq.toml", config);
+    let _node = terminal.start(serve.trim_end_matches(" &"));
+    wait_for("the node listens", PATIENCE, || std::net::TcpStream::connect(("127.0.0.1", port)).ok());
+    assert_eq!(terminal.run(&format!("{publish} -q 1")), "");
+}
+
+#[test]
 fn mosquitto_clients_use_mutual_tls_and_get_the_rights_of_their_certificate() {
-    let rules = "no_match = \"deny\"\n[[auth.rule]]\npermission = \"allow\"\ntopics = [\"%u/#\"]\n";
+    let rules = "no_match = \"deny\"\n[[auth.rule]]\npermission = \"allow\"\ntopic = [\"%u/#\"]\n";
     let door = Door::new().start(&format!("{rules}{LISTENER}{TLS}{MUTUAL}[log]\nconnections = true\n"));
     let client = "-h localhost -p PORT --cafile a/ca.crt -u pump -P ignored -V mqttv5 -q 1";
     for version in ["tlsv1.2", "tlsv1.3"] {
@@ -154,6 +176,8 @@ fn changed_files_are_swapped_in_and_broken_ones_are_not() {
     door.copy("b/server.crt", "a/server.crt");
     wait_until("the alarm", PATIENCE, broken, |it| *it == 1.0);
     door.wait_line(&["the old ones stay in force", "the key does not belong"]);
+    let alarm = || door.node().status().nodes[0].alarm.clone();
+    wait_until("the status names it", PATIENCE, alarm, |alarm| alarm.contains("keeps its old TLS files"));
     assert!(may_connect("old", "a/lamp"));
     let (is_done, said) = door.reload(&[]);
     assert!(!is_done && said.contains("listener.1.tls"), "{said}");

@@ -8,7 +8,7 @@ mod listing;
 mod load;
 mod sys;
 
-pub use access_reload::AccessReload;
+pub use access_reload::{AccessReload, ChangedUsers};
 pub use admin_publish::{AdminPublisher, Announced, Announcement, AnnouncementError, Properties, Refused};
 pub use drain::{Drain, DrainOrder, DrainReport, Remains};
 pub use explain::{

@@ -1,6 +1,7 @@
 //! The composition root: makes one node out of its parts, and takes it down in reverse order.
 
 mod check;
+mod http_files;
 mod reload;
 
 use std::io::{BufRead, Write};
@@ -26,8 +27,10 @@ use crate::storage::{
     self, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Reserve, Store, Writer,
 };
 use crate::tasks::Tasks;
+use crate::tls;
 pub use check::check;
-pub use reload::{Reloader, Source};
+use http_files::HttpFiles;
+pub use reload::{Process, Reloader};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
 const BROKER_TICK: Duration = Duration::from_millis(200);
@@ -73,21 +76,23 @@ impl Node {
         Self::start_as(config, None, None).await
     }
 
-    /// Starts again after [`Node::renewal`], if there is one. `source` is where the configuration can be read again.
+    /// Starts again after [`Node::renewal`], if there is one. Without a `process` the node cannot reload.
     ///
     /// # Errors
     /// As for [`Node::start`].
     pub async fn start_as(
         config: Config,
         renewal: Option<Renewal>,
-        source: Option<Source>,
+        process: Option<Arc<dyn Process>>,
     ) -> Result<Self, ConfigError> {
+        let in_force = config.clone();
         let places = &config.places;
         let wrong_data_dir = |error: DataDirError| places.error("data_dir", error);
         let authenticator = authenticator(&config)?;
         if let Some(users) = authenticator.users() {
             info!(users, "credentials read");
         }
+        let http_files = HttpFiles::read(&config)?;
         let data_dir = match &config.data_dir {
             Some(path) => Some(take_data_dir(path).await.map_err(wrong_data_dir)?),
             None => None,
@@ -99,13 +104,11 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         metrics.incidents.tell_connections(config.log.connections);
 
-        let binds: Vec<SocketAddr> = config.server.listeners.iter().map(|listener| listener.bind).collect();
         let (listeners, session) = offered(config.server, config.session, config.cluster.is_none());
         let away_limits = widest_queue(&listeners, &session);
-        let server = Server::bind(listeners, session).map_err(|error| {
-            let number = binds.iter().position(|bind| *bind == error.bind).unwrap_or_default();
-            places.error(&format!("listener.{number}.bind"), error)
-        })?;
+        let server = Server::bind(listeners, session).map_err(|error| places.error(&error.key, &error))?;
+        let watcher = tls::Watcher::new(&metrics);
+        server.certificates().for_each(|certificates| watcher.add(certificates));
         let http =
             http::Server::bind(&config.http).await.map_err(|error| places.error("http.bind", error))?;
         let cluster = match config.cluster {
@@ -154,15 +157,30 @@ impl Node {
         }
         let (mqtt_addresses, http_address) = (server.addresses(), http.address());
         let closing = CancellationToken::new();
-        server.start(Arc::clone(&broker), Arc::clone(&metrics), &tasks, &closing);
+        let listeners = server.start(Arc::clone(&broker), Arc::clone(&metrics), &tasks, &closing);
         tasks.spawn_essential("broker", tick(Arc::clone(&broker), tasks.clone()));
-        let token = config.http.token.clone();
-        let reloader = source.map(|source| {
-            Reloader::new(source, Arc::clone(&broker), tasks.clone(), config.values, token.clone())
+        let http_certificates = http_files.certificates.map(|loaded| tls::Certificates::new("http", loaded));
+        http_certificates.iter().for_each(|certificates| watcher.add(certificates));
+        let (accounts, configuration) = (http::Accounts::default(), http::Configuration::default());
+        accounts.renew(config.http.token.clone(), http_files.users);
+        configuration.renew(http_files::settings(&in_force), Vec::new());
+        let reloader = process.map(|process| {
+            let parts = reload::Parts {
+                process,
+                listeners,
+                broker: Arc::clone(&broker),
+                metrics: Arc::clone(&metrics),
+                http_accounts: accounts.clone(),
+                http_certificates: http_certificates.clone(),
+                configuration: configuration.clone(),
+                in_force: in_force.into(),
+            };
+            Reloader::new(parts, tasks.clone())
         });
         let changes = http::Changes {
             allowed: config.http.changes_allowed(),
-            token,
+            accounts,
+            configuration,
             reload: reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>),
             ..http::Changes::default()
         };
@@ -175,9 +193,11 @@ impl Node {
             };
             tasks.spawn_essential("drain", drained.run(closing, leave.clone(), tasks.clone()));
         }
-        let state =
-            http::State::new(own, Arc::clone(&broker), cluster.clone(), metrics).with_changes(changes);
-        http.start(state, &tasks);
+        let state = http::State::new(own, Arc::clone(&broker), cluster.clone(), metrics)
+            .with_changes(changes)
+            .with_certificates(watcher.clone());
+        http.with_tls(http_certificates).start(state, &tasks);
+        watcher.start(&tasks);
         if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
             info!(
                 remedy = "bind = '0.0.0.0:1883' below [[listener]], or --listen 0.0.0.0:1883",
@@ -364,7 +384,15 @@ async fn take_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
 /// # Errors
 /// The password file cannot be used; the error names its key and place.
 pub fn authenticator(config: &Config) -> Result<Authenticator, ConfigError> {
-    Authenticator::new(&config.auth).map_err(|error| config.places.error("auth.password_file", error))
+    let failed = |key: &str, error| config.places.error(key, error);
+    let mut authenticator =
+        Authenticator::new(&config.auth).map_err(|error| failed("auth.password_file", error))?;
+    for (number, listener) in config.server.listeners.iter().enumerate() {
+        let Some(own) = config.auth.listeners.get(&listener.name) else { continue };
+        let added = authenticator.add_listener(&listener.name, own);
+        added.map_err(|error| failed(&format!("listener.{number}.auth.password_file"), error))?;
+    }
+    Ok(authenticator)
 }
 
 /// Adjusts the features offered on every listener. Exclusive subscriptions are enforced only per node, so

@@ -6,3 +6,4 @@ pub mod mosquitto;
 pub mod packets;
 pub mod session;
 pub mod topics;
+pub mod transports;

@@ -195,6 +195,11 @@ impl Credentials {
         self.users.iter().filter(is_changed).map(|(name, _)| name.as_str().to_owned()).collect()
     }
 
+    /// The names of all users.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.users.keys().map(UserName::as_str)
+    }
+
     /// Looks up the verifier for a name, or a decoy. Takes the same time for unknown names.
     pub(super) fn claim(&self, name: UserName) -> Claim {
         let known = self.users.get(&name);

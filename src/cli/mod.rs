@@ -3,10 +3,12 @@
 mod api;
 mod bans;
 mod bench;
+mod cert;
 mod check_config;
 mod client;
 mod clients;
 mod cluster;
+mod configuration;
 mod console;
 mod demo;
 mod drain;
@@ -15,6 +17,7 @@ mod import;
 mod ledger;
 mod listing;
 mod logging;
+mod login;
 mod manual;
 mod message;
 mod passwd;
@@ -72,8 +75,12 @@ enum Command {
     Passwd(passwd::Arguments),
     /// Take over the configuration, users and data of another broker
     Import(import::Arguments),
-    /// Reload the users and access rules of a running node
+    /// Make certificates for trying TLS
+    Cert(cert::Arguments),
+    /// Have a running node read its configuration again
     Reload(reload::Arguments),
+    /// Show the configuration of a running node, or compare those of a cluster
+    Config(configuration::Arguments),
     /// Inspect or change a cluster
     Cluster(cluster::Arguments),
     /// List the connected clients of all nodes, or show or disconnect one
@@ -127,7 +134,9 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Sub(arguments) => subscribe::run(&arguments),
         Command::Passwd(arguments) => passwd::run(&arguments),
         Command::Import(arguments) => import::run(&arguments),
+        Command::Cert(arguments) => cert::run(&arguments),
         Command::Reload(arguments) => reload::run(&arguments),
+        Command::Config(arguments) => configuration::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Sessions(arguments) => clients::run_sessions(&arguments),

@@ -11,7 +11,10 @@ use serde_json::json;
 
 use super::explain::explain;
 use super::settings::BODY_BYTES_MAX;
-use super::{State, bans, beliefs, changes, clients, ledger, listings, publish, questions, retained, routes};
+use super::{
+    State, bans, beliefs, changes, clients, configuration, ledger, listings, publish, questions, retained,
+    routes,
+};
 use crate::cluster::{NodeStatus, Status};
 
 /// The Prometheus text format, for scrapers that do not accept OpenMetrics.
@@ -39,6 +42,7 @@ pub(super) fn router(state: State) -> Router {
         .route("/api/v1/cluster/beliefs/{owner}", get(beliefs::of_owner))
         .route("/api/v1/cluster/forget", post(changes::forget))
         .route("/api/v1/cluster/join", post(changes::join))
+        .route("/api/v1/config", get(configuration::show))
         .route("/api/v1/reload", post(changes::reload))
         .route("/api/v1/cluster/leave", post(changes::leave))
         .route("/api/v1/cluster/drain", get(changes::drained).post(changes::drain))
@@ -103,7 +107,13 @@ fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
 }
 
 async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
-    Json(state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status()))
+    let mut status = state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status());
+    if let Some(own) = status.nodes.iter_mut().find(|node| node.is_self) {
+        let mut alarms = state.certificates.alarms();
+        alarms.extend(Some(own.alarm.to_string()).filter(|alarm| !alarm.is_empty()));
+        own.alarm = alarms.join("; ").into();
+    }
+    Json(status)
 }
 
 /// The status of a standalone node: a cluster of one, always converged.

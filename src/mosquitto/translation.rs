@@ -161,6 +161,8 @@ impl Draft<'_> {
             _ if listener.port == 0 => "a Unix socket has no TLS",
             (_, None) if asks_clients => "client certificates need their authorities in one cafile",
             (_, Some(file)) if asks_clients => {
+                let text = "client certificates of X.509 version 1 are refused; `openssl x509 -text -in FILE` shows the version";
+                self.notes.push(file.line.note(Weight::Remark, text));
                 return listener
                     .tls
                     .extend([("client_ca", quoted_path(&file.path)), ("client_cert", quoted("required"))]);

@@ -33,13 +33,17 @@ const fn row(module: &'static str, may_import: &'static [Arrow], leaves: bool) -
 /// The types that `config` may import: module settings and the types of their fields.
 const SETTINGS: &[&str] = &[
     "*Settings",
+    "Carrier",
     "Durability",
     "Listener",
+    "MinVersion",
+    "Mountpoint",
     "Overlapping",
     "RetainedMode",
     "Secret",
     "SharedStrategy",
     "SubackMode",
+    "UserNameField",
 ];
 
 /// From the top down: a row may name rows below it only.
@@ -50,7 +54,16 @@ pub(crate) const TABLE: &[Row] = &[
     // file of credentials without a node.
     row(
         "cli",
-        &[all("node"), all("mosquitto"), all("config"), all("auth"), all("codec"), all("topic"), all("net")],
+        &[
+            all("node"),
+            all("mosquitto"),
+            all("config"),
+            all("auth"),
+            all("codec"),
+            all("topic"),
+            all("tls"),
+            all("net"),
+        ],
         true,
     ),
     // The composition root: the one place that wires everything.
@@ -68,6 +81,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("message"),
             all("topic"),
             all("codec"),
+            all("tls"),
             all("net"),
         ],
         true,
@@ -96,14 +110,19 @@ pub(crate) const TABLE: &[Row] = &[
             only("cluster", SETTINGS),
             only("storage", SETTINGS),
             only("session", SETTINGS),
+            only("tls", SETTINGS),
             only("net", SETTINGS),
         ],
         true,
     ),
-    row("http", &[all("broker"), all("cluster"), all("net")], true),
+    row(
+        "http",
+        &[all("broker"), only("auth", &["http_users"]), all("cluster"), all("tls"), all("net")],
+        true,
+    ),
     row(
         "server",
-        &[all("broker"), all("session"), all("message"), all("topic"), all("codec"), all("net")],
+        &[all("broker"), all("session"), all("message"), all("topic"), all("codec"), all("tls"), all("net")],
         true,
     ),
     row(
@@ -150,6 +169,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("log_position", &[], false),
     row("topic", &[], false),
     row("codec", &[], false),
+    row("tls", &[all("net")], true),
     row("net", &[all("simulated")], false),
     row("metrics", &[all("incidents")], false),
     row("incidents", &[], false),

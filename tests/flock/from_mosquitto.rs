@@ -123,9 +123,12 @@ fn imported_configurations_behave_as_before() {
     names.retain(|name| name.ends_with(".conf"));
     names.sort();
     assert!(20 <= names.len(), "{names:?}");
-    // Every configuration runs, so that one failure does not hide the next.
-    names.retain(|name| std::panic::catch_unwind(|| check_configuration(name)).is_err());
-    assert!(names.is_empty(), "these differ: {names:?}");
+    // The checks mostly wait for processes to start, so several configurations run at once.
+    std::thread::scope(|scope| {
+        for share in names.chunks(names.len().div_ceil(4)) {
+            scope.spawn(|| share.iter().for_each(|name| check_configuration(name)));
+        }
+    });
 }
 
 #[test]

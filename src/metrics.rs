@@ -598,7 +598,7 @@ impl Metrics {
             "Session locations that this node holds as a registry node",
             self.directory_records.clone(),
         );
-        registry.register("directory_asked", "Questions to registrars", self.directory_asked.clone());
+        registry.register("directory_asked", "Queries to registry nodes", self.directory_asked.clone());
         registry.register(
             "directory_fallbacks",
             "Session claims sent to all peers despite the session registry",

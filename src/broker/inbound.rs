@@ -110,7 +110,7 @@ impl PeerBurst<'_> {
     }
 
     fn publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
-        self.broker.late_messages.collect_for_departed(from, id, publication, &mut self.late_queues);
+        self.broker.late_messages.collect_for_moved(from, id, publication, &mut self.late_queues);
         if std::mem::take(&mut self.is_late) {
             self.broker.fan_out.publish_late(now, id, publication, &mut self.burst);
         } else {
@@ -120,8 +120,8 @@ impl PeerBurst<'_> {
 
     /// Persists the watermark. Must be called in the same transaction as the spooled message's delivery.
     fn keep_progress(&mut self) {
-        if let (Some((from, mark)), Some(store)) = (self.spooled.take(), &self.broker.context.store) {
-            store.push(Write::Taken { from: from.as_u128(), place: mark });
+        if let (Some((from, position)), Some(store)) = (self.spooled.take(), &self.broker.context.store) {
+            store.push(Write::Taken { from: from.as_u128(), place: position });
         }
     }
 }
@@ -136,8 +136,8 @@ impl InboundBurst for PeerBurst<'_> {
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
     }
 
-    fn on_spooled(&mut self, from: NodeId, mark: LogPosition, is_late: bool) {
-        (self.spooled, self.is_late) = (Some((from, mark)), is_late);
+    fn on_spooled(&mut self, from: NodeId, position: LogPosition, is_late: bool) {
+        (self.spooled, self.is_late) = (Some((from, position)), is_late);
     }
 
     fn ticket(&self) -> u64 {

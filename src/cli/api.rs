@@ -127,7 +127,7 @@ impl Place {
     pub(super) async fn get(&self, path: &str) -> Result<Value, Failure> {
         if let Some((first, id)) = &self.through {
             match get(first, &format!("/api/v1/at/{id}/{path}")).await {
-                // An earlier release cannot proxy, so try the peer directly.
+                // The first node may be cut off from the peer, so try the peer directly.
                 Err(_) if !self.http.is_empty() => {}
                 answered => return answered,
             }

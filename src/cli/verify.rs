@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::json;
 
-use self::compare::{Belief, Beliefs, Doubt, compare};
+use self::compare::{NodeViews, OwnerView, Suspect, compare};
 use super::api::{Place, parse};
 use super::console::{Failure, say, say_json, say_table, visible};
 use super::status::{NodeStatus, Status};
@@ -43,7 +43,7 @@ struct Route {
 #[derive(Deserialize)]
 struct Page {
     #[serde(flatten)]
-    belief: Belief,
+    view: OwnerView,
     routes: Vec<Route>,
     next: Option<usize>,
 }
@@ -58,16 +58,16 @@ struct Difference {
 
 pub(super) async fn run(address: &str, json: bool) -> Result<(), Failure> {
     let mut subjects = find_nodes(address).await?;
-    let mut doubts = BTreeMap::new();
+    let mut suspects = BTreeMap::new();
     for look in 0..LOOKS_MAX {
         if 0 < look {
             tokio::time::sleep(PAUSE).await;
         }
-        let (beliefs, failures) = ask_all(&subjects).await;
+        let (views, failures) = ask_all(&subjects).await;
         let unasked = subjects.iter().filter(|(_, subject)| subject.place.is_err()).map(|(id, _)| id.clone());
         let unasked = unasked.chain(failures.keys().cloned()).collect();
-        doubts = compare(&beliefs, &unasked, &doubts);
-        if doubts.is_empty() && failures.is_empty() {
+        suspects = compare(&views, &unasked, &suspects);
+        if suspects.is_empty() && failures.is_empty() {
             break;
         }
         if look + 1 == LOOKS_MAX {
@@ -77,8 +77,8 @@ pub(super) async fn run(address: &str, json: bool) -> Result<(), Failure> {
         }
     }
     let mut differences = Vec::new();
-    for doubt in doubts.into_values() {
-        differences.extend(look_closely(&subjects, &doubt).await?);
+    for suspect in suspects.into_values() {
+        differences.extend(look_closely(&subjects, &suspect).await?);
     }
     report(&subjects, &differences, json)
 }
@@ -128,28 +128,28 @@ fn where_to_ask(first: &str, node: &NodeStatus) -> Result<Place, String> {
 }
 
 /// The route views of all reachable nodes, and the errors of the others.
-async fn ask_all(subjects: &BTreeMap<String, Subject>) -> (Vec<Beliefs>, BTreeMap<String, String>) {
-    let (mut beliefs, mut failures) = (Vec::new(), BTreeMap::new());
+async fn ask_all(subjects: &BTreeMap<String, Subject>) -> (Vec<NodeViews>, BTreeMap<String, String>) {
+    let (mut views, mut failures) = (Vec::new(), BTreeMap::new());
     for (id, subject) in subjects {
         let Ok(place) = &subject.place else { continue };
         match ask(place, id).await {
-            Ok(held) => beliefs.push(held),
+            Ok(held) => views.push(held),
             Err(reason) => {
                 failures.insert(id.clone(), reason);
             }
         }
     }
-    (beliefs, failures)
+    (views, failures)
 }
 
-async fn ask(place: &Place, id: &str) -> Result<Beliefs, String> {
+async fn ask(place: &Place, id: &str) -> Result<NodeViews, String> {
     let said = |failure| match failure {
         Failure::Message(message) => message,
         Failure::OutputClosed => "the output is closed".to_owned(),
     };
     let value = place.get("cluster/beliefs").await.map_err(said)?;
     let http = place.http();
-    let held: Beliefs = parse(http, value).map_err(said)?;
+    let held: NodeViews = parse(http, value).map_err(said)?;
     if held.id == id {
         return Ok(held);
     }
@@ -159,13 +159,13 @@ async fn ask(place: &Place, id: &str) -> Result<Beliefs, String> {
 /// Fetches and compares the full route sets for a suspected difference. Returns `None` if they are equal.
 async fn look_closely(
     subjects: &BTreeMap<String, Subject>,
-    doubt: &Doubt,
+    suspect: &Suspect,
 ) -> Result<Option<Difference>, Failure> {
     let name_of = |id: &String| subjects.get(id).map_or_else(|| id.clone(), |subject| subject.name.clone());
-    let (node, owner) = (name_of(&doubt.node), name_of(&doubt.owner));
+    let (node, owner) = (name_of(&suspect.node), name_of(&suspect.owner));
     for _ in 0..LOOKS_MAX {
-        let held = routes_at(subjects.get(&doubt.node), &doubt.owner).await?;
-        let owned = routes_at(subjects.get(&doubt.owner), &doubt.owner).await?;
+        let held = routes_at(subjects.get(&suspect.node), &suspect.owner).await?;
+        let owned = routes_at(subjects.get(&suspect.owner), &suspect.owner).await?;
         // A table that changed between two pages is read again.
         let (Some(held), Some(owned)) = (held, owned) else { continue };
         let missing: Vec<Route> = owned.difference(&held).cloned().collect();
@@ -182,14 +182,14 @@ async fn routes_at(subject: Option<&Subject>, owner: &str) -> Result<Option<BTre
     let Some(Subject { place: Ok(place), .. }) = subject else { return Ok(Some(BTreeSet::new())) };
     let mut routes = BTreeSet::new();
     let (mut first, mut after) = (None, 0);
-    let held: Beliefs = parse(place.http(), place.get("cluster/beliefs").await?)?;
-    if !held.owners.iter().any(|belief| belief.owner == owner) {
+    let held: NodeViews = parse(place.http(), place.get("cluster/beliefs").await?)?;
+    if !held.owners.iter().any(|view| view.owner == owner) {
         return Ok(Some(BTreeSet::new()));
     }
     for _ in 0..PAGES_MAX {
         let path = format!("cluster/beliefs/{owner}?after={after}");
         let page: Page = parse(place.http(), place.get(&path).await?)?;
-        if *first.get_or_insert_with(|| page.belief.clone()) != page.belief {
+        if *first.get_or_insert_with(|| page.view.clone()) != page.view {
             return Ok(None);
         }
         routes.extend(page.routes);
@@ -297,16 +297,15 @@ mod tests {
         };
         let filters = if own == "a" { &["x"][..] } else { held };
         let hash: u64 = filters.iter().flat_map(|filter| filter.bytes()).map(u64::from).sum();
-        let belief =
-            json!({ "owner": "a", "incarnation": 1, "seq": 5, "count": filters.len(), "hash": hash });
+        let view = json!({ "owner": "a", "incarnation": 1, "seq": 5, "count": filters.len(), "hash": hash });
         if path.contains("/beliefs/") {
-            let mut page = belief;
+            let mut page = view;
             page["routes"] = json!(routes(filters));
             page["next"] = Value::Null;
             return page;
         }
         if path.ends_with("/beliefs") {
-            return json!({ "id": own, "name": own, "owners": [belief] });
+            return json!({ "id": own, "name": own, "owners": [view] });
         }
         let node = |id: &str, http: &String| {
             json!({
@@ -335,7 +334,7 @@ mod tests {
                     let len = stream.read(&mut request).await.unwrap();
                     let request = String::from_utf8_lossy(&request[..len]).into_owned();
                     let path = request.split(' ').nth(1).unwrap().split('?').next().unwrap();
-                    // Behave like an older release, which cannot proxy.
+                    // Refuse to proxy, so that each node is asked directly.
                     let status = if path.contains("/at/") { "404 Not Found" } else { "200 OK" };
                     let body = answer(path, own, &addresses, held).to_string();
                     let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n", body.len());

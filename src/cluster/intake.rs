@@ -96,7 +96,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Whether to accept a spooled message. Each is accepted once, even across restarts of either node.
-    pub(super) fn takes(&mut self, mark: LogPosition, before: LogPosition) -> bool {
+    pub(super) fn takes(&mut self, position: LogPosition, before: LogPosition) -> bool {
         if !self.counts() {
             return false;
         }
@@ -104,7 +104,7 @@ impl<'a> Intake<'a> {
         if self.has_refused {
             return false;
         }
-        if !self.link.queue.incoming.takes(mark, before) && !seeded_bugs::has(Bug::NoDeduplication) {
+        if !self.link.queue.incoming.takes(position, before) && !seeded_bugs::has(Bug::NoDeduplication) {
             return false; // An earlier copy may not be on disk yet.
         }
         self.has_spooled = true;

@@ -146,8 +146,8 @@ impl Cluster {
         self.spawn("mesh-sweeps", |this| async move { this.routing.run_sweeps().await });
         self.spawn("mesh-sessions", |this| async move { this.run_session_timer().await });
         self.spawn("mesh-groups", |this| async move { this.shared.run_groups().await });
-        self.spawn("mesh-orders", |this| async move { this.shared.run_returned_deliveries().await });
-        self.spawn("mesh-depots", |this| async move {
+        self.spawn("mesh-redispatch", |this| async move { this.shared.run_returned_deliveries().await });
+        self.spawn("mesh-spools", |this| async move {
             this.forwarding.run_queues(|peer| this.on_ended(peer)).await
         });
         self.spawn(

@@ -11,7 +11,9 @@ use serde_json::json;
 
 use super::explain::explain;
 use super::settings::BODY_BYTES_MAX;
-use super::{State, bans, beliefs, changes, clients, ledger, listings, publish, questions, retained, routes};
+use super::{
+    State, bans, changes, clients, ledger, listings, publish, remote_query, retained, route_views, routes,
+};
 use crate::cluster::{NodeStatus, Status};
 
 /// The Prometheus text format, for scrapers that do not accept OpenMetrics.
@@ -35,14 +37,14 @@ pub(super) fn router(state: State) -> Router {
         .route("/api/v1/bans", get(bans::list).post(bans::add).delete(bans::lift))
         .route("/api/v1/ledger", get(ledger::ledger))
         .route("/api/v1/publish", post(publish::publish))
-        .route("/api/v1/cluster/beliefs", get(beliefs::beliefs))
-        .route("/api/v1/cluster/beliefs/{owner}", get(beliefs::of_owner))
+        .route("/api/v1/cluster/beliefs", get(route_views::of_all))
+        .route("/api/v1/cluster/beliefs/{owner}", get(route_views::of_owner))
         .route("/api/v1/cluster/forget", post(changes::forget))
         .route("/api/v1/cluster/join", post(changes::join))
         .route("/api/v1/reload", post(changes::reload))
         .route("/api/v1/cluster/leave", post(changes::leave))
         .route("/api/v1/cluster/drain", get(changes::drained).post(changes::drain))
-        .route("/api/v1/at/{node}/{*path}", get(questions::elsewhere))
+        .route("/api/v1/at/{node}/{*path}", get(remote_query::elsewhere))
         .fallback(unknown)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))

@@ -3,7 +3,6 @@
 
 mod answer;
 mod bans;
-mod beliefs;
 mod changes;
 mod clients;
 mod connection;
@@ -15,9 +14,10 @@ mod listings;
 mod merge;
 mod publish;
 mod query;
-mod questions;
 mod readers;
+mod remote_query;
 mod retained;
+mod route_views;
 mod routes;
 mod settings;
 mod token;
@@ -38,8 +38,8 @@ use crate::metrics::Metrics;
 use crate::net::TcpListener;
 use crate::tasks::Tasks;
 use hosts::HostNames;
-use questions::Desk;
 use readers::Readers;
+use remote_query::HttpQueryHandler;
 
 /// The listener could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -156,7 +156,7 @@ impl Server {
     pub fn start(self, state: State, tasks: &Tasks) {
         let state = State { readers: Readers::new(tasks.clone()), ..state };
         if let Some(cluster) = &state.cluster {
-            cluster.queries().set_handler(Arc::new(Desk::new(&state, tasks.clone())));
+            cluster.queries().set_handler(Arc::new(HttpQueryHandler::new(&state, tasks.clone())));
         }
         let token = state.changes.token.clone();
         // The token allows changes regardless of the bind address.

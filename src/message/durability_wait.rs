@@ -22,18 +22,19 @@ pub struct DurabilityWait(SmallVec<[(Arc<dyn Keep>, u64); 1]>);
 
 impl DurabilityWait {
     /// Adds a copy.
-    pub fn add(&mut self, keeper: Arc<dyn Keep>, number: u64) {
-        self.0.push((keeper, number));
+    pub fn add(&mut self, watermark: Arc<dyn Keep>, number: u64) {
+        self.0.push((watermark, number));
     }
 
     /// Adds the copies of a later message. Numbers count up, so a later one stands for those before it.
     pub fn extend(&mut self, later: &Self) {
-        self.0.retain(|(keeper, number)| !keeper.has_kept(*number));
-        for (keeper, number) in &later.0 {
-            let is_same = |known: &Arc<dyn Keep>| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(keeper));
+        self.0.retain(|(watermark, number)| !watermark.has_kept(*number));
+        for (watermark, number) in &later.0 {
+            let is_same =
+                |known: &Arc<dyn Keep>| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(watermark));
             match self.0.iter_mut().find(|(known, _)| is_same(known)) {
                 Some((_, known)) => *known = (*known).max(*number),
-                None => self.add(Arc::clone(keeper), *number),
+                None => self.add(Arc::clone(watermark), *number),
             }
         }
     }
@@ -47,13 +48,13 @@ impl DurabilityWait {
     /// Whether all copies are durable.
     #[must_use]
     pub fn is_kept(&self) -> bool {
-        self.0.iter().all(|(keeper, number)| keeper.has_kept(*number))
+        self.0.iter().all(|(watermark, number)| watermark.has_kept(*number))
     }
 
     /// Runs `call` when the next copy becomes durable, or immediately if all are. Check again afterwards.
     pub fn on_news(&self, call: Box<dyn FnOnce() + Send>) {
-        match self.0.iter().find(|(keeper, number)| !keeper.has_kept(*number)) {
-            Some((keeper, number)) => keeper.on_kept(*number, call),
+        match self.0.iter().find(|(watermark, number)| !watermark.has_kept(*number)) {
+            Some((watermark, number)) => watermark.on_kept(*number, call),
             None => call(),
         }
     }
@@ -83,19 +84,19 @@ mod tests {
 
     #[test]
     fn extending_a_durability_wait_keeps_its_pending_copies() {
-        let keepers = [1, 2].map(|_| Arc::new(Kept(AtomicU64::new(0))));
+        let watermarks = [1, 2].map(|_| Arc::new(Kept(AtomicU64::new(0))));
         let of = |at: usize, number| {
             let mut durability_wait = DurabilityWait::default();
-            durability_wait.add(Arc::clone(&keepers[at]) as Arc<dyn Keep>, number);
+            durability_wait.add(Arc::clone(&watermarks[at]) as Arc<dyn Keep>, number);
             durability_wait
         };
         let mut all = of(0, 1);
         all.extend(&of(1, 7));
         all.extend(&of(1, 8));
         assert_eq!(format!("{all:?}"), "[1, 8]");
-        keepers[1].0.store(8, Ordering::Relaxed);
+        watermarks[1].0.store(8, Ordering::Relaxed);
         assert!(!all.is_kept(), "the other one has not kept the first");
-        keepers[0].0.store(1, Ordering::Relaxed);
+        watermarks[0].0.store(1, Ordering::Relaxed);
         assert!(all.is_kept());
         all.extend(&of(0, 2));
         assert_eq!(format!("{all:?}"), "[2]");

@@ -228,27 +228,27 @@ mod tests {
     const ELSEWHERE: &str = "192.0.2.2";
 
     /// A set of slots, and a clock that tests advance.
-    struct Door {
+    struct Acceptor {
         places: Arc<Places<&'static str>>,
         now: Instant,
     }
 
-    impl Door {
+    impl Acceptor {
         fn new(max: usize) -> Self {
             Self { places: Places::new(max), now: crate::net::clock::now() }
         }
 
-        fn knock(&self, who: &'static str) -> Taken {
-            self.knock_from(HERE, who)
+        fn try_enter(&self, who: &'static str) -> Taken {
+            self.try_from_address(HERE, who)
         }
 
-        fn knock_from(&self, address: &str, who: &'static str) -> Taken {
+        fn try_from_address(&self, address: &str, who: &'static str) -> Taken {
             self.places.take(self.now, Newcomer::from(address.parse().unwrap()), who)
         }
 
         #[track_caller]
         fn enter(&self, who: &'static str, expected: Option<&'static str>) -> Place<&'static str> {
-            let (place, displaced) = self.knock(who).expect("there is a place");
+            let (place, displaced) = self.try_enter(who).expect("there is a place");
             assert_eq!(displaced, expected, "for {who}");
             place
         }
@@ -260,82 +260,82 @@ mod tests {
 
     #[test]
     fn new_connection_evicts_the_oldest_silent_one() {
-        let mut door = Door::new(2);
-        let first = door.enter("first", None);
-        door.now += Duration::from_millis(600);
-        let second = door.enter("second", None);
-        assert!(door.knock("third").is_none(), "nobody has had a second");
-        door.now += Duration::from_millis(400);
-        let third = door.enter("third", Some("first"));
-        assert!(door.knock("fourth").is_none(), "the second has had 400 ms");
+        let mut acceptor = Acceptor::new(2);
+        let first = acceptor.enter("first", None);
+        acceptor.now += Duration::from_millis(600);
+        let second = acceptor.enter("second", None);
+        assert!(acceptor.try_enter("third").is_none(), "nobody has had a second");
+        acceptor.now += Duration::from_millis(400);
+        let third = acceptor.enter("third", Some("first"));
+        assert!(acceptor.try_enter("fourth").is_none(), "the second has had 400 ms");
         // An evicted connection is not admitted and frees no slot.
         assert_eq!(come_in(first), Err(PutOut));
-        assert!(door.knock("fourth").is_none());
+        assert!(acceptor.try_enter("fourth").is_none());
         assert_eq!(come_in(second), Ok(()));
-        let _fourth = door.enter("fourth", None);
+        let _fourth = acceptor.enter("fourth", None);
         drop(third);
-        let _fifth = door.enter("fifth", None);
+        let _fifth = acceptor.enter("fifth", None);
     }
 
     #[test]
     fn connection_waiting_for_the_node_is_not_evicted() {
-        let mut door = Door::new(2);
-        let mut checked = door.enter("checked", None);
+        let mut acceptor = Acceptor::new(2);
+        let mut checked = acceptor.enter("checked", None);
         assert_eq!(checked.wait(), Ok(()));
-        let mut silent = door.enter("silent", None);
-        door.now += GRACE;
-        let mut third = door.enter("third", Some("silent"));
+        let mut silent = acceptor.enter("silent", None);
+        acceptor.now += GRACE;
+        let mut third = acceptor.enter("third", Some("silent"));
         assert_eq!(silent.wait(), Err(PutOut));
         drop(silent);
         assert_eq!(third.wait(), Ok(()));
-        door.now += 10 * GRACE;
-        assert!(door.knock("fourth").is_none(), "both wait for the node");
+        acceptor.now += 10 * GRACE;
+        assert!(acceptor.try_enter("fourth").is_none(), "both wait for the node");
         // One of them is awaited again.
-        checked.await_again(door.now, Newcomer::from(HERE.parse().unwrap()), "checked");
-        assert!(door.knock("fourth").is_none(), "it has its time once more");
-        door.now += GRACE;
-        let _fourth = door.enter("fourth", Some("checked"));
+        checked.await_again(acceptor.now, Newcomer::from(HERE.parse().unwrap()), "checked");
+        assert!(acceptor.try_enter("fourth").is_none(), "it has its time once more");
+        acceptor.now += GRACE;
+        let _fourth = acceptor.enter("fourth", Some("checked"));
         drop(checked);
         drop(third);
-        let _fifth = door.enter("fifth", None);
+        let _fifth = acceptor.enter("fifth", None);
     }
 
     #[test]
     fn must_replace_ignores_free_slots() {
-        let mut door = Door::new(2);
+        let mut acceptor = Acceptor::new(2);
         let newcomer = Newcomer { must_replace: true, ..Newcomer::from(HERE.parse().unwrap()) };
-        assert!(door.places.take(door.now, newcomer, "first").is_none());
-        let _second = door.enter("second", None);
-        assert!(door.places.take(door.now, newcomer, "third").is_none());
-        door.now += GRACE;
-        let third = door.places.take(door.now, newcomer, "third");
+        assert!(acceptor.places.take(acceptor.now, newcomer, "first").is_none());
+        let _second = acceptor.enter("second", None);
+        assert!(acceptor.places.take(acceptor.now, newcomer, "third").is_none());
+        acceptor.now += GRACE;
+        let third = acceptor.places.take(acceptor.now, newcomer, "third");
         assert_eq!(third.and_then(|(_, displaced)| displaced), Some("second"));
     }
 
     #[test]
     fn source_with_many_slots_is_evicted_for_other_sources() {
-        let door = Door::new(4);
-        let mut crowd: Vec<_> = ["a", "b", "c", "d"].map(|who| door.enter(who, None)).into();
-        assert!(door.knock("e").is_none());
+        let acceptor = Acceptor::new(4);
+        let mut crowd: Vec<_> = ["a", "b", "c", "d"].map(|who| acceptor.enter(who, None)).into();
+        assert!(acceptor.try_enter("e").is_none());
         let others = [("x", Some("a")), ("y", Some("b")), ("z", None)].map(|(who, leaves)| {
-            let taken = door.knock_from(ELSEWHERE, who);
+            let taken = acceptor.try_from_address(ELSEWHERE, who);
             assert_eq!(taken.as_ref().and_then(|(_, displaced)| *displaced), leaves, "for {who}");
             taken
         });
         assert!(others[2].is_none(), "each has a half");
         crowd.clear();
-        let _there_is_room = door.enter("f", None);
+        let _there_is_room = acceptor.enter("f", None);
     }
 
     #[test]
     fn known_source_evicts_an_unknown_one() {
-        let door = Door::new(1);
-        let _stranger = door.enter("stranger", None);
+        let acceptor = Acceptor::new(1);
+        let _stranger = acceptor.enter("stranger", None);
         let known = Newcomer { is_known: true, ..Newcomer::from(ELSEWHERE.parse().unwrap()) };
-        let taken = door.places.take(door.now, known, "peer");
+        let taken = acceptor.places.take(acceptor.now, known, "peer");
         assert_eq!(taken.as_ref().and_then(|(_, displaced)| *displaced), Some("stranger"));
-        assert!(door.places.take(door.now, known, "another peer").is_none());
-        assert!(door.knock("stranger").is_none());
+        assert!(acceptor.places.take(acceptor.now, known, "another peer").is_none());
+        assert!(acceptor.try_enter("stranger").is_none());
     }
 
     #[test]

@@ -15,7 +15,7 @@ const ORIGINS_MAX: usize = 64;
 const BYTES_MAX: usize = 1 << 10;
 /// Size of the widened log, used while another node may hold an older session of the client: at least 20,000
 /// messages.
-const DOUBTED_BYTES_MAX: usize = 64 << 10;
+const WIDENED_BYTES_MAX: usize = 64 << 10;
 /// One byte for the origin, plus a signed varint delta.
 const ENTRY_BYTES_MAX: usize = 1 + (SEQ_BITS as usize + 1).div_ceil(7);
 /// Bits of a message's sequence number. No incarnation runs long enough to need more.
@@ -59,27 +59,27 @@ struct Memory {
     /// Acknowledged messages in order of acknowledgement. Each entry is two varints: the origin's index and
     /// the delta from that origin's previous sequence number.
     log: VecDeque<u8>,
-    is_doubted: bool,
+    is_widened: bool,
 }
 
 impl History {
     /// Widens the window, because another node may hold an older session of the client.
     pub(super) fn widen(&mut self) {
-        self.0.get_or_insert_default().is_doubted = true;
+        self.0.get_or_insert_default().is_widened = true;
     }
 
     /// Narrows the window, now that no other node holds a session of the client.
     pub(super) fn narrow(&mut self) {
-        let Some(Memory { origins, log, is_doubted }) = self.0.as_deref_mut() else { return };
-        *is_doubted = false;
+        let Some(Memory { origins, log, is_widened }) = self.0.as_deref_mut() else { return };
+        *is_widened = false;
         while BYTES_MAX < log.len() {
             forget_oldest(origins, log);
         }
         log.shrink_to_fit();
     }
 
-    pub(super) fn is_doubted(&self) -> bool {
-        self.0.as_ref().is_some_and(|memory| memory.is_doubted)
+    pub(super) fn is_widened(&self) -> bool {
+        self.0.as_ref().is_some_and(|memory| memory.is_widened)
     }
 
     /// Converts an id to its compact form. If the origin table is full, a new origin gets no id unless
@@ -114,11 +114,11 @@ impl History {
     /// The client has acknowledged the message. The oldest are forgotten when there are too many.
     pub(super) fn note(&mut self, name: Name) {
         let Some((place, memory)) = name.origin().zip(self.0.as_mut()) else { return };
-        let Memory { origins, log, is_doubted } = &mut **memory;
+        let Memory { origins, log, is_widened } = &mut **memory;
         let Some(origin) = origins.get_mut(place) else { return };
         let step = name.seq().wrapping_sub(origin.last).cast_signed();
         origin.last = name.seq();
-        let bytes_max = if *is_doubted { DOUBTED_BYTES_MAX } else { BYTES_MAX };
+        let bytes_max = if *is_widened { WIDENED_BYTES_MAX } else { BYTES_MAX };
         while bytes_max < log.len() + ENTRY_BYTES_MAX {
             forget_oldest(origins, log);
         }
@@ -214,10 +214,10 @@ mod tests {
         #[test]
         fn dedup_window_holds_the_latest_acknowledged_ids(
             messages in prop::collection::vec((0u128..4, 0u64..1 << SEQ_BITS), 0..300),
-            is_doubted: bool,
+            is_widened: bool,
         ) {
             let mut history = History::default();
-            if is_doubted {
+            if is_widened {
                 history.widen();
             }
             let ids: Vec<MessageId> = messages.into_iter().map(|(node, seq)| id(node, seq)).collect();
@@ -228,15 +228,15 @@ mod tests {
             }
             let remembered: Vec<MessageId> = history.acknowledged().collect();
             prop_assert!(ids.ends_with(&remembered), "{:?} is not the end of {:?}", remembered, ids);
-            prop_assert!(!is_doubted || remembered.len() == ids.len());
+            prop_assert!(!is_widened || remembered.len() == ids.len());
         }
     }
 
     #[test]
     fn dedup_window_holds_hundreds_of_ids_and_more_when_widened() {
-        let check = |is_doubted, at_least: usize, bytes_max: usize| {
+        let check = |is_widened, at_least: usize, bytes_max: usize| {
             let mut history = History::default();
-            if is_doubted {
+            if is_widened {
                 history.widen();
             }
             (0..100_000_u64).for_each(|n| note(&mut history, id(u128::from(n % 3), n)));
@@ -246,7 +246,7 @@ mod tests {
             assert!(bytes <= bytes_max, "{bytes}");
         };
         check(false, 400, BYTES_MAX);
-        check(true, 20_000, DOUBTED_BYTES_MAX);
+        check(true, 20_000, WIDENED_BYTES_MAX);
     }
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
         let remembered: Vec<u64> = history.acknowledged().map(|id| id.seq).collect();
         assert!((400..=BYTES_MAX).contains(&remembered.len()), "{}", remembered.len());
         assert!((0..10_000).collect::<Vec<_>>().ends_with(&remembered));
-        assert!(!history.is_doubted());
+        assert!(!history.is_widened());
     }
 
     #[test]

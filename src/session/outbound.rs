@@ -256,7 +256,7 @@ impl Outbound {
 
     /// Keeps message ids from now on if the session is persistent or an older one may be merged into it.
     pub(super) fn keep_names(&mut self, is_persistent: bool) {
-        self.keeps_names = is_persistent || self.history.is_doubted();
+        self.keeps_names = is_persistent || self.history.is_widened();
     }
 
     /// Widens the deduplication window: another node may hold an older session of the client.

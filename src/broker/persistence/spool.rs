@@ -18,10 +18,10 @@ pub(in crate::broker) struct DiskSpool {
 impl SpoolStore for DiskSpool {
     fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64 {
         let Some(store) = &self.context.store else { return 0 };
-        let SpooledMessage { mark, seq, purpose, until, message } = message;
+        let SpooledMessage { position, seq, purpose, until, message } = message;
         let spooled = Spooled {
             peer: peer.as_u128(),
-            place: *mark,
+            place: *position,
             seq: *seq,
             stamp: purpose.stamp().map(stored_stamp),
             share: purpose.share().map(Arc::clone),
@@ -31,10 +31,10 @@ impl SpoolStore for DiskSpool {
         store.push(Write::Spooled(spooled)).number()
     }
 
-    fn let_go(&self, peer: NodeId, marks: &[LogPosition]) {
+    fn let_go(&self, peer: NodeId, positions: &[LogPosition]) {
         let Some(store) = &self.context.store else { return };
-        for mark in marks {
-            store.push(Write::Unspooled { peer: peer.as_u128(), place: *mark });
+        for position in positions {
+            store.push(Write::Unspooled { peer: peer.as_u128(), place: *position });
         }
     }
 
@@ -110,7 +110,7 @@ impl DiskSpool {
                 Purpose::Retain(Stamp { time, node: NodeId::new(node) })
             });
             let purpose = retain.or(share.map(Purpose::Share)).unwrap_or(Purpose::Deliver);
-            (NodeId::new(peer), SpooledMessage { mark: place, seq, purpose, until, message })
+            (NodeId::new(peer), SpooledMessage { position: place, seq, purpose, until, message })
         };
         cluster.forwarding().recover_spool(spooled.into_iter().map(to_spooled).collect());
         for (from, place) in taken {

@@ -131,7 +131,7 @@ impl Recovery {
         // An already expired session is kept for as long as its Will is delayed.
         let least = if is_asked { now + self.clients.settings().will_after_restart } else { now };
         let ends_at = end_of(now, &snapshot).map(|at| at.max(least));
-        if snapshot.is_doubted() {
+        if snapshot.is_widened() {
             self.dedup_window.on_widened();
         }
         let subscriptions = snapshot.subscriptions.clone();

@@ -50,7 +50,7 @@ const READ_PATIENCE: Duration = Duration::from_secs(2);
 const TOLD_PAUSE: Duration = Duration::from_secs(60);
 
 /// Number of finished fetches tolerated before they are purged.
-const FOLLOWERS_KEPT: usize = 64;
+const FETCHES_KEPT: usize = 64;
 
 /// Minimum number of tombstones on disk before those that the cluster has forgotten are purged.
 const BURIED_KEPT: usize = 1_024;
@@ -90,9 +90,9 @@ pub(super) struct RetainedTable {
     /// In a cluster: when each of the clients' messages was written or deleted, and where.
     replica: Option<Replica>,
     /// Fetches in progress, which must be told of live messages.
-    followers: Vec<(TopicFilter, Weak<Mutex<Fetch>>)>,
+    fetches: Vec<(TopicFilter, Weak<Mutex<Fetch>>)>,
     /// List length at which finished fetches are purged.
-    followers_max: usize,
+    fetches_max: usize,
     /// The persistent store for the clients' messages.
     disk: Option<Arc<storage::Store>>,
     /// Reads the messages that are only on disk.
@@ -140,8 +140,8 @@ impl Retained {
             version: 0,
             own: 0,
             replica: me.map(Replica::new),
-            followers: Vec::new(),
-            followers_max: 0,
+            fetches: Vec::new(),
+            fetches_max: 0,
             disk: context.store.clone(),
             readings: context.store.clone().map(|disk| Readings::new(disk, read_bytes_max)),
             buried: BTreeSet::new(),
@@ -284,11 +284,11 @@ impl Retained {
     /// Reports live messages that match the filter to the fetch, for as long as the fetch exists.
     pub(super) fn follow(&self, filter: &TopicFilter, fetch: &SharedFetch) {
         let mut store = self.store.write();
-        if store.followers_max <= store.followers.len() {
-            store.followers.retain(|(_, fetch)| 0 < fetch.strong_count());
-            store.followers_max = 2 * store.followers.len() + FOLLOWERS_KEPT;
+        if store.fetches_max <= store.fetches.len() {
+            store.fetches.retain(|(_, fetch)| 0 < fetch.strong_count());
+            store.fetches_max = 2 * store.fetches.len() + FETCHES_KEPT;
         }
-        store.followers.push((filter.clone(), Arc::downgrade(fetch)));
+        store.fetches.push((filter.clone(), Arc::downgrade(fetch)));
     }
 
     /// Drops the topic's local message if it is older than the one that a peer now holds with this timestamp.
@@ -313,7 +313,7 @@ impl Retained {
         let (topic, is_dead) = (publication.topic, publication.payload.is_empty());
         let mut store = self.store.write();
         if arrival == Arrival::Live || is_dead {
-            store.tell_followers(topic, stamp);
+            store.tell_fetches(topic, stamp);
         }
         let Some(replica) = &mut store.replica else { return Taken::Unchanged };
         match replica.judge(topic.as_str(), stamp, is_dead) {
@@ -634,11 +634,11 @@ impl RetainedTable {
 
     /// Tells the matching fetches that a live message or deletion supersedes their results up to this
     /// timestamp.
-    fn tell_followers(&mut self, topic: TopicRef<'_>, stamp: Stamp) {
-        if self.followers.is_empty() {
+    fn tell_fetches(&mut self, topic: TopicRef<'_>, stamp: Stamp) {
+        if self.fetches.is_empty() {
             return;
         }
-        self.followers.retain(|(filter, fetch)| {
+        self.fetches.retain(|(filter, fetch)| {
             let Some(fetch) = fetch.upgrade() else { return false };
             if filter.matches(topic) {
                 fetch.lock().on_superseded(&topic.into(), stamp);

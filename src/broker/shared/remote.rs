@@ -231,9 +231,9 @@ impl Members for Dispatcher {
         {
             let _transaction = self.context.transaction();
             let node = cluster.identity().id.as_u128();
-            let mut take = |SpooledMessage { mark, seq, message, purpose, .. }: &SpooledMessage| {
+            let mut take = |SpooledMessage { position, seq, message, purpose, .. }: &SpooledMessage| {
                 let Purpose::Share(share) = purpose else { return false };
-                let id = MessageId { node, incarnation: mark.incarnation, seq: *seq };
+                let id = MessageId { node, incarnation: position.incarnation, seq: *seq };
                 let mut copies = Copies::new(message.publication(), now, 1).named(Some(id));
                 let mut place = |least| {
                     self.place(now, &mut copies, share, Ask { least, receipt: None }, &mut burst).is_some()
@@ -250,7 +250,7 @@ impl Members for Dispatcher {
                     }
                 }
             };
-            let_go(messages.iter().take_while(|message| take(message)).last().map(|last| last.mark));
+            let_go(messages.iter().take_while(|message| take(message)).last().map(|last| last.position));
         }
         burst.flush(&self.context);
     }

@@ -61,33 +61,34 @@ impl Sessions for Takeover {
         Some(Box::pin(async move { last_packets.handled().await }))
     }
 
-    fn yield_session(&self, now: Instant, wish: &TakeoverRequest) -> TakeoverReply {
-        let known = self.clients.get(wish.client.as_str());
+    fn yield_session(&self, now: Instant, request: &TakeoverRequest) -> TakeoverReply {
+        let known = self.clients.get(request.client.as_str());
         let is_anothers = |client: &Arc<Client>| {
             client.with_state(|state| {
-                state.is_here() && self.access.is_kept_from_applicant(state.session.user(), &wish.by)
+                state.is_here() && self.access.is_kept_from_applicant(state.session.user(), &request.by)
             })
         };
         if known.as_ref().is_some_and(is_anothers) {
-            debug!(client = %wish.client, to = %wish.id.to.short(), "the session belongs to another user: it stays");
+            debug!(client = %request.client, to = %request.id.to.short(), "the session belongs to another user: it stays");
             return TakeoverReply::NotTheirs;
         }
-        self.wills.void_last_will_before(now, &wish.client, wish.epoch);
-        let Some(client) = self.clients.get(wish.client.as_str()) else { return TakeoverReply::Nothing };
+        self.wills.void_last_will_before(now, &request.client, request.epoch);
+        let Some(client) = self.clients.get(request.client.as_str()) else { return TakeoverReply::Nothing };
         let _last_publishes = self.clients.last_publishes(&client);
         let _transaction = self.context.transaction();
         let must_widen = self.dedup_window.must_widen(now);
         let mut burst = Burst::default();
         let from = client.with_state(|state| state.address());
-        let (yielded, was_connected, farewell, generation) = client.with_state(|state| {
+        let (reply, was_connected, farewell, generation) = client.with_state(|state| {
             if !state.is_here() {
                 return (TakeoverReply::Nothing, false, None, state.generation);
             }
-            let is_old = wish.epoch <= state.epoch && (wish.joins || !seeded_bugs::has(Bug::OldClaimWins));
+            let is_old =
+                request.epoch <= state.epoch && (request.joins || !seeded_bugs::has(Bug::OldClaimWins));
             if is_old {
                 return (TakeoverReply::Newer(state.epoch), false, None, state.generation);
             }
-            let continues = !wish.clean && state.session.is_persistent();
+            let continues = !request.clean && state.session.is_persistent();
             let was_connected = state.is_connected();
             let closing = Closing::TakenOver { continues };
             let farewell = state.detach(now, closing, Some(ReasonCode::SessionTakenOver));
@@ -100,8 +101,8 @@ impl Sessions for Takeover {
             if must_widen {
                 state.session.widen_dedup_window();
             }
-            let elsewhere_since = wish.joins.then(|| self.began(now, wish.epoch)).flatten();
-            let snapshot = Box::new(state.leave(now, wish.id, elsewhere_since));
+            let elsewhere_since = request.joins.then(|| self.began(now, request.epoch)).flatten();
+            let snapshot = Box::new(state.leave(now, request.id, elsewhere_since));
             (TakeoverReply::Session(snapshot, state.epoch), was_connected, farewell, state.generation)
         });
         if was_connected {
@@ -112,13 +113,13 @@ impl Sessions for Takeover {
         if let Some((will, _)) = farewell.and_then(|farewell| farewell.will) {
             self.wills.publish(now, client.id(), &will, &mut burst);
         }
-        if matches!(yielded, TakeoverReply::Nothing) {
+        if matches!(reply, TakeoverReply::Nothing) {
             self.lifecycle.end_session(now, &client, generation, &mut burst);
         }
         burst.flush(&self.context);
         self.wills.replicate(now, client.id());
         drop(client.with_state(ClientState::end_will));
-        yielded
+        reply
     }
 
     fn keep_session(&self, now: Instant, client: &ClientId, id: MoveId) {

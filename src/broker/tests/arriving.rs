@@ -37,7 +37,7 @@ fn move_session(from: &Node, to: &Node) {
     let (now, client) = (from.clock.now(), ClientId::parse("c", 10).unwrap());
     let epoch = Stamp { time: 100, node: THERE };
     let id = MoveId { to: THERE, request: 1 };
-    let wish = TakeoverRequest {
+    let request = TakeoverRequest {
         id,
         client: client.clone(),
         clean: false,
@@ -45,7 +45,7 @@ fn move_session(from: &Node, to: &Node) {
         epoch,
         by: Applicant::Unsaid,
     };
-    let TakeoverReply::Session(snapshot, was) = from.broker.takeover().yield_session(now, &wish) else {
+    let TakeoverReply::Session(snapshot, was) = from.broker.takeover().yield_session(now, &request) else {
         panic!("there is a session")
     };
     to.broker.takeover().install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();
@@ -90,14 +90,14 @@ fn retained_replay_resumes_after_takeover() {
         (1..=4).for_each(|number| _ = keep(&publisher, &format!("t/{number}"), "kept", Qos::AtLeastOnce));
     }
     let [old, new] = nodes;
-    let peer = old.welcome(&one_by_one("c"));
+    let peer = old.accept(&one_by_one("c"));
     peer.subscribe("t/#", Qos::AtLeastOnce);
     assert_eq!(peer.received(), ["PUBLISH t/1:kept q1 #1 retain"]);
     peer.puback(1);
     assert_eq!(peer.received(), ["PUBLISH t/2:kept q1 #2 retain"]);
     peer.lose_connection();
     move_session(&old, &new);
-    let peer = new.welcome(&one_by_one("c"));
+    let peer = new.accept(&one_by_one("c"));
     assert_eq!(peer.consume(), ["t/2:kept", "t/3:kept", "t/4:kept"]);
 }
 

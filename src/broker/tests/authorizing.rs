@@ -38,7 +38,7 @@ fn unauthorized_publish_is_dropped_and_counted() {
     let node = node(&["allow subscribe #", "allow publish mine/%c"]);
     let reader = node.client("reader");
     assert_eq!(reader.subscribe("#", Qos::AtMostOnce), "Success");
-    let (new, old) = (node.client("new"), node.welcome(&Connect::new(V311, "old")));
+    let (new, old) = (node.client("new"), node.accept(&Connect::new(V311, "old")));
     for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
         assert_eq!(new.publish("mine/old", "x", qos), "NotAuthorized");
         // Its acknowledgement has no code [MQTT311-3.3.5-2].

@@ -88,7 +88,7 @@ fn session_expiry_applies_on_connect_before_the_timer_fires() {
             properties: WillProperties { delay: Some(delay), ..WillProperties::default() },
         };
         let session_expiry = if name == "over" { 1 } else { 60 };
-        let peer = node.welcome(&Connect { will: Some(will), ..resuming(name, session_expiry) });
+        let peer = node.accept(&Connect { will: Some(will), ..resuming(name, session_expiry) });
         peer.lose_connection();
         node.clock.0.set(node.clock.now() + secs(1));
         assert_eq!(node.connect(&resuming(name, 60)).take("CONNACK"), expected);
@@ -100,9 +100,9 @@ fn session_expiry_applies_on_connect_before_the_timer_fires() {
 #[test]
 fn session_expiry_may_be_infinite_or_changed_by_disconnect() {
     let node = Node::new();
-    node.welcome(&resuming("forever", u32::MAX)).lose_connection();
-    node.welcome(&resuming("shorter", 3_600)).disconnect_with(ReasonCode::NormalDisconnection, Some(10));
-    node.welcome(&resuming("ended", 3_600)).disconnect_with(ReasonCode::NormalDisconnection, Some(0));
+    node.accept(&resuming("forever", u32::MAX)).lose_connection();
+    node.accept(&resuming("shorter", 3_600)).disconnect_with(ReasonCode::NormalDisconnection, Some(10));
+    node.accept(&resuming("ended", 3_600)).disconnect_with(ReasonCode::NormalDisconnection, Some(0));
     assert_eq!(node.gauges(), [0, 2, 0]);
     node.advance(secs(10));
     assert_eq!(node.gauges(), [0, 1, 0]);
@@ -131,7 +131,7 @@ fn takeover_closes_the_older_connection() {
             properties: if version == V5 { expiring(60) } else { ConnectProperties::default() },
             ..Connect::new(version, "fin")
         };
-        let old = node.welcome(&connect(false));
+        let old = node.accept(&connect(false));
         old.subscribe("t", Qos::AtLeastOnce);
         let publisher = node.client("publisher");
         publisher.publish("t", "1", Qos::AtLeastOnce);
@@ -218,7 +218,7 @@ fn a_broken_socket_is_closed_by_its_owner() {
 fn shutdown_disconnects_clients_and_refuses_new_ones() {
     let node = Node::new();
     let new = node.client("new");
-    let old = node.welcome(&Connect::new(V311, "old"));
+    let old = node.accept(&Connect::new(V311, "old"));
     node.broker.shutdown(node.clock.now());
     assert_eq!(new.received(), ["DISCONNECT ServerShuttingDown"]);
     assert_eq!(old.received(), [""; 0]);

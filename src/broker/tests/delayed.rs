@@ -22,7 +22,7 @@ fn delayed_message_is_published_when_due() {
     watcher.subscribe("#", Qos::ExactlyOnce);
     watcher.subscribe("$delayed/#", Qos::ExactlyOnce);
     for version in [ProtocolVersion::V31, V311, V5] {
-        let publisher = node.welcome(&Connect::new(version, "publisher"));
+        let publisher = node.accept(&Connect::new(version, "publisher"));
         for qos in ALL {
             assert_eq!(publisher.publish("$delayed/2/a/b", "x", qos), accepted(qos), "{version:?}");
             assert_eq!(node.metrics.delayed.get(), 1);
@@ -114,7 +114,7 @@ fn delayed_message_beyond_the_limit_is_refused() {
     let node = limited(DelayedSettings { messages_max: 2, ..DelayedSettings::default() });
     let watcher = node.client("watcher");
     watcher.subscribe("#", Qos::AtMostOnce);
-    let old = node.welcome(&Connect::new(V311, "old"));
+    let old = node.accept(&Connect::new(V311, "old"));
     for number in 0..2 {
         assert_eq!(watcher.publish("$delayed/1/a", &number.to_string(), Qos::AtLeastOnce), "Success");
     }
@@ -134,7 +134,7 @@ fn delayed_message_beyond_the_limit_is_refused() {
 fn publish_to_a_dollar_topic_is_refused_and_counted() {
     let check = |node: &Node, topic: &str, reason: &str| {
         let (watcher, peer) = (node.client("watcher"), node.client("peer"));
-        let old = node.welcome(&Connect::new(V311, "old"));
+        let old = node.accept(&Connect::new(V311, "old"));
         for filter in ["#", "$SYS/x", "$delayed/#"] {
             watcher.subscribe(filter, Qos::AtMostOnce);
         }
@@ -151,7 +151,7 @@ fn publish_to_a_dollar_topic_is_refused_and_counted() {
             retain: false,
             properties: WillProperties::default(),
         };
-        node.welcome(&Connect { will: Some(will), ..Connect::new(V5, "mortal") }).lose_connection();
+        node.accept(&Connect { will: Some(will), ..Connect::new(V5, "mortal") }).lose_connection();
         node.advance(secs(3_600));
         assert_eq!(node.dropped(DropReason::TopicRefused) - before, 7, "{topic}");
         assert_eq!(watcher.received(), [""; 0], "{topic}");
@@ -190,7 +190,7 @@ fn a_will_may_be_delayed_like_any_message() {
     let will =
         Will { topic: "$delayed/4/a", payload: b"gone", qos: Qos::AtLeastOnce, retain: false, properties };
     let connect = |client_id| Connect { will: Some(will.clone()), ..Connect::new(V5, client_id) };
-    let peers = ["fin", "gus"].map(|client_id| node.welcome(&connect(client_id)));
+    let peers = ["fin", "gus"].map(|client_id| node.accept(&connect(client_id)));
     node.advance(secs(100));
     peers.iter().for_each(Peer::lose_connection);
     assert_eq!(node.dropped(DropReason::DelayedFull), 1, "of the second");
@@ -210,7 +210,7 @@ fn shutdown_counts_lost_delayed_messages() {
         retain: false,
         properties: WillProperties::default(),
     };
-    let peer = node.welcome(&Connect { will: Some(will), ..Connect::new(V5, "fin") });
+    let peer = node.accept(&Connect { will: Some(will), ..Connect::new(V5, "fin") });
     peer.publish("$delayed/1/a", "x", Qos::AtLeastOnce);
     peer.publish("$delayed/2/a", "x", Qos::AtMostOnce);
     node.broker.shutdown(node.clock.now());

@@ -11,7 +11,7 @@ const HELD: &str = "QuotaExceeded";
 fn exclusive_subscription_has_one_holder_at_a_time() {
     let node = Node::new();
     let [fin, gus] = ["fin", "gus"].map(|client_id| node.client(client_id));
-    let old = node.welcome(&Connect::new(V311, "old"));
+    let old = node.accept(&Connect::new(V311, "old"));
     assert_eq!(fin.subscribe("$exclusive/a/+", Qos::AtLeastOnce), "GrantedQos1");
     assert_eq!(gus.subscribe("$exclusive/a/+", Qos::AtLeastOnce), HELD);
     assert_eq!(old.subscribe("$exclusive/a/+", Qos::AtLeastOnce), "UnspecifiedError");
@@ -79,7 +79,7 @@ fn exclusive_filter_is_released_when_its_subscription_ends() {
     type End = fn(&Node, &Peer);
     let check = |name: &str, expiry, end: End, is_free: bool| {
         let node = Node::new();
-        let holder = node.welcome(&resuming("holder", expiry));
+        let holder = node.accept(&resuming("holder", expiry));
         holder.subscribe("$exclusive/a", Qos::AtLeastOnce);
         end(&node, &holder);
         let next = node.client("next");
@@ -148,7 +148,7 @@ fn exclusive_retained_replay_survives_unsubscribing_the_plain_filter() {
     }
     let receive_maximum = std::num::NonZeroU16::new(1);
     let properties = ConnectProperties { receive_maximum, ..ConnectProperties::default() };
-    let holder = node.welcome(&Connect { properties, ..Connect::new(V5, "holder") });
+    let holder = node.accept(&Connect { properties, ..Connect::new(V5, "holder") });
     holder.subscribe("$exclusive/+", Qos::AtLeastOnce);
     holder.subscribe("+", Qos::AtLeastOnce);
     assert_eq!(holder.unsubscribe("+"), "Success");
@@ -174,7 +174,7 @@ fn refused_exclusive_subscription_leaves_nothing_behind() {
 #[test]
 fn invalid_exclusive_filter_is_refused() {
     let check = |node: &Node, filter: &str| {
-        let (new, old) = (node.client("new"), node.welcome(&Connect::new(V311, "old")));
+        let (new, old) = (node.client("new"), node.accept(&Connect::new(V311, "old")));
         assert_eq!(new.subscribe(filter, Qos::AtMostOnce), "TopicFilterInvalid", "{filter}");
         assert_eq!(old.subscribe(filter, Qos::AtMostOnce), "UnspecifiedError", "{filter}");
         assert!(!new.is_closed() && !old.is_closed());

@@ -189,7 +189,7 @@ fn kick_disconnects_a_client_with_or_without_its_session() {
         let watcher = node.client("watcher");
         watcher.subscribe("will", Qos::AtMostOnce);
         watcher.received();
-        let peer = node.welcome(&Connect { will: Some(will(delay)), ..resuming("c", expiry) });
+        let peer = node.accept(&Connect { will: Some(will(delay)), ..resuming("c", expiry) });
         peer.subscribe("t", Qos::AtLeastOnce);
         peer.received();
         let kicked = node.broker.lifecycle().kick(node.clock.now(), "c", kick);

@@ -16,9 +16,9 @@ mod exclusive;
 mod explain;
 mod foretold;
 mod goodbye;
-mod keeping;
 mod listing;
 mod peer;
+mod persistence;
 mod publishing;
 mod replaying;
 mod replicated;
@@ -151,15 +151,15 @@ impl Node {
     /// A client that is connected and has read its CONNACK: MQTT 5, Clean Start, and a session that ends with
     /// the connection.
     fn client(&self, client_id: &str) -> Peer {
-        self.welcome(&Connect::new(V5, client_id))
+        self.accept(&Connect::new(V5, client_id))
     }
 
     /// Connects a client that resumes its session, with a Session Expiry Interval of one hour.
     fn durable(&self, client_id: &str) -> Peer {
-        self.welcome(&resuming(client_id, 3_600))
+        self.accept(&resuming(client_id, 3_600))
     }
 
-    fn welcome(&self, connect: &Connect<'_>) -> Peer {
+    fn accept(&self, connect: &Connect<'_>) -> Peer {
         let peer = self.connect(connect);
         peer.take("CONNACK");
         peer

@@ -111,7 +111,7 @@ fn messages_of_one_publisher_arrive_in_order() {
     let node = Node::new();
     let receive_maximum = std::num::NonZeroU16::new(2);
     let properties = ConnectProperties { receive_maximum, ..expiring(60) };
-    let peer = node.welcome(&Connect { properties: properties.clone(), ..resuming("fin", 60) });
+    let peer = node.accept(&Connect { properties: properties.clone(), ..resuming("fin", 60) });
     peer.subscribe("t", Qos::ExactlyOnce);
     let publisher = node.client("publisher");
     let publish = |numbers: std::ops::Range<usize>| {
@@ -124,7 +124,7 @@ fn messages_of_one_publisher_arrive_in_order() {
     peer.lose_connection();
     peer.received();
     publish(5..9);
-    let peer = node.welcome(&Connect { properties, ..resuming("fin", 60) });
+    let peer = node.accept(&Connect { properties, ..resuming("fin", 60) });
     publish(9..12);
     let expected: Vec<String> = (0..12).map(|number| format!("t:{number}")).collect();
     assert_eq!(peer.consume(), expected);

@@ -121,7 +121,7 @@ fn retained_replay_respects_receive_maximum() {
     }
     let receive_maximum = std::num::NonZeroU16::new(3);
     let properties = ConnectProperties { receive_maximum, ..ConnectProperties::default() };
-    let peer = node.welcome(&Connect { properties, ..Connect::new(V5, "fin") });
+    let peer = node.accept(&Connect { properties, ..Connect::new(V5, "fin") });
     peer.subscribe("t/#", Qos::AtLeastOnce);
     let first = peer.received();
     assert_eq!(first.len(), 3);
@@ -184,7 +184,7 @@ fn retained_message_beyond_the_limit_is_refused_or_only_delivered() {
     let watcher = node.client("watcher");
     watcher.subscribe("#", Qos::AtMostOnce);
     let new = node.client("new");
-    let old = node.welcome(&Connect::new(V311, "old"));
+    let old = node.accept(&Connect::new(V311, "old"));
     assert_eq!(keep(&new, "a", "1", Qos::AtLeastOnce), "Success");
     assert_eq!(keep(&new, "a", "2", Qos::AtLeastOnce), "Success", "in place of the first");
     assert_eq!(keep(&new, "b", "refused", Qos::AtLeastOnce), "QuotaExceeded");
@@ -213,7 +213,7 @@ fn retain_flag_closes_the_connection_without_retain_available() {
 #[test]
 fn retained_replay_does_no_work_while_the_window_is_full() {
     let node = haystack(50);
-    let peer = node.welcome(&one_by_one("fin"));
+    let peer = node.accept(&one_by_one("fin"));
     peer.subscribe("+/y", Qos::AtLeastOnce);
     assert_eq!(peer.received(), ["PUBLISH a/y:needle q1 #1 retain"]);
     let visited = peer.visited();
@@ -299,7 +299,7 @@ fn repeated_subscription_restarts_its_retained_replay() {
     for topic in ["t/1", "t/2", "t/3"] {
         keep(&publisher, topic, "kept", Qos::AtLeastOnce);
     }
-    let peer = node.welcome(&one_by_one("fin"));
+    let peer = node.accept(&one_by_one("fin"));
     for _ in 0..100 {
         peer.subscribe("t/#", Qos::AtLeastOnce);
     }
@@ -318,7 +318,7 @@ fn reconnecting_does_not_add_retained_replays() {
         keep(&publisher, topic, "kept", Qos::AtLeastOnce);
     }
     for _ in 0..20 {
-        node.welcome(&one_by_one("fin")).lose_connection();
+        node.accept(&one_by_one("fin")).lose_connection();
     }
     // The first was sent on an earlier connection already.
     assert_eq!(node.durable("fin").consume(), ["t/1:kept", "t/1:kept", "t/2:kept", "t/3:kept"]);
@@ -333,7 +333,7 @@ fn retained_replay_includes_messages_whose_live_copy_was_dropped() {
         for topic in ["t/0", "t/1"] {
             keep(&publisher, topic, "old", Qos::AtLeastOnce);
         }
-        let mut peer = node.welcome(&one_by_one("fin"));
+        let mut peer = node.accept(&one_by_one("fin"));
         peer.subscribe("t/#", Qos::AtLeastOnce);
         assert_eq!(peer.received(), ["PUBLISH t/0:old q1 #1 retain"]);
         if is_away {
@@ -346,7 +346,7 @@ fn retained_replay_includes_messages_whose_live_copy_was_dropped() {
         keep(&publisher, "t/1", "new", lost_at);
         publisher.publish("t/2", "other", lost_at);
         if is_away {
-            peer = node.welcome(&one_by_one("fin"));
+            peer = node.accept(&one_by_one("fin"));
         } else {
             peer.puback(1);
             peer.go_on_reading();
@@ -373,12 +373,12 @@ fn retained_replay_waits_behind_the_queue() {
     for topic in ["t/0", "t/1"] {
         keep(&publisher, topic, "old", Qos::AtLeastOnce);
     }
-    let peer = node.welcome(&one_by_one("fin"));
+    let peer = node.accept(&one_by_one("fin"));
     peer.subscribe("t/#", Qos::AtLeastOnce);
     peer.lose_connection();
     keep(&publisher, "t/1", "newer", Qos::AtLeastOnce);
     keep(&publisher, "t/1", "newest", Qos::AtMostOnce);
-    let peer = node.welcome(&one_by_one("fin"));
+    let peer = node.accept(&one_by_one("fin"));
     assert_eq!(peer.consume(), ["t/0:old", "t/1:newer", "t/1:newest"]);
 }
 

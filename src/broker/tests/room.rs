@@ -45,23 +45,23 @@ fn will_delay_is_refused_beyond_the_will_memory_limit() {
     let watcher = node.client("watcher");
     watcher.subscribe("gone", Qos::AtMostOnce);
     let gone = || watcher.consume().len();
-    let fin = node.welcome(&with_will("fin", Some(60)));
+    let fin = node.accept(&with_will("fin", Some(60)));
     // Wills of connected clients are not counted, since they may never become pending.
-    let gus = node.welcome(&with_will("gus", Some(60)));
+    let gus = node.accept(&with_will("gus", Some(60)));
     fin.lose_connection();
     assert_eq!(refusal(&node, &with_will("hal", Some(60))), Some(ReasonCode::QuotaExceeded));
-    node.welcome(&with_will("hal", None)).lose_connection();
+    node.accept(&with_will("hal", None)).lose_connection();
     assert_eq!(gone(), 1);
     // A client's own pending Will does not count against its new one.
-    let fin = node.welcome(&with_will("fin", Some(60)));
-    node.welcome(&with_will("ida", Some(60))).disconnect();
+    let fin = node.accept(&with_will("fin", Some(60)));
+    node.accept(&with_will("ida", Some(60))).disconnect();
     fin.lose_connection();
     assert_eq!(refusal(&node, &with_will("ida", Some(60))), Some(ReasonCode::QuotaExceeded));
     node.advance(secs(60));
     assert_eq!(gone(), 1);
-    node.welcome(&with_will("ida", Some(60))).disconnect();
+    node.accept(&with_will("ida", Some(60))).disconnect();
     gus.lose_connection();
     node.client("gus").disconnect(); // Ends the session, and publishes its Will.
     assert_eq!(gone(), 1);
-    node.welcome(&with_will("ida", Some(60))).disconnect();
+    node.accept(&with_will("ida", Some(60))).disconnect();
 }

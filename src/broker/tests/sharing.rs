@@ -7,7 +7,7 @@ use crate::session::Room;
 /// Members `0..count` of `$share/g/+`, with sessions that are kept and a Receive Maximum of `window`.
 fn members(node: &Node, count: usize, window: u16) -> Vec<Peer> {
     let member = |number: usize| {
-        let peer = node.welcome(&narrow(&format!("member-{number}"), window));
+        let peer = node.accept(&narrow(&format!("member-{number}"), window));
         assert_eq!(peer.subscribe("$share/g/+", Qos::ExactlyOnce), "GrantedQos2");
         peer
     };
@@ -39,8 +39,8 @@ fn shared_subscription_delivers_each_message_to_one_member() {
     for &(_, strategy) in SharedStrategy::WORDS {
         let node = Node::with_strategy(strategy);
         let new = node.client("new");
-        let old = node.welcome(&Connect::new(V311, "old"));
-        let older = node.welcome(&Connect::new(ProtocolVersion::V31, "older"));
+        let old = node.accept(&Connect::new(V311, "old"));
+        let older = node.accept(&Connect::new(ProtocolVersion::V31, "older"));
         let outsider = node.client("outsider");
         assert_eq!(new.subscribe("$queue/#", Qos::AtLeastOnce), "GrantedQos1");
         assert_eq!(old.subscribe("$share/$queue/#", Qos::AtMostOnce), "Success");
@@ -212,7 +212,7 @@ fn shared_subscription_member_may_get_its_own_messages() {
 fn where_shared_subscriptions_are_off_clients_are_told() {
     let node =
         Node::with_sessions(session::Settings { shared_available: false, ..session::Settings::default() });
-    let old = node.welcome(&Connect::new(V311, "old"));
+    let old = node.accept(&Connect::new(V311, "old"));
     assert_eq!(old.subscribe("$queue/t", Qos::AtMostOnce), "UnspecifiedError");
     assert_eq!(old.subscribe("t", Qos::AtMostOnce), "Success");
 }
@@ -284,7 +284,7 @@ fn shared_subscription_skips_a_member_whose_maximum_packet_size_is_too_small() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
     let properties =
         ConnectProperties { packet_size_max: std::num::NonZeroU32::new(40), ..ConnectProperties::default() };
-    let small = node.welcome(&Connect { properties, ..Connect::new(V5, "small") });
+    let small = node.accept(&Connect { properties, ..Connect::new(V5, "small") });
     small.subscribe("$share/g/t", Qos::AtLeastOnce);
     let publisher = node.client("publisher");
     let long = "x".repeat(100);
@@ -313,9 +313,9 @@ fn member_load_matches_the_client_state_after_each_step() {
     let node = Node::with_sessions(settings);
     let publisher = node.client("publisher");
     let check = |peer: &Peer, step: &str, expected: [Room; 2]| {
-        let standing = peer.client().member_load();
-        assert_eq!(standing, peer.client().with_state(|state| state.member_load()), "{step}");
-        assert_eq!([standing.room(Qos::AtMostOnce), standing.room(Qos::AtLeastOnce)], expected, "{step}");
+        let load = peer.client().member_load();
+        assert_eq!(load, peer.client().with_state(|state| state.member_load()), "{step}");
+        assert_eq!([load.room(Qos::AtMostOnce), load.room(Qos::AtLeastOnce)], expected, "{step}");
     };
     let peer = node.durable("fin");
     // Load is tracked only once the client joins a group.
@@ -382,7 +382,7 @@ fn shared_subscription_backlog_is_redispatched_in_batches() {
     let waiting =
         |name: &str| node.broker.admin().listings.find_session(node.clock.now(), name).unwrap().queued;
     let before = waiting("member-1") + waiting("member-2");
-    let back = node.welcome(&narrow("member-0", 100));
+    let back = node.accept(&narrow("member-0", 100));
     let left = waiting("member-1") + waiting("member-2");
     assert!(0 < left && left < before, "{left} of {before}");
     while node.broker.on_tick(node.clock.now()) {}

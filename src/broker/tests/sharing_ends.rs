@@ -7,7 +7,7 @@ use crate::codec::Qos;
 fn member(node: &Node, client_id: &str, window: u16) -> Peer {
     let receive_maximum = std::num::NonZeroU16::new(window);
     let properties = ConnectProperties { receive_maximum, ..expiring(60) };
-    let peer = node.welcome(&Connect { properties, ..resuming(client_id, 60) });
+    let peer = node.accept(&Connect { properties, ..resuming(client_id, 60) });
     assert_eq!(peer.subscribe("$share/g/t", Qos::ExactlyOnce), "GrantedQos2");
     peer
 }
@@ -280,7 +280,7 @@ fn shared_subscription_waits_for_a_member_whose_maximum_packet_size_fits() {
     a.lose_connection();
     let packet_size_max = std::num::NonZeroU32::new(40);
     let properties = ConnectProperties { packet_size_max, ..ConnectProperties::default() };
-    let small = node.welcome(&Connect { properties, ..Connect::new(V5, "small") });
+    let small = node.accept(&Connect { properties, ..Connect::new(V5, "small") });
     small.subscribe("$share/g/t", Qos::AtLeastOnce);
     let long = "x".repeat(100);
     publish(&node, Qos::AtLeastOnce, &["1", &long, "2", &long]);

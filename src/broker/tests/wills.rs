@@ -36,7 +36,7 @@ fn will_depends_on_disconnect_reason_delay_and_session_expiry() {
     };
     let check = |connect: &Connect<'_>, end: End, expected: Option<u64>| {
         let (node, watcher) = watched();
-        let peer = node.welcome(connect);
+        let peer = node.accept(connect);
         node.advance(secs(100));
         assert_eq!(watcher.received(), [""; 0], "not while it is there");
         end(&peer);
@@ -71,9 +71,9 @@ fn will_depends_on_disconnect_reason_delay_and_session_expiry() {
 #[test]
 fn will_delay_lets_a_reconnect_cancel_the_will() {
     let (node, watcher) = watched();
-    node.welcome(&mortal(10, 60)).lose_connection();
+    node.accept(&mortal(10, 60)).lose_connection();
     node.advance(secs(9));
-    let back = node.welcome(&resuming("mortal", 60));
+    let back = node.accept(&resuming("mortal", 60));
     node.advance(secs(100));
     assert_eq!(watcher.received(), [""; 0]);
     back.lose_connection();
@@ -85,7 +85,7 @@ fn will_delay_lets_a_reconnect_cancel_the_will() {
 #[test]
 fn clean_start_publishes_the_will_of_the_session_that_it_ends() {
     let (node, watcher) = watched();
-    node.welcome(&mortal(10, 60)).lose_connection();
+    node.accept(&mortal(10, 60)).lose_connection();
     node.client("mortal");
     assert_eq!(watcher.received(), ["PUBLISH will:gone q0"]);
     node.advance(secs(100));
@@ -98,7 +98,7 @@ fn clean_start_publishes_the_will_of_the_session_that_it_ends() {
 fn a_takeover_publishes_the_will_unless_it_is_delayed() {
     let check = |delay, clean_start, expected: &[&str]| {
         let (node, watcher) = watched();
-        let old = node.welcome(&mortal(delay, 60));
+        let old = node.accept(&mortal(delay, 60));
         let _new = node.connect(&Connect { clean_start, ..resuming("mortal", 60) });
         assert!(old.is_closed());
         node.advance(secs(30));
@@ -123,7 +123,7 @@ fn a_will_is_published_as_the_connect_says() {
     let will = connect.will.as_mut().expect("it has one");
     will.retain = true;
     will.properties.message_expiry = Some(30);
-    node.welcome(&connect).lose_connection();
+    node.accept(&connect).lose_connection();
     node.advance(secs(10));
     assert_eq!(watcher.received(), ["PUBLISH will:gone q0 expiry=30"]);
     assert_eq!(qos_1.received(), ["PUBLISH will:gone q1 #1 expiry=30"]);
@@ -139,7 +139,7 @@ fn a_will_is_published_as_the_connect_says() {
 #[test]
 fn a_will_reaches_a_shared_subscription() {
     let node = Node::with_strategy(SharedStrategy::Sticky);
-    let peer = node.welcome(&mortal(0, 0));
+    let peer = node.accept(&mortal(0, 0));
     peer.subscribe("$share/g/will", Qos::AtLeastOnce);
     let other = node.client("other");
     other.subscribe("$share/g/will", Qos::AtLeastOnce);
@@ -157,9 +157,9 @@ fn shutdown_publishes_every_pending_will() {
         (will.topic, will.retain) = (topic, true);
         connect
     };
-    node.welcome(&retained("away", "will/away")).lose_connection();
-    let _connected = node.welcome(&retained("connected", "will/connected"));
-    node.welcome(&retained("gone", "will/gone")).disconnect();
+    node.accept(&retained("away", "will/away")).lose_connection();
+    let _connected = node.accept(&retained("connected", "will/connected"));
+    node.accept(&retained("gone", "will/gone")).disconnect();
     node.broker.shutdown(node.clock.now());
     assert_eq!(node.metrics.retained.get(), 2);
 }

@@ -6,15 +6,15 @@ use serde::Deserialize;
 
 /// One node's views of every owner's routes.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Beliefs {
+pub(super) struct NodeViews {
     pub(super) id: String,
     pub(super) name: String,
-    pub(super) owners: Vec<Belief>,
+    pub(super) owners: Vec<OwnerView>,
 }
 
 /// A node's view of one owner's routes.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Belief {
+pub(super) struct OwnerView {
     pub(super) owner: String,
     pub(super) incarnation: u64,
     pub(super) seq: u64,
@@ -22,7 +22,7 @@ pub(super) struct Belief {
     pub(super) hash: u64,
 }
 
-impl Belief {
+impl OwnerView {
     fn position(&self) -> (u64, u64) {
         (self.incarnation, self.seq)
     }
@@ -30,7 +30,7 @@ impl Belief {
 
 /// A node whose copy of an owner's routes differs from the owner's, possibly only through lag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Doubt {
+pub(super) struct Suspect {
     pub(super) node: String,
     pub(super) owner: String,
     /// The owner's log position when the difference was first seen.
@@ -44,72 +44,73 @@ pub(super) struct Doubt {
 /// and is cleared. A node stays suspect while it has different contents at the owner's exact position, or has
 /// routes of an unknown node.
 pub(super) fn compare(
-    beliefs: &[Beliefs],
+    views: &[NodeViews],
     unasked: &BTreeSet<String>,
-    before: &BTreeMap<(String, String), Doubt>,
-) -> BTreeMap<(String, String), Doubt> {
-    let nothing = |owner: &String| Belief { owner: owner.clone(), incarnation: 0, seq: 0, count: 0, hash: 0 };
-    let of = |held: &Beliefs, owner: &String| {
-        held.owners.iter().find(|belief| belief.owner == *owner).cloned().unwrap_or_else(|| nothing(owner))
+    before: &BTreeMap<(String, String), Suspect>,
+) -> BTreeMap<(String, String), Suspect> {
+    let nothing =
+        |owner: &String| OwnerView { owner: owner.clone(), incarnation: 0, seq: 0, count: 0, hash: 0 };
+    let of = |held: &NodeViews, owner: &String| {
+        held.owners.iter().find(|view| view.owner == *owner).cloned().unwrap_or_else(|| nothing(owner))
     };
-    let owners: BTreeMap<&String, Option<Belief>> = beliefs
+    let owners: BTreeMap<&String, Option<OwnerView>> = views
         .iter()
-        .flat_map(|held| held.owners.iter().map(|belief| &belief.owner))
-        .map(|owner| (owner, beliefs.iter().find(|held| held.id == *owner).map(|held| of(held, owner))))
+        .flat_map(|held| held.owners.iter().map(|view| &view.owner))
+        .map(|owner| (owner, views.iter().find(|held| held.id == *owner).map(|held| of(held, owner))))
         .collect();
-    let mut doubts = BTreeMap::new();
+    let mut suspects = BTreeMap::new();
     for (owner, owned) in &owners {
-        for held in beliefs.iter().filter(|held| held.id != **owner) {
-            let (key, belief) = ((held.id.clone(), (*owner).clone()), of(held, owner));
-            let is_ghost = owned.is_none() && 0 < belief.count;
+        for held in views.iter().filter(|held| held.id != **owner) {
+            let (key, view) = ((held.id.clone(), (*owner).clone()), of(held, owner));
+            let is_ghost = owned.is_none() && 0 < view.count;
             let owned = owned.clone().unwrap_or_else(|| nothing(owner));
-            if belief == owned || unasked.contains(*owner) || (owned.position() == (0, 0) && !is_ghost) {
+            if view == owned || unasked.contains(*owner) || (owned.position() == (0, 0) && !is_ghost) {
                 continue;
             }
-            let earlier = before.get(&key).map(|doubt| doubt.seen);
+            let earlier = before.get(&key).map(|suspect| suspect.seen);
             let keeps_up = !is_ghost
-                && belief.position() != owned.position()
-                && earlier.is_some_and(|seen| seen <= belief.position());
+                && view.position() != owned.position()
+                && earlier.is_some_and(|seen| seen <= view.position());
             if !keeps_up {
                 let seen = earlier.unwrap_or_else(|| owned.position());
-                doubts.insert(key, Doubt { node: held.id.clone(), owner: (*owner).clone(), seen });
+                suspects.insert(key, Suspect { node: held.id.clone(), owner: (*owner).clone(), seen });
             }
         }
     }
-    doubts
+    suspects
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn belief(owner: &str, seq: u64, hash: u64) -> Belief {
-        Belief { owner: owner.to_owned(), incarnation: 1, seq, count: hash, hash }
+    fn view(owner: &str, seq: u64, hash: u64) -> OwnerView {
+        OwnerView { owner: owner.to_owned(), incarnation: 1, seq, count: hash, hash }
     }
 
-    fn node(id: &str, owners: &[Belief]) -> Beliefs {
-        Beliefs { id: id.to_owned(), name: id.to_owned(), owners: owners.to_vec() }
+    fn node(id: &str, owners: &[OwnerView]) -> NodeViews {
+        NodeViews { id: id.to_owned(), name: id.to_owned(), owners: owners.to_vec() }
     }
 
     /// Given `b`'s copy and `a`'s own routes at each check, asserts whether `b` is suspect at the end.
-    fn check(looks: &[(Option<Belief>, Belief)], expected: bool) {
-        let mut doubts = BTreeMap::new();
+    fn check(looks: &[(Option<OwnerView>, OwnerView)], expected: bool) {
+        let mut suspects = BTreeMap::new();
         for (held, owned) in looks {
-            let held: Vec<Belief> = held.iter().cloned().collect();
-            doubts = compare(
+            let held: Vec<OwnerView> = held.iter().cloned().collect();
+            suspects = compare(
                 &[node("a", std::slice::from_ref(owned)), node("b", &held)],
                 &BTreeSet::new(),
-                &doubts,
+                &suspects,
             );
         }
-        let found: Vec<_> = doubts.keys().map(|(node, owner)| (node.as_str(), owner.as_str())).collect();
+        let found: Vec<_> = suspects.keys().map(|(node, owner)| (node.as_str(), owner.as_str())).collect();
         let wanted = if expected { vec![("b", "a")] } else { vec![] };
         assert_eq!(found, wanted, "{looks:?}");
     }
 
     #[test]
     fn only_persistent_route_lag_is_a_difference() {
-        let at = |seq, hash| belief("a", seq, hash);
+        let at = |seq, hash| view("a", seq, hash);
         check(&[(Some(at(5, 1)), at(5, 1))], false);
         check(&[(Some(at(5, 1)), at(5, 2))], true);
         check(&[(Some(at(5, 1)), at(5, 2)), (Some(at(5, 1)), at(5, 2))], true);
@@ -126,13 +127,13 @@ mod tests {
     #[test]
     fn routes_of_an_unknown_owner_are_suspect_but_not_of_an_unreachable_one() {
         let check = |seq, count, unasked: &[&str], expected: usize| {
-            let beliefs = [node("a", &[belief("other", seq, count)]), node("b", &[])];
+            let views = [node("a", &[view("other", seq, count)]), node("b", &[])];
             let unasked = unasked.iter().map(|&id| id.to_owned()).collect();
-            let mut doubts = BTreeMap::new();
+            let mut suspects = BTreeMap::new();
             for _ in 0..3 {
-                doubts = compare(&beliefs, &unasked, &doubts);
+                suspects = compare(&views, &unasked, &suspects);
             }
-            assert_eq!(doubts.len(), expected, "{doubts:?}");
+            assert_eq!(suspects.len(), expected, "{suspects:?}");
         };
         check(3, 3, &["other"], 0);
         check(3, 3, &[], 1);

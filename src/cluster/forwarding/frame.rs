@@ -56,7 +56,7 @@ impl<'a> ForwardData<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entrust<'a> {
     /// The message's position in the sender's spool for the receiver.
-    pub mark: LogPosition,
+    pub position: LogPosition,
     /// The position of the preceding message; all zero if the receiver has stored all earlier ones. The
     /// receiver accepts this message only after its predecessor.
     pub before: LogPosition,
@@ -74,7 +74,7 @@ pub struct Entrust<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntrustShared<'a> {
     /// As in [`Entrust`].
-    pub mark: LogPosition,
+    pub position: LogPosition,
     /// As in [`Entrust`].
     pub before: LogPosition,
     /// The group.
@@ -95,7 +95,7 @@ pub struct Kept {
 }
 
 impl Entrust<'_> {
-    const HEAD_LEN: usize = 2 * MARK_LEN + 1 + 8 + 16;
+    const HEAD_LEN: usize = 2 * POSITION_LEN + 1 + 8 + 16;
 
     /// Appends the frame in one go.
     ///
@@ -103,9 +103,9 @@ impl Entrust<'_> {
     /// As for [`Publish::encode`].
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         let mut head = [0; Self::HEAD_LEN];
-        let (marks, rest) = head.split_at_mut(2 * MARK_LEN);
-        marks[..MARK_LEN].copy_from_slice(&encode_mark(self.mark));
-        marks[MARK_LEN..].copy_from_slice(&encode_mark(self.before));
+        let (positions, rest) = head.split_at_mut(2 * POSITION_LEN);
+        positions[..POSITION_LEN].copy_from_slice(&encode_position(self.position));
+        positions[POSITION_LEN..].copy_from_slice(&encode_position(self.before));
         rest[0] = self.is_late.into();
         if let Some(Stamp { time, node }) = self.stamp {
             rest[1..9].copy_from_slice(&time.to_be_bytes());
@@ -121,9 +121,9 @@ impl EntrustShared<'_> {
     /// # Errors
     /// As for [`Publish::encode`].
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
-        let mut head = Vec::with_capacity(2 * MARK_LEN + group_len(&self.share, &self.filter));
-        head.extend_from_slice(&encode_mark(self.mark));
-        head.extend_from_slice(&encode_mark(self.before));
+        let mut head = Vec::with_capacity(2 * POSITION_LEN + group_len(&self.share, &self.filter));
+        head.extend_from_slice(&encode_position(self.position));
+        head.extend_from_slice(&encode_position(self.before));
         push_group(&self.share, &self.filter, &mut head)?;
         self.publish.encode_as(ENTRUST_SHARED, &head, out)
     }
@@ -132,18 +132,18 @@ impl EntrustShared<'_> {
 impl Kept {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        const LENGTH: u32 = (HEADER_LEN - LENGTH_LEN + 2 * MARK_LEN) as u32;
+        const LENGTH: u32 = (HEADER_LEN - LENGTH_LEN + 2 * POSITION_LEN) as u32;
         out.extend_from_slice(&LENGTH.to_be_bytes());
         out.extend_from_slice(&[FRAME_VERSION, KEPT]);
-        out.extend_from_slice(&encode_mark(self.taken));
-        out.extend_from_slice(&encode_mark(self.kept));
+        out.extend_from_slice(&encode_position(self.taken));
+        out.extend_from_slice(&encode_position(self.kept));
     }
 }
 
-const MARK_LEN: usize = 16;
+const POSITION_LEN: usize = 16;
 
-fn encode_mark(mark: LogPosition) -> [u8; MARK_LEN] {
-    ((u128::from(mark.incarnation) << 64) | u128::from(mark.seq)).to_be_bytes()
+fn encode_position(position: LogPosition) -> [u8; POSITION_LEN] {
+    ((u128::from(position.incarnation) << 64) | u128::from(position.seq)).to_be_bytes()
 }
 
 /// Appends the acknowledgement of the link's first `count` publish frames.
@@ -152,7 +152,7 @@ pub fn encode_data_ack(count: u64, out: &mut Vec<u8>) {
 }
 
 fn decode_entrust(mut reader: BodyReader<'_>) -> Result<Entrust<'_>, FrameError> {
-    let (mark, before) = reader.marks()?;
+    let (position, before) = reader.positions()?;
     let is_late = match reader.array()? {
         [0] => false,
         [1] => true,
@@ -165,17 +165,17 @@ fn decode_entrust(mut reader: BodyReader<'_>) -> Result<Entrust<'_>, FrameError>
     if stamp.is_some() && !publish.retain {
         return Err(FrameError::Body("not to be retained"));
     }
-    Ok(Entrust { mark, before, is_late, stamp, publish })
+    Ok(Entrust { position, before, is_late, stamp, publish })
 }
 
 fn decode_entrust_shared(mut reader: BodyReader<'_>) -> Result<EntrustShared<'_>, FrameError> {
-    let (mark, before) = reader.marks()?;
+    let (position, before) = reader.positions()?;
     let (share, filter) = reader.group()?;
-    Ok(EntrustShared { mark, before, share, filter, publish: decode_publish(reader)? })
+    Ok(EntrustShared { position, before, share, filter, publish: decode_publish(reader)? })
 }
 
 fn decode_kept(mut reader: BodyReader<'_>) -> Result<Kept, FrameError> {
-    let kept = Kept { taken: reader.mark()?, kept: reader.mark()? };
+    let kept = Kept { taken: reader.position()?, kept: reader.position()? };
     if !reader.is_empty() {
         return Err(FrameError::Body("followed by something"));
     }

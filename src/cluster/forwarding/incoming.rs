@@ -37,8 +37,8 @@ impl Incoming {
     }
 
     /// Whether to accept a spooled message from the peer. If so, advances the received position.
-    pub(in crate::cluster) fn takes(&self, mark: LogPosition, before: LogPosition) -> bool {
-        self.positions.lock().progress.take(mark, before)
+    pub(in crate::cluster) fn takes(&self, position: LogPosition, before: LogPosition) -> bool {
+        self.positions.lock().progress.take(position, before)
     }
 
     /// Returns the received and the durable position.

@@ -14,7 +14,7 @@ pub trait SpoolStore: Send + Sync {
     fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64;
 
     /// Deletes the messages at these positions.
-    fn let_go(&self, peer: NodeId, marks: &[LogPosition]);
+    fn let_go(&self, peer: NodeId, positions: &[LogPosition]);
 
     /// Persists changes to the subscriptions of a peer's persistent sessions, in order: each filter, and
     /// whether it is subscribed. `at` is the position in the peer's route log after the changes.

@@ -56,15 +56,15 @@ mod tests {
 
     #[test]
     fn watermark_calls_each_waiter_once_when_reached() {
-        let (safe, called) = (Watermark::default(), Arc::new(AtomicU64::new(0)));
+        let (watermark, called) = (Watermark::default(), Arc::new(AtomicU64::new(0)));
         let wait = |number| {
             let called = Arc::clone(&called);
-            safe.on_kept(number, Box::new(move || _ = called.fetch_add(number, Ordering::Relaxed)));
-            assert_eq!(safe.has_kept(number), number <= safe.through.load(Ordering::Relaxed));
+            watermark.on_kept(number, Box::new(move || _ = called.fetch_add(number, Ordering::Relaxed)));
+            assert_eq!(watermark.has_kept(number), number <= watermark.through.load(Ordering::Relaxed));
         };
         [1, 10, 100].into_iter().for_each(wait);
         for (number, expected) in [(0, 0), (10, 11), (9, 11), (99, 11), (1_000, 111), (2_000, 111)] {
-            safe.reach(number);
+            watermark.reach(number);
             assert_eq!(called.load(Ordering::Relaxed), expected, "{number}");
         }
         wait(1_000);

@@ -210,17 +210,17 @@ impl<'a> BodyReader<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    pub(in crate::cluster) fn mark(&mut self) -> Result<LogPosition, FrameError> {
+    pub(in crate::cluster) fn position(&mut self) -> Result<LogPosition, FrameError> {
         Ok(LogPosition { incarnation: self.u64()?, seq: self.u64()? })
     }
 
     /// Reads the log positions of a message and its predecessor.
-    pub(in crate::cluster) fn marks(&mut self) -> Result<(LogPosition, LogPosition), FrameError> {
-        let (mark, before) = (self.mark()?, self.mark()?);
-        if mark <= before {
+    pub(in crate::cluster) fn positions(&mut self) -> Result<(LogPosition, LogPosition), FrameError> {
+        let (position, before) = (self.position()?, self.position()?);
+        if position <= before {
             return Err(FrameError::Body("order of messages"));
         }
-        Ok((mark, before))
+        Ok((position, before))
     }
 
     /// Reads a Share Name and a Topic Filter.

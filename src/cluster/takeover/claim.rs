@@ -55,8 +55,8 @@ pub(super) struct Claim {
     arrivals: BTreeMap<NodeId, Arrival>,
     pub(super) deadline: Instant,
     /// The current waiter, which is told the outcome and then calls [`Takeover::finish`].
-    attendant: Option<u64>,
-    attendants: u64,
+    waiter: Option<u64>,
+    waiters: u64,
     /// The waiting client has sent packets after its CONNECT. Later claims wait until they are handled.
     has_said_more: bool,
     /// Set if the client has closed its connection, to the last time it was certainly present.
@@ -127,8 +127,8 @@ impl Claim {
             detours: 0,
             arrivals: BTreeMap::new(),
             deadline,
-            attendant: None,
-            attendants: 0,
+            waiter: None,
+            waiters: 0,
             has_said_more: false,
             left: None,
             winner: None,
@@ -156,7 +156,7 @@ impl Claim {
 
     /// Handles a new link to a peer by resending frames that may have been lost.
     pub(super) fn on_link(&mut self, request: u64, peer: NodeId, out: &mut Vec<Action>) {
-        if !self.asked.contains(&peer) && self.attendant.is_some() {
+        if !self.asked.contains(&peer) && self.waiter.is_some() {
             // The peer was unreachable so far, and the session comparison on the new link does not include
             // this pending session.
             match self.phase {
@@ -168,7 +168,7 @@ impl Claim {
         if self.phase == Phase::Asking && self.waiting.contains(&peer) {
             // Without a waiter, do not take the session from the node where its client now is. A peer that
             // has already yielded it resends it anyway.
-            if self.attendant.is_some() || self.fetched_from.is_some() {
+            if self.waiter.is_some() || self.fetched_from.is_some() {
                 self.ask(request, peer, out);
             } else if !self.unasked.contains(&peer) {
                 self.unasked.push(peer);
@@ -238,8 +238,8 @@ impl Claim {
     }
 
     fn tell(&mut self, request: u64, claimed: Claimed, out: &mut Vec<Action>) {
-        if let Some(attendant) = self.attendant.take() {
-            out.push(Action::Tell { ticket: Ticket { request, attendant }, claimed });
+        if let Some(waiter) = self.waiter.take() {
+            out.push(Action::Tell { ticket: Ticket { request, waiter }, claimed });
         }
     }
 
@@ -251,9 +251,9 @@ impl Claim {
         let is_another = self.by != by;
         (self.by, self.is_anothers) = (by, self.is_anothers && !is_another);
         (self.has_said_more, self.left) = (false, None);
-        self.attendants += 1;
-        let ticket = Ticket { request, attendant: self.attendants };
-        self.attendant = Some(ticket.attendant);
+        self.waiters += 1;
+        let ticket = Ticket { request, waiter: self.waiters };
+        self.waiter = Some(ticket.waiter);
         // Do not inherit another user's Clean Start.
         self.clean = clean || self.clean && !is_another;
         self.epoch = self.epoch.max(epoch);
@@ -272,7 +272,7 @@ impl Claim {
         if !self.blocked.is_empty() && self.phase != Phase::Settled {
             self.turn_away(request, out);
         }
-        if self.phase == Phase::Asking && self.attendant.is_some() {
+        if self.phase == Phase::Asking && self.waiter.is_some() {
             let mut unasked: BTreeSet<NodeId> = std::mem::take(&mut self.unasked).into_iter().collect();
             if is_another {
                 // Ask again, so the owner checks the new user.
@@ -335,7 +335,7 @@ impl Takeover {
         if claim.phase != Phase::Asking || !claim.is_locating {
             return;
         }
-        if claim.attendant.is_some() {
+        if claim.waiter.is_some() {
             claim.ask_also(request, peers, out);
         } else {
             // The client has gone or is elsewhere, so do not make the owner yield the session.
@@ -359,7 +359,7 @@ impl Takeover {
         left: Option<Instant>,
     ) {
         let claim = self.claims.get_mut(&ticket.request);
-        if let Some(claim) = claim.filter(|claim| claim.attendant == Some(ticket.attendant)) {
+        if let Some(claim) = claim.filter(|claim| claim.waiter == Some(ticket.waiter)) {
             claim.left = claim.left.or(left);
             claim.has_said_more |= has_said_more && !claim.may_be_elsewhere(now);
         }
@@ -369,14 +369,13 @@ impl Takeover {
     #[must_use]
     pub fn epoch_of(&self, ticket: Ticket) -> Option<Stamp> {
         let claim = self.claims.get(&ticket.request);
-        claim.filter(|claim| claim.attendant == Some(ticket.attendant)).map(|claim| claim.epoch)
+        claim.filter(|claim| claim.waiter == Some(ticket.waiter)).map(|claim| claim.epoch)
     }
 
     /// The client of a claim is connected, or has gone.
     pub fn finish(&mut self, now: Instant, ticket: Ticket, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get_mut(&ticket.request) else { return };
-        if claim.attendant.take_if(|attendant| *attendant == ticket.attendant).is_some()
-            && claim.phase == Phase::Settled
+        if claim.waiter.take_if(|waiter| *waiter == ticket.waiter).is_some() && claim.phase == Phase::Settled
         {
             claim.is_attached = true;
             self.release(now, ticket.request, out);
@@ -574,7 +573,7 @@ impl Takeover {
                 out.push(Action::EndArrival { client: claim.client.clone(), is_whole: true });
                 self.settle(now, request, out);
             }
-            Phase::Settled if claim.attendant.is_none() => self.release(now, request, out),
+            Phase::Settled if claim.waiter.is_none() => self.release(now, request, out),
             Phase::Settled | Phase::Asking | Phase::Installing => {}
         }
     }
@@ -584,9 +583,9 @@ impl Takeover {
         claim.phase = Phase::Settled;
         claim.deadline = now + DEPARTURE_MAX;
         let fetched = claim.fetched_from.map(|at| (claim.client.clone(), at));
-        match claim.attendant {
-            Some(attendant) => {
-                out.push(Action::Tell { ticket: Ticket { request, attendant }, claimed: Claimed::Settled });
+        match claim.waiter {
+            Some(waiter) => {
+                out.push(Action::Tell { ticket: Ticket { request, waiter }, claimed: Claimed::Settled });
             }
             None => self.release(now, request, out),
         }
@@ -603,9 +602,9 @@ impl Takeover {
         let is_unattended = !claim.is_attached && !claim.is_offered && !claim.arrivals.is_empty();
         let has_met_another_user = claim.has_met_another_user;
         // The claim may be released a second time, when its last tail arrives.
-        let was_replaced = 0 < std::mem::take(&mut claim.attendants);
+        let was_replaced = 0 < std::mem::take(&mut claim.waiters);
         let held = std::mem::take(&mut claim.held);
-        let wishes = std::mem::take(&mut claim.blocked);
+        let requests = std::mem::take(&mut claim.blocked);
         if !claim.has_open_arrivals() {
             self.claims.remove(&request);
         }
@@ -620,13 +619,13 @@ impl Takeover {
             out.push(Action::Released { request, client: client.clone() });
         }
         // The client may be on an unknown node by now, so announce the session to all peers.
-        if has_met_another_user || (is_unattended || !held.is_empty()) && wishes.is_empty() {
+        if has_met_another_user || (is_unattended || !held.is_empty()) && requests.is_empty() {
             out.push(Action::Announce { client: client.clone() });
         }
         for (at, epoch) in held {
             out.push(Action::Compare { at, sessions: vec![(client.clone(), epoch)] });
         }
-        self.unblock(now, wishes, out);
+        self.unblock(now, requests, out);
     }
 
     pub(super) fn on_owner_gone(
@@ -755,7 +754,7 @@ impl Takeover {
                 if is_newer && claim.may_be_elsewhere(now) {
                     claim.turn_away(request, out);
                     self.on_answered(now, from, request, out);
-                } else if is_newer && claim.attendant.is_some() {
+                } else if is_newer && claim.waiter.is_some() {
                     // The client waits here, so it has not connected there since: this node's clock was behind.
                     claim.epoch = Stamp { time: epoch.time + 1, node: claim.epoch.node };
                     claim.ask(request, from, out);

@@ -346,8 +346,8 @@ impl Takeover {
     }
 
     /// Processes deferred takeover requests.
-    pub(super) fn unblock(&mut self, now: Instant, wishes: Vec<TakeoverRequest>, out: &mut Vec<Action>) {
-        for takeover_request in wishes {
+    pub(super) fn unblock(&mut self, now: Instant, requests: Vec<TakeoverRequest>, out: &mut Vec<Action>) {
+        for takeover_request in requests {
             self.on_takeover_request(now, takeover_request, out);
         }
     }

@@ -119,7 +119,7 @@ pub struct Older {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket {
     request: u64,
-    attendant: u64,
+    waiter: u64,
 }
 
 /// The outcome of a claim for the waiting client.

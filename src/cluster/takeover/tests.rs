@@ -178,14 +178,14 @@ fn stale_takeover_reply_does_not_end_the_repeated_request() {
 fn takeover_superseded_by_another_user_keeps_the_session() {
     let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
     let epochs = [1, 2].map(|time| Stamp { time, node: node(1) });
-    let wishes = epochs.map(|epoch| {
+    let requests = epochs.map(|epoch| {
         takeover.on_frame(now, node(1), request_of(epoch), &mut out);
         let asked = out.drain(..).find_map(|it| {
             if let Action::Yield(takeover_request) = it { Some(takeover_request) } else { None }
         });
         asked.unwrap()
     });
-    let [first, second] = wishes;
+    let [first, second] = requests;
     // Both answers have waited for what the client had published.
     takeover.on_takeover_reply(now, first, TakeoverReply::Session(Box::default(), epochs[0]), &mut out);
     takeover.on_takeover_reply(now, second, TakeoverReply::NotTheirs, &mut out);

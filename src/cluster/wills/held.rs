@@ -222,7 +222,7 @@ impl Wills {
         if let Some((waiting, deadline)) = &mut held.asked {
             waiting.retain(|holder| is_live(*holder));
             if waiting.is_empty() {
-                self.fire(key, out);
+                self.publish_will(key, out);
             } else if *deadline <= now {
                 *deadline = now + ANSWER_MAX;
                 let silent = waiting.clone();
@@ -245,7 +245,7 @@ impl Wills {
         let others: BTreeSet<NodeId> =
             held.holders.iter().copied().filter(|holder| *holder != me && is_live(*holder)).collect();
         if others.is_empty() {
-            self.fire(key, out);
+            self.publish_will(key, out);
             return;
         }
         held.asked = Some((others.clone(), now + ANSWER_MAX));
@@ -254,7 +254,7 @@ impl Wills {
         }
     }
 
-    fn fire(&mut self, key: &(ClientId, NodeId), out: &mut Vec<Action>) {
+    fn publish_will(&mut self, key: &(ClientId, NodeId), out: &mut Vec<Action>) {
         let Some(held) = self.drop_held(key) else { return };
         let others = held.holders.iter().copied().filter(|holder| *holder != self.me);
         for to in others.chain([key.1]).filter(|to| self.linked.contains(to)) {
@@ -355,7 +355,7 @@ impl Wills {
                 };
                 waiting.remove(&from);
                 if waiting.is_empty() {
-                    self.fire(&key, out);
+                    self.publish_will(&key, out);
                 }
             }
             PublishVote::No => {

@@ -55,7 +55,7 @@ struct World {
     /// Number of nodes that published a Will and died before another node with that Will had learned of it.
     unheard: usize,
     published: Vec<u128>,
-    fates: Vec<WillOutcome>,
+    outcomes: Vec<WillOutcome>,
 }
 
 impl World {
@@ -69,7 +69,7 @@ impl World {
             lives: 0,
             unheard: 0,
             published: Vec::new(),
-            fates: Vec::new(),
+            outcomes: Vec::new(),
         };
         for id in (1..=nodes).map(node) {
             world.start(id, Remains { replica: None, notes: BTreeMap::new() });
@@ -191,7 +191,7 @@ impl World {
                 Action::Told { owner, client } => {
                     self.site(at.as_u128()).notes.remove(&(owner, client));
                 }
-                Action::Count(outcome) => self.fates.push(outcome),
+                Action::Count(outcome) => self.outcomes.push(outcome),
             }
         }
     }
@@ -401,7 +401,7 @@ fn second_holder_publishes_the_will_when_the_first_dies_too() {
             world.miss(OWNER);
             world.pass(NO_DELAY);
             (0..steps).for_each(|_| _ = world.step_on(0));
-            let given_up = world.fates.contains(&WillOutcome::GivenUp);
+            let given_up = world.outcomes.contains(&WillOutcome::GivenUp);
             world.kill(dead);
             world.miss(dead);
             world.settle();

@@ -71,7 +71,7 @@ impl Outbound {
         joined.expected = expected;
         own.append(&mut direct);
         self.line_up(own);
-        if history.is_doubted() {
+        if history.is_widened() {
             self.history.widen();
         }
         self.history.note_all(there);

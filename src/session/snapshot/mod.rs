@@ -293,8 +293,8 @@ impl Snapshot {
 
     /// Whether the deduplication window is widened.
     #[must_use]
-    pub fn is_doubted(&self) -> bool {
-        self.history.is_doubted()
+    pub fn is_widened(&self) -> bool {
+        self.history.is_widened()
     }
 
     /// Whether this is a whole session rather than a tail. Only persistent sessions move.

@@ -57,7 +57,7 @@ enum Record<'a> {
     /// Only for peers with the feature.
     Acknowledged {
         /// Another node may have an older session of the client.
-        is_doubted: bool,
+        is_widened: bool,
         /// Node and incarnation.
         origins: Vec<(u128, u64)>,
         /// Oldest first: the origin's index, and the delta from that origin's previous sequence number, or
@@ -259,8 +259,8 @@ pub(super) fn decode(snapshot: &mut Snapshot, now: Instant, record: &[u8]) -> Re
             snapshot.inflight.push_back(Unacknowledged { id: packet_id(id)?, copy: Some(copy) });
         }
         Record::Queued(copy) => snapshot.queue.push_back(copy_of(&copy, now)?),
-        Record::Acknowledged { is_doubted, origins, messages } => {
-            snapshot.history = history_of(is_doubted, &origins, &messages)?;
+        Record::Acknowledged { is_widened, origins, messages } => {
+            snapshot.history = history_of(is_widened, &origins, &messages)?;
         }
         Record::Outstanding { filter, next, until } => {
             let filter = SubscriptionFilter::parse(&filter).map_err(|_| SnapshotError("filter"))?;
@@ -286,7 +286,7 @@ fn encode(record: &Record<'_>, out: &mut Vec<u8>) {
 }
 
 fn acknowledged(history: &History) -> Option<Record<'static>> {
-    let is_doubted = history.is_doubted();
+    let is_widened = history.is_widened();
     let mut origins = Vec::new();
     let mut last = Vec::new();
     let mut messages = Vec::new();
@@ -301,17 +301,17 @@ fn acknowledged(history: &History) -> Option<Record<'static>> {
         // There are fewer origins than a byte can count.
         messages.extend(u8::try_from(place).ok().map(|place| (place, step)));
     }
-    let is_worth_it = is_doubted || !messages.is_empty();
-    is_worth_it.then_some(Record::Acknowledged { is_doubted, origins, messages })
+    let is_worth_it = is_widened || !messages.is_empty();
+    is_worth_it.then_some(Record::Acknowledged { is_widened, origins, messages })
 }
 
 fn history_of(
-    is_doubted: bool,
+    is_widened: bool,
     origins: &[(u128, u64)],
     messages: &[(u8, i64)],
 ) -> Result<History, SnapshotError> {
     let mut history = History::default();
-    if is_doubted {
+    if is_widened {
         history.widen();
     }
     let mut last = vec![0_u64; origins.len()];

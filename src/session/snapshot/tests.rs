@@ -62,10 +62,10 @@ prop_compose! {
         inflight in prop::collection::vec((1u16.., prop::option::of(arbitrary_queued())), 0..9),
         queue in prop::collection::vec(arbitrary_queued(), 0..30),
         acknowledged in prop::collection::vec((0u128..3, 0u64..1_000), 0..60),
-        is_doubted: bool,
+        is_widened: bool,
     ) -> Snapshot {
         let mut history = History::default();
-        if is_doubted {
+        if is_widened {
             history.widen();
         }
         history.note_all(acknowledged.into_iter().map(|(node, seq)| MessageId { node, incarnation: 1, seq }));
@@ -142,7 +142,7 @@ fn show(snapshot: &Snapshot) -> String {
         history,
         ..
     } = snapshot;
-    let history = (history.is_doubted(), history.acknowledged().collect::<Vec<_>>());
+    let history = (history.is_widened(), history.acknowledged().collect::<Vec<_>>());
     let inflight: Vec<String> =
         inflight.iter().map(|it| format!("{:?} {:?}", it.id, it.copy.as_ref().map(copy))).collect();
     let queue: Vec<String> = queue.iter().map(copy).collect();

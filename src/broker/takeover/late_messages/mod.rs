@@ -4,12 +4,12 @@
 //! | window | node | rule |
 //! |---|---|---|
 //! | from the withdrawal of the routes until the links are flushed | old | [`LateMessages`] collects them for the tail |
-//! | until each peer that was missing has sent its spool | old | [`Departed`] matches them, and they follow the session |
+//! | until each peer that was missing has sent its spool | old | [`MovedSessions`] matches them, and they follow the session |
 //! | 30 s after the arrival | new | `ClientState::takes_expected` drops the second copy |
 //! | until all nodes have been reachable for 60 s | any | [`DedupWindow`] lets sessions remember more message ids |
 
 mod dedup_window;
-mod departed;
+mod moved_sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::message::{MessageId, Publication};
 use crate::metrics::DropReason;
 use crate::session::{Snapshot, Subscription};
 pub(in crate::broker) use dedup_window::DedupWindow;
-use departed::Departed;
-pub(in crate::broker) use departed::LateQueues;
+pub(in crate::broker) use moved_sessions::LateQueues;
+use moved_sessions::MovedSessions;
 
 /// Collects messages for sessions that have moved to other nodes.
 pub(in crate::broker) struct LateMessages {
@@ -35,7 +35,7 @@ pub(in crate::broker) struct LateMessages {
     /// Sessions that have moved to other nodes but still collect messages here.
     withdrawn: Mutex<BTreeMap<MoveId, Arc<Client>>>,
     /// Sessions that are at other nodes, and for which peers may still have messages.
-    departed: Departed,
+    moved: MovedSessions,
 }
 
 impl LateMessages {
@@ -49,7 +49,7 @@ impl LateMessages {
             clients: Arc::clone(clients),
             subscribe: Arc::clone(subscribe),
             withdrawn: Mutex::default(),
-            departed: Departed::default(),
+            moved: MovedSessions::default(),
         }
     }
 
@@ -102,31 +102,31 @@ impl LateMessages {
             // Record the session before collecting ends, so that no message is missed; duplicates are
             // detected by id.
             let room = self.clients.away_limits().queue_len_max;
-            self.departed.note(client.id(), (epoch, user), subscriptions, missing, room);
+            self.moved.note(client.id(), (epoch, user), subscriptions, missing, room);
         }
         self.collected(id, true)
     }
 
-    /// The peers that may still have messages for departed sessions.
+    /// The peers that may still have messages for moved sessions.
     pub(super) fn awaited_peers(&self) -> Vec<NodeId> {
-        self.departed.missing()
+        self.moved.missing()
     }
 
     /// Stops waiting for the messages of a peer.
     pub(super) fn on_peer_heard_out(&self, peer: NodeId) {
-        self.departed.on_heard_out(peer);
+        self.moved.on_heard_out(peer);
     }
 
-    /// Copies a message of a peer into `queues`, for each departed session that subscribes to it.
-    pub(in crate::broker) fn collect_for_departed(
+    /// Copies a message of a peer into `queues`, for each moved session that subscribes to it.
+    pub(in crate::broker) fn collect_for_moved(
         &self,
         from: NodeId,
         id: MessageId,
         publication: &Publication<'_>,
         queues: &mut LateQueues,
     ) {
-        if !self.departed.is_empty() {
-            let left_out = self.departed.follow(from, id, publication, queues);
+        if !self.moved.is_empty() {
+            let left_out = self.moved.follow(from, id, publication, queues);
             self.context.metrics.dropped(DropReason::QueueFull).inc_by(left_out as u64);
         }
     }

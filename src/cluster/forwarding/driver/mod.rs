@@ -232,8 +232,8 @@ impl Feature for ForwardingDriver {
     fn on_data(&self, intake: &mut Intake<'_>, kind: u8, body: &[u8]) -> Result<(), LinkError> {
         match ForwardData::decode(kind, body)? {
             ForwardData::Publish(publish) => receive::take(intake, &publish),
-            ForwardData::Entrust(entrust) => receive::take_spooled(intake, &entrust),
-            ForwardData::EntrustShared(entrust) => receive::take_spooled_for_group(intake, &entrust),
+            ForwardData::Entrust(spooled) => receive::take_spooled(intake, &spooled),
+            ForwardData::EntrustShared(spooled) => receive::take_spooled_for_group(intake, &spooled),
             ForwardData::Ack(_) | ForwardData::Kept(_) => {
                 return Err(LinkError::Misplaced("acknowledgement"));
             }

@@ -18,16 +18,16 @@ pub(super) fn take(intake: &mut Intake<'_>, publish: &Publish<'_>) {
     intake.hand_over(|now, burst| burst.on_publish(now, from, id, &publish.publication(now)));
 }
 
-pub(super) fn take_spooled(intake: &mut Intake<'_>, entrust: &Entrust<'_>) {
-    let Entrust { mark, before, is_late, stamp, publish } = entrust;
-    if !intake.takes(*mark, *before) {
+pub(super) fn take_spooled(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
+    let Entrust { position, before, is_late, stamp, publish } = spooled;
+    if !intake.takes(*position, *before) {
         return;
     }
     let from = intake.from.node;
-    let id = MessageId { node: from.as_u128(), incarnation: mark.incarnation, seq: publish.seq };
+    let id = MessageId { node: from.as_u128(), incarnation: position.incarnation, seq: publish.seq };
     let stamp = stamp.filter(|stamp| intake.context.observe(from, *stamp));
     intake.hand_over(|now, burst| {
-        burst.on_spooled(from, *mark, *is_late);
+        burst.on_spooled(from, *position, *is_late);
         match stamp {
             Some(stamp) => {
                 burst.on_retain(now, from, id, Arrival::Live, stamp, &publish.publication(now));
@@ -37,16 +37,16 @@ pub(super) fn take_spooled(intake: &mut Intake<'_>, entrust: &Entrust<'_>) {
     });
 }
 
-pub(super) fn take_spooled_for_group(intake: &mut Intake<'_>, entrust: &EntrustShared<'_>) {
-    let EntrustShared { mark, before, share, filter, publish } = entrust;
-    if !intake.takes(*mark, *before) {
+pub(super) fn take_spooled_for_group(intake: &mut Intake<'_>, spooled: &EntrustShared<'_>) {
+    let EntrustShared { position, before, share, filter, publish } = spooled;
+    if !intake.takes(*position, *before) {
         return;
     }
     let from = intake.from.node;
-    let id = MessageId { node: from.as_u128(), incarnation: mark.incarnation, seq: publish.seq };
+    let id = MessageId { node: from.as_u128(), incarnation: position.incarnation, seq: publish.seq };
     let share = Arc::new(SubscriptionFilter::new(Some(share.clone()), filter.clone()));
     intake.hand_over(|now, burst| {
-        burst.on_spooled(from, *mark, false);
+        burst.on_spooled(from, *position, false);
         burst.on_spooled_for_group(now, id, &share, &publish.publication(now));
     });
 }

@@ -51,9 +51,10 @@ impl ForwardingDriver {
         queue.with(|entries| {
             // Take the time and number under the lock, so both increase along the spool.
             let (now, number) = (now(), self.spooled_seq.fetch_add(1, Ordering::Relaxed) + 1);
-            let mark = LogPosition { incarnation: id.incarnation, seq: number };
+            let position = LogPosition { incarnation: id.incarnation, seq: number };
             let until = now.checked_add(self.context.settings.spool_age_max).unwrap_or(now);
-            let spooled = SpooledMessage { mark, seq: id.seq, purpose, until, message: Arc::clone(message) };
+            let spooled =
+                SpooledMessage { position, seq: id.seq, purpose, until, message: Arc::clone(message) };
             if entries.push_durable(now, spooled, claim).is_err() {
                 return false;
             }
@@ -69,8 +70,8 @@ impl ForwardingDriver {
 
     /// Whether a durable entry must wait for this node's disk before it is sent.
     pub(super) fn is_held(&self, queue: &PeerQueue, spooled: &SpooledMessage) -> bool {
-        spooled.mark.incarnation == self.context.identity.incarnation
-            && !queue.durable.has_kept(spooled.mark.seq)
+        spooled.position.incarnation == self.context.identity.incarnation
+            && !queue.durable.has_kept(spooled.position.seq)
             && self.context.spool_store().is_some_and(|store| is_for_own_disk(store, &spooled.message))
     }
 

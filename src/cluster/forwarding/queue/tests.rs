@@ -17,8 +17,8 @@ const FRAME: [u8; 10] = [0; 10];
 const LINK: u64 = 7;
 
 fn kept(taken: u64, kept: u64) -> Kept {
-    let mark = |seq| LogPosition { incarnation: 1, seq };
-    Kept { taken: mark(taken), kept: mark(kept) }
+    let position = |seq| LogPosition { incarnation: 1, seq };
+    Kept { taken: position(taken), kept: position(kept) }
 }
 
 /// A queue with an open connection.
@@ -61,7 +61,7 @@ fn append(queue: &mut Queue, kinds: &str) {
 struct Seen {
     id: u64,
     /// The positions of a durable entry and of its predecessor.
-    marks: Option<(LogPosition, LogPosition)>,
+    positions: Option<(LogPosition, LogPosition)>,
     is_late: bool,
 }
 
@@ -70,9 +70,9 @@ fn decode(mut bytes: &[u8]) -> Vec<Seen> {
     while let Some(len) = peek(bytes, DATA_FRAME_LEN_MAX).unwrap() {
         let (kind, body) = open(&bytes[..len], DATA_FRAME_LEN_MAX).unwrap();
         frames.push(match ForwardData::decode(kind, body).unwrap() {
-            ForwardData::Publish(it) => Seen { id: it.seq, marks: None, is_late: false },
+            ForwardData::Publish(it) => Seen { id: it.seq, positions: None, is_late: false },
             ForwardData::Entrust(it) => {
-                Seen { id: it.publish.seq, marks: Some((it.mark, it.before)), is_late: it.is_late }
+                Seen { id: it.publish.seq, positions: Some((it.position, it.before)), is_late: it.is_late }
             }
             other => panic!("{other:?}"),
         });
@@ -296,12 +296,12 @@ impl Peer {
     }
 
     fn receive(&mut self, frames: usize) {
-        for Seen { id, marks, is_late } in self.link.drain(..frames) {
+        for Seen { id, positions, is_late } in self.link.drain(..frames) {
             self.seq += 1;
             let is_new = self.through < self.seq;
             self.through = self.through.max(self.seq);
-            if is_new && marks.is_none_or(|(mark, before)| self.progress.take(mark, before)) {
-                self.persistent.extend(marks.map(|_| id));
+            if is_new && positions.is_none_or(|(position, before)| self.progress.take(position, before)) {
+                self.persistent.extend(positions.map(|_| id));
                 self.clean.extend((!is_late).then_some(id));
             }
         }

@@ -226,11 +226,11 @@ async fn a_replayed_datagram_is_counted_and_changes_nothing() {
 /// Relaying a captured datagram must not direct the answer to the relay's source address.
 #[tokio::test]
 async fn gossip_reply_goes_to_the_authenticated_address() {
-    use super::validate::tests::{SYN_ACK, digest, envelope};
+    use super::validate::tests::{SYN_ACK, digest, gossip_message};
     let node = flock_node(1, 1, &[]).await;
     let sender = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let mut message = envelope(SYN_ACK, &[&digest(&[2]), &[0]]);
+    let mut message = gossip_message(SYN_ACK, &[&digest(&[2]), &[0]]);
     let address = [127, 0, 0, 1, 1, 2];
     let place = message.windows(address.len()).position(|bytes| bytes == address).unwrap();
     let port = sender.local_addr().unwrap().port().to_le_bytes();
@@ -246,16 +246,18 @@ async fn gossip_reply_goes_to_the_authenticated_address() {
 /// Each of these panics or wedges chitchat 0.11.2 when it gets through.
 #[tokio::test]
 async fn faulty_authenticated_peer_cannot_crash_gossip() {
-    use super::validate::tests::{ACK, SYN_ACK, delta, digest, envelope, key_value, node, set_max_version};
+    use super::validate::tests::{
+        ACK, SYN_ACK, delta, digest, gossip_message, key_value, node, set_max_version,
+    };
     let first = flock_node(1, 1, &[]).await;
     let mut sealer = Sealer::new(&key("flock", "secret"), NodeId::new(2), 1, [5; 16]);
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let introduction = envelope(SYN_ACK, &[&digest(&[2]), &[0]]);
-    let crowd = envelope(SYN_ACK, &[&digest(&(2..802).collect::<Vec<u128>>()), &[0]]);
+    let introduction = gossip_message(SYN_ACK, &[&digest(&[2]), &[0]]);
+    let crowd = gossip_message(SYN_ACK, &[&digest(&(2..802).collect::<Vec<u128>>()), &[0]]);
     let faults = [
-        envelope(ACK, &[&delta(&[node(2), key_value("é", "v", 1)])]),
-        envelope(ACK, &[&delta(&[node(2), key_value("name", "v", 2), set_max_version(1)])]),
-        envelope(ACK, &[&delta(&[node(1), key_value("rt", "v", u64::MAX)])]),
+        gossip_message(ACK, &[&delta(&[node(2), key_value("é", "v", 1)])]),
+        gossip_message(ACK, &[&delta(&[node(2), key_value("name", "v", 2), set_max_version(1)])]),
+        gossip_message(ACK, &[&delta(&[node(1), key_value("rt", "v", u64::MAX)])]),
         crowd,
     ];
     for message in std::iter::once(&introduction).chain(&faults) {

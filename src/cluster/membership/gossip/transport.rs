@@ -34,7 +34,7 @@ pub(super) enum Rejection {
     /// A message was given up because fragments of it never came.
     Incomplete,
     /// The message is authentic but failed validation.
-    Envelope,
+    Invalid,
     /// A value that a peer advertises does not parse.
     Value,
 }
@@ -64,7 +64,7 @@ impl Rejection {
             Self::Sealed(Refused::Twin) => 5,
             Self::Sealed(Refused::Fragment) => 6,
             Self::Incomplete => 7,
-            Self::Envelope => 8,
+            Self::Invalid => 8,
             Self::Value => 9,
         }
     }
@@ -182,14 +182,14 @@ impl SealedSocket {
             // cannot redirect the answer. An ACK gets no reply.
             Ok(address) => address.unwrap_or(source),
             Err(error) => {
-                self.rejections.count(Rejection::Envelope, sender, &error.to_string());
+                self.rejections.count(Rejection::Invalid, sender, &error.to_string());
                 return None;
             }
         };
         match ChitchatMessage::deserialize(&mut message.as_slice()) {
             Ok(message) => Some((reply_to, message)),
             Err(error) => {
-                self.rejections.count(Rejection::Envelope, sender, &error.to_string());
+                self.rejections.count(Rejection::Invalid, sender, &error.to_string());
                 None
             }
         }

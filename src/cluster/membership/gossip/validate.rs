@@ -51,7 +51,7 @@ const _: () = assert!(2 + NODES_MAX * DIGEST_ENTRY_BYTES_MAX + BLOCK_BYTES_MAX <
 
 /// The reason why a gossip message is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum EnvelopeError {
+pub(super) enum ValidationError {
     #[error("ends too early")]
     Truncated,
     #[error("bytes left over")]
@@ -115,18 +115,18 @@ impl Inspector {
         sender: NodeId,
         incarnation: u64,
         message: &[u8],
-    ) -> Result<Option<SocketAddr>, EnvelopeError> {
+    ) -> Result<Option<SocketAddr>, ValidationError> {
         const MAGIC: u16 = 45_139;
         let mut reader = Reader(message);
         if reader.u16()? != MAGIC || reader.u8()? != 0 {
-            return Err(EnvelopeError::Format);
+            return Err(ValidationError::Format);
         }
         let reply_to = match reader.u8()? {
             // SYN: a digest, then the cluster name.
             0 => {
                 let address = self.digest(now, sender, incarnation, &mut reader)?;
                 if reader.text()? != self.cluster_name {
-                    return Err(EnvelopeError::Cluster);
+                    return Err(ValidationError::Cluster);
                 }
                 Some(address)
             }
@@ -142,9 +142,9 @@ impl Inspector {
                 None
             }
             // No node sends "bad cluster", because datagrams from another cluster cannot be decrypted.
-            _ => return Err(EnvelopeError::Format),
+            _ => return Err(ValidationError::Format),
         };
-        if reader.is_empty() { Ok(reply_to) } else { Err(EnvelopeError::Trailing) }
+        if reader.is_empty() { Ok(reply_to) } else { Err(ValidationError::Trailing) }
     }
 
     fn digest(
@@ -153,10 +153,10 @@ impl Inspector {
         sender: NodeId,
         incarnation: u64,
         reader: &mut Reader<'_>,
-    ) -> Result<SocketAddr, EnvelopeError> {
+    ) -> Result<SocketAddr, ValidationError> {
         let count = usize::from(reader.u16()?);
         if count > NODES_MAX {
-            return Err(EnvelopeError::TooManyNodes);
+            return Err(ValidationError::TooManyNodes);
         }
         let mut mentioned = Vec::with_capacity(count);
         let mut sender_address = None;
@@ -164,33 +164,33 @@ impl Inspector {
             let process = reader.process()?;
             let (heartbeat, collected, version) = (reader.u64()?, reader.u64()?, reader.u64()?);
             if heartbeat > COUNT_MAX || collected != 0 || version > COUNT_MAX {
-                return Err(EnvelopeError::Count);
+                return Err(ValidationError::Count);
             }
             if process.id == sender && process.incarnation == incarnation {
                 sender_address = Some(process.address);
             }
             mentioned.push(process);
         }
-        let sender_address = sender_address.ok_or(EnvelopeError::SenderMissing)?;
+        let sender_address = sender_address.ok_or(ValidationError::SenderMissing)?;
         self.remember(now, &mentioned)?;
         Ok(sender_address)
     }
 
-    fn remember(&mut self, now: Instant, mentioned: &[Process]) -> Result<(), EnvelopeError> {
+    fn remember(&mut self, now: Instant, mentioned: &[Process]) -> Result<(), ValidationError> {
         let new = mentioned.iter().filter(|process| !self.known.contains_key(process)).count();
         if self.known.len() + new > NODES_MAX {
             let memory = self.memory;
             self.known.retain(|_, seen| now.saturating_duration_since(*seen) < memory);
             let new = mentioned.iter().filter(|process| !self.known.contains_key(process)).count();
             if self.known.len() + new > NODES_MAX {
-                return Err(EnvelopeError::TooManyNodes);
+                return Err(ValidationError::TooManyNodes);
             }
         }
         self.known.extend(mentioned.iter().map(|process| (*process, now)));
         Ok(())
     }
 
-    fn delta(&self, reader: &mut Reader<'_>) -> Result<(), EnvelopeError> {
+    fn delta(&self, reader: &mut Reader<'_>) -> Result<(), ValidationError> {
         let bytes = decompress(reader)?;
         let mut reader = Reader(&bytes);
         let mut ops = 0;
@@ -198,7 +198,7 @@ impl Inspector {
         while !reader.is_empty() {
             ops += 1;
             if ops > OPS_MAX {
-                return Err(EnvelopeError::Delta);
+                return Err(ValidationError::Delta);
             }
             match reader.u8()? {
                 // From here on the operations are about this process.
@@ -206,7 +206,7 @@ impl Inspector {
                     let process = reader.process()?;
                     let (collected, from_version) = (reader.u64()?, reader.u64()?);
                     if collected != 0 || from_version > COUNT_MAX {
-                        return Err(EnvelopeError::Count);
+                        return Err(ValidationError::Count);
                     }
                     let is_own = process.id == self.me && process.incarnation == self.incarnation;
                     node = Some(NodeDelta { is_own, version: 0 });
@@ -216,36 +216,36 @@ impl Inspector {
                     let key = reader.text()?;
                     let value = reader.text()?;
                     if !KEYS.contains(&key) || value.len() > VALUE_BYTES_MAX {
-                        return Err(EnvelopeError::KeyValue);
+                        return Err(ValidationError::KeyValue);
                     }
                     let (version, status) = (reader.u64()?, reader.u8()?);
-                    let node = node.as_mut().ok_or(EnvelopeError::Delta)?;
+                    let node = node.as_mut().ok_or(ValidationError::Delta)?;
                     if version <= node.version || status != 0 {
-                        return Err(EnvelopeError::Count);
+                        return Err(ValidationError::Count);
                     }
                     self.advance(node, version)?;
                 }
                 // Sets the state's version when no key carries it.
                 2 => {
                     let version = reader.u64()?;
-                    let node = node.as_mut().ok_or(EnvelopeError::Delta)?;
+                    let node = node.as_mut().ok_or(ValidationError::Delta)?;
                     if node.version != 0 {
-                        return Err(EnvelopeError::Count);
+                        return Err(ValidationError::Count);
                     }
                     self.advance(node, version)?;
                 }
-                _ => return Err(EnvelopeError::Delta),
+                _ => return Err(ValidationError::Delta),
             }
         }
         Ok(())
     }
 
-    fn advance(&self, node: &mut NodeDelta, version: u64) -> Result<(), EnvelopeError> {
+    fn advance(&self, node: &mut NodeDelta, version: u64) -> Result<(), ValidationError> {
         if version > COUNT_MAX {
-            return Err(EnvelopeError::Count);
+            return Err(ValidationError::Count);
         }
         if node.is_own && version > self.own_version.load(Ordering::SeqCst) {
-            return Err(EnvelopeError::OwnState);
+            return Err(ValidationError::OwnState);
         }
         node.version = version;
         Ok(())
@@ -259,7 +259,7 @@ struct NodeDelta {
 }
 
 /// Takes a delta's blocks out of the message and decompresses them, within limits.
-fn decompress(reader: &mut Reader<'_>) -> Result<Vec<u8>, EnvelopeError> {
+fn decompress(reader: &mut Reader<'_>) -> Result<Vec<u8>, ValidationError> {
     let mut bytes = Vec::new();
     let mut block = Vec::new();
     for _ in 0..=BLOCKS_MAX {
@@ -273,17 +273,17 @@ fn decompress(reader: &mut Reader<'_>) -> Result<Vec<u8>, EnvelopeError> {
             1 => {
                 block.resize(BLOCK_BYTES_MAX, 0);
                 let len = zstd::bulk::decompress_to_buffer(data, &mut block[..])
-                    .map_err(|_| EnvelopeError::Delta)?;
+                    .map_err(|_| ValidationError::Delta)?;
                 bytes.extend_from_slice(&block[..len]);
             }
             2 if len <= BLOCK_BYTES_MAX => bytes.extend_from_slice(data),
-            _ => return Err(EnvelopeError::Delta),
+            _ => return Err(ValidationError::Delta),
         }
         if bytes.len() > DELTA_BYTES_MAX {
-            return Err(EnvelopeError::Delta);
+            return Err(ValidationError::Delta);
         }
     }
-    Err(EnvelopeError::Delta)
+    Err(ValidationError::Delta)
 }
 
 /// Reads from the front of a message.
@@ -294,46 +294,46 @@ impl<'a> Reader<'a> {
         self.0.is_empty()
     }
 
-    fn take(&mut self, len: usize) -> Result<&'a [u8], EnvelopeError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(EnvelopeError::Truncated)?;
+    fn take(&mut self, len: usize) -> Result<&'a [u8], ValidationError> {
+        let (taken, rest) = self.0.split_at_checked(len).ok_or(ValidationError::Truncated)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], EnvelopeError> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(EnvelopeError::Truncated)?;
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], ValidationError> {
+        let (taken, rest) = self.0.split_first_chunk().ok_or(ValidationError::Truncated)?;
         self.0 = rest;
         Ok(*taken)
     }
 
-    fn u8(&mut self) -> Result<u8, EnvelopeError> {
+    fn u8(&mut self) -> Result<u8, ValidationError> {
         self.array().map(u8::from_le_bytes)
     }
 
-    fn u16(&mut self) -> Result<u16, EnvelopeError> {
+    fn u16(&mut self) -> Result<u16, ValidationError> {
         self.array().map(u16::from_le_bytes)
     }
 
-    fn u64(&mut self) -> Result<u64, EnvelopeError> {
+    fn u64(&mut self) -> Result<u64, ValidationError> {
         self.array().map(u64::from_le_bytes)
     }
 
-    fn text(&mut self) -> Result<&'a str, EnvelopeError> {
+    fn text(&mut self) -> Result<&'a str, ValidationError> {
         let len = usize::from(self.u16()?);
-        std::str::from_utf8(self.take(len)?).map_err(|_| EnvelopeError::Identity)
+        std::str::from_utf8(self.take(len)?).map_err(|_| ValidationError::Identity)
     }
 
-    fn process(&mut self) -> Result<Process, EnvelopeError> {
-        let id = node_id(self.text()?).ok_or(EnvelopeError::Identity)?;
+    fn process(&mut self) -> Result<Process, ValidationError> {
+        let id = node_id(self.text()?).ok_or(ValidationError::Identity)?;
         let incarnation = self.u64()?;
         let ip = match self.u8()? {
             4 => IpAddr::from(Ipv4Addr::from(self.array::<4>()?)),
             6 => IpAddr::from(Ipv6Addr::from(self.array::<16>()?)),
-            _ => return Err(EnvelopeError::Identity),
+            _ => return Err(ValidationError::Identity),
         };
         let port = self.u16()?;
         if port == 0 || ip.is_unspecified() {
-            return Err(EnvelopeError::Identity);
+            return Err(ValidationError::Identity);
         }
         Ok(Process { id, incarnation, address: SocketAddr::new(ip, port) })
     }
@@ -365,12 +365,12 @@ pub(super) mod tests {
         Inspector::new(NodeId::new(ME), 1, "flock".to_owned(), own_version, Duration::from_secs(60))
     }
 
-    fn inspect(inspector: &mut Inspector, message: &[u8]) -> Result<Option<SocketAddr>, EnvelopeError> {
+    fn inspect(inspector: &mut Inspector, message: &[u8]) -> Result<Option<SocketAddr>, ValidationError> {
         inspector.inspect(clock::now(), NodeId::new(PEER), 1, message)
     }
 
     #[track_caller]
-    fn check(message: &[u8], expected: Result<Option<SocketAddr>, EnvelopeError>) {
+    fn check(message: &[u8], expected: Result<Option<SocketAddr>, ValidationError>) {
         assert_eq!(inspect(&mut inspector(), message), expected);
         if expected.is_ok() {
             // Check that chitchat accepts the test's encoding.
@@ -378,7 +378,7 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::cluster) fn envelope(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+    pub(in crate::cluster) fn gossip_message(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
         let mut bytes = vec![0x53, 0xb0, 0, kind];
         parts.iter().for_each(|part| bytes.extend_from_slice(part));
         bytes
@@ -435,36 +435,36 @@ pub(super) mod tests {
     }
 
     fn ack(ops: &[Vec<u8>]) -> Vec<u8> {
-        envelope(ACK, &[&delta(ops)])
+        gossip_message(ACK, &[&delta(ops)])
     }
 
     #[test]
     fn valid_gossip_messages_pass() {
         let address = Some(SocketAddr::from(([127, 0, 0, 1], 0x201)));
-        check(&envelope(SYN, &[&digest(&[ME, PEER]), &text("flock")]), Ok(address));
+        check(&gossip_message(SYN, &[&digest(&[ME, PEER]), &text("flock")]), Ok(address));
         let ops =
             [node(PEER), key_value("name", "n", 1), key_value("d0", "", 3), node(3), set_max_version(2)];
-        check(&envelope(SYN_ACK, &[&peer_digest(), &delta(&ops)]), Ok(address));
+        check(&gossip_message(SYN_ACK, &[&peer_digest(), &delta(&ops)]), Ok(address));
         check(&ack(&ops), Ok(None));
         let compressed = [compressed_block(&ops.concat()), vec![0]].concat();
-        check(&envelope(ACK, &[&compressed]), Ok(None));
-        check(&envelope(ACK, &[&[0]]), Ok(None));
+        check(&gossip_message(ACK, &[&compressed]), Ok(None));
+        check(&gossip_message(ACK, &[&[0]]), Ok(None));
     }
 
     #[test]
     fn another_format_is_refused() {
-        check(b"", Err(EnvelopeError::Truncated));
-        check(&[0, 0, 0, ACK, 0], Err(EnvelopeError::Format));
-        check(&[0x53, 0xb0, 1, ACK, 0], Err(EnvelopeError::Format));
-        check(&envelope(3, &[]), Err(EnvelopeError::Format));
-        check(&envelope(ACK, &[&[0, 0]]), Err(EnvelopeError::Trailing));
-        check(&envelope(SYN, &[&peer_digest(), &text("flock2")]), Err(EnvelopeError::Cluster));
+        check(b"", Err(ValidationError::Truncated));
+        check(&[0, 0, 0, ACK, 0], Err(ValidationError::Format));
+        check(&[0x53, 0xb0, 1, ACK, 0], Err(ValidationError::Format));
+        check(&gossip_message(3, &[]), Err(ValidationError::Format));
+        check(&gossip_message(ACK, &[&[0, 0]]), Err(ValidationError::Trailing));
+        check(&gossip_message(SYN, &[&peer_digest(), &text("flock2")]), Err(ValidationError::Cluster));
     }
 
     #[test]
     fn a_truncated_message_is_refused_at_every_length() {
         let ops = [node(PEER), key_value("name", "n", 1)];
-        let whole = envelope(SYN_ACK, &[&peer_digest(), &delta(&ops)]);
+        let whole = gossip_message(SYN_ACK, &[&peer_digest(), &delta(&ops)]);
         for len in 0..whole.len() {
             assert!(inspect(&mut inspector(), &whole[..len]).is_err(), "{len} bytes");
         }
@@ -478,15 +478,15 @@ pub(super) mod tests {
         let id = format!("{PEER:032x}");
         let v4 = [4, 127, 0, 0, 1, 1, 2];
         for (entry, expected) in [
-            (entry("node1", &v4), EnvelopeError::Identity),
-            (entry("", &v4), EnvelopeError::Identity),
-            (entry(&format!("{:032X}", 0xabc), &v4), EnvelopeError::Identity),
-            (entry(&id, &[5, 127, 0, 0, 1, 1, 2]), EnvelopeError::Identity),
-            (entry(&id, &[4, 127, 0, 0, 1, 0, 0]), EnvelopeError::Identity),
-            (entry(&id, &[4, 0, 0, 0, 0, 1, 2]), EnvelopeError::Identity),
-            (digest(&[3]), EnvelopeError::SenderMissing),
+            (entry("node1", &v4), ValidationError::Identity),
+            (entry("", &v4), ValidationError::Identity),
+            (entry(&format!("{:032X}", 0xabc), &v4), ValidationError::Identity),
+            (entry(&id, &[5, 127, 0, 0, 1, 1, 2]), ValidationError::Identity),
+            (entry(&id, &[4, 127, 0, 0, 1, 0, 0]), ValidationError::Identity),
+            (entry(&id, &[4, 0, 0, 0, 0, 1, 2]), ValidationError::Identity),
+            (digest(&[3]), ValidationError::SenderMissing),
         ] {
-            check(&envelope(SYN, &[&entry, &text("flock")]), Err(expected));
+            check(&gossip_message(SYN, &[&entry, &text("flock")]), Err(expected));
         }
     }
 
@@ -494,79 +494,79 @@ pub(super) mod tests {
     fn out_of_range_versions_and_heartbeats_are_refused() {
         for counts in [[u64::MAX, 0, 3], [9, 1, 3], [9, 0, u64::MAX]] {
             let digest = [vec![1, 0], process(PEER, 1), numbers(&counts)].concat();
-            check(&envelope(SYN, &[&digest, &text("flock")]), Err(EnvelopeError::Count));
+            check(&gossip_message(SYN, &[&digest, &text("flock")]), Err(ValidationError::Count));
         }
-        check(&ack(&[node(3), key_value("name", "n", u64::MAX)]), Err(EnvelopeError::Count));
-        check(&ack(&[node(3), set_max_version(u64::MAX)]), Err(EnvelopeError::Count));
-        check(&ack(&[node(3), key_value("name", "n", 0)]), Err(EnvelopeError::Count));
+        check(&ack(&[node(3), key_value("name", "n", u64::MAX)]), Err(ValidationError::Count));
+        check(&ack(&[node(3), set_max_version(u64::MAX)]), Err(ValidationError::Count));
+        check(&ack(&[node(3), key_value("name", "n", 0)]), Err(ValidationError::Count));
         check(
             &ack(&[node(3), key_value("name", "n", 2), key_value("mesh", "n", 2)]),
-            Err(EnvelopeError::Count),
+            Err(ValidationError::Count),
         );
         // This order fails an assertion in chitchat 0.11.2.
-        check(&ack(&[node(3), key_value("name", "n", 2), set_max_version(1)]), Err(EnvelopeError::Count));
+        check(&ack(&[node(3), key_value("name", "n", 2), set_max_version(1)]), Err(ValidationError::Count));
         let mut deleted = key_value("name", "n", 2);
         *deleted.last_mut().unwrap() = 1;
-        check(&ack(&[node(3), deleted]), Err(EnvelopeError::Count));
+        check(&ack(&[node(3), deleted]), Err(ValidationError::Count));
         let collected = [vec![0], process(3, 1), numbers(&[1, 0])].concat();
-        check(&ack(&[collected]), Err(EnvelopeError::Count));
+        check(&ack(&[collected]), Err(ValidationError::Count));
     }
 
     #[test]
     fn keys_are_known_and_values_short() {
         for key in ["", "é", "nam", "Name", "d4"] {
-            check(&ack(&[node(3), key_value(key, "v", 1)]), Err(EnvelopeError::KeyValue));
+            check(&ack(&[node(3), key_value(key, "v", 1)]), Err(ValidationError::KeyValue));
         }
         let longest = "v".repeat(VALUE_BYTES_MAX);
         check(&ack(&[node(3), key_value("x3", &longest, 1)]), Ok(None));
-        check(&ack(&[node(3), key_value("rt", &format!("{longest}v"), 1)]), Err(EnvelopeError::KeyValue));
-        check(&ack(&[key_value("name", "v", 1)]), Err(EnvelopeError::Delta));
+        check(&ack(&[node(3), key_value("rt", &format!("{longest}v"), 1)]), Err(ValidationError::KeyValue));
+        check(&ack(&[key_value("name", "v", 1)]), Err(ValidationError::Delta));
     }
 
     #[test]
     fn newer_version_of_own_gossip_state_is_refused() {
         check(&ack(&[node(ME), key_value("name", "n", OWN_VERSION)]), Ok(None));
-        check(&ack(&[node(ME), key_value("name", "n", OWN_VERSION + 1)]), Err(EnvelopeError::OwnState));
-        check(&ack(&[node(ME), set_max_version(OWN_VERSION + 1)]), Err(EnvelopeError::OwnState));
+        check(&ack(&[node(ME), key_value("name", "n", OWN_VERSION + 1)]), Err(ValidationError::OwnState));
+        check(&ack(&[node(ME), set_max_version(OWN_VERSION + 1)]), Err(ValidationError::OwnState));
     }
 
     #[test]
     fn nodes_are_counted_over_all_messages() {
         let (mut inspector, now) = (inspector(), clock::now());
         let mut say = |now, ids: Vec<u128>| {
-            let message = envelope(SYN, &[&digest(&ids), &text("flock")]);
+            let message = gossip_message(SYN, &[&digest(&ids), &text("flock")]);
             inspector.inspect(now, NodeId::new(PEER), 1, &message).map(|_| ())
         };
         let first: Vec<u128> = (PEER..PEER + 500).collect();
         assert_eq!(say(now, first.clone()), Ok(()));
         assert_eq!(say(now, first), Ok(()), "no new ones");
         let more: Vec<u128> = std::iter::once(PEER).chain(10_000..10_000 + 100).collect();
-        assert_eq!(say(now, more.clone()), Err(EnvelopeError::TooManyNodes));
+        assert_eq!(say(now, more.clone()), Err(ValidationError::TooManyNodes));
         assert_eq!(say(now, vec![PEER]), Ok(()), "those who are known still count");
         let later = now + Duration::from_secs(61);
         assert_eq!(say(later, more), Ok(()), "the silent ones are forgotten");
         let too_many: Vec<u128> = (PEER..=PEER + NODES_MAX as u128).collect();
-        assert_eq!(say(later, too_many), Err(EnvelopeError::TooManyNodes));
+        assert_eq!(say(later, too_many), Err(ValidationError::TooManyNodes));
     }
 
     #[test]
     fn decompression_bomb_is_refused() {
         let full = vec![0; BLOCK_BYTES_MAX + 1];
         let bomb = [compressed_block(&full), vec![0]].concat();
-        check(&envelope(ACK, &[&bomb]), Err(EnvelopeError::Delta));
+        check(&gossip_message(ACK, &[&bomb]), Err(ValidationError::Delta));
         let many = compressed_block(&full[1..]).repeat(2_000);
         assert!(many.len() < 65_507);
-        check(&envelope(ACK, &[&many, &[0]]), Err(EnvelopeError::Delta));
-        check(&envelope(ACK, &[&[2, 0, 0].repeat(20_000), &[0]]), Err(EnvelopeError::Delta));
-        check(&envelope(ACK, &[&[1, 3, 0, 1, 2, 3, 0]]), Err(EnvelopeError::Delta));
-        check(&envelope(ACK, &[&[7, 0, 0, 0]]), Err(EnvelopeError::Delta));
+        check(&gossip_message(ACK, &[&many, &[0]]), Err(ValidationError::Delta));
+        check(&gossip_message(ACK, &[&[2, 0, 0].repeat(20_000), &[0]]), Err(ValidationError::Delta));
+        check(&gossip_message(ACK, &[&[1, 3, 0, 1, 2, 3, 0]]), Err(ValidationError::Delta));
+        check(&gossip_message(ACK, &[&[7, 0, 0, 0]]), Err(ValidationError::Delta));
     }
 
     proptest! {
         /// Chitchat does not panic on any message that passes validation.
         #[test]
         fn arbitrary_messages_do_not_panic(kind in 0..4u8, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-            let message = envelope(kind, &[&bytes]);
+            let message = gossip_message(kind, &[&bytes]);
             if inspect(&mut inspector(), &message).is_ok() {
                 let _ = ChitchatMessage::deserialize(&mut message.as_slice());
             }
@@ -576,7 +576,7 @@ pub(super) mod tests {
         #[test]
         fn mutated_messages_do_not_panic(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..6)) {
             let ops = [node(PEER), key_value("name", "n", 1), key_value("d0", "", 3), node(3), set_max_version(2)];
-            let mut message = envelope(SYN_ACK, &[&peer_digest(), &delta(&ops)]);
+            let mut message = gossip_message(SYN_ACK, &[&peer_digest(), &delta(&ops)]);
             for (index, byte) in changes {
                 let index = index.index(message.len());
                 message[index] = byte;

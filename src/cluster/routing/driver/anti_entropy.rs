@@ -82,7 +82,7 @@ impl RoutingDriver {
             self.context.metrics.cluster_repairs.get_or_create(&ReasonLabel { reason: kind }).inc();
             if since.is_none() {
                 error!(owner = %owner.short(), "routes differ from their owner's at the same position");
-                self.routes.write().doubt(owner);
+                self.routes.write().mark_diverged(owner);
             }
             if let Some(link) = self.context.links.get(from) {
                 link.state::<RouteLink>().pull(Pull { owner, since });

@@ -259,7 +259,7 @@ impl Routes {
 
     /// Marks an owner's replica as diverged, so the next snapshot replaces it even if newer changes have
     /// arrived.
-    pub fn doubt(&mut self, owner: NodeId) {
+    pub fn mark_diverged(&mut self, owner: NodeId) {
         if let Some(node) = self.index(owner).filter(|node| *node != NodeIdx::ME) {
             self.owner_mut(node).is_wrong = true;
         }

@@ -90,7 +90,7 @@ impl Takeover {
                 arrival.stage = Stage::Hearing;
                 // A tail marked as possibly incomplete means that the old node has already timed out on a
                 // peer. Do not make the client wait for that peer again.
-                if arrival.snapshot.queue.is_empty() || arrival.snapshot.is_doubted() {
+                if arrival.snapshot.queue.is_empty() || arrival.snapshot.is_widened() {
                     self.on_heard(now, from, request, out);
                 } else {
                     out.push(Action::HearPeers { from, request });
@@ -113,7 +113,7 @@ impl Takeover {
         let (client, by) = (claim.client.clone(), &claim.by);
         let tail = Box::new(tail.of_user(by.user().cloned()));
         self.tails.note(now, from, request);
-        if tail.queue.is_empty() && !tail.is_doubted() {
+        if tail.queue.is_empty() && !tail.is_widened() {
             self.on_tail_kept(from, request, out);
         } else {
             out.push(Action::AddTail { client, epoch, tail, giver: Some((from, request)) });

@@ -19,7 +19,7 @@ impl Takeover {
 
     /// Finds a claim that a connection of this client began and that is not released yet.
     fn pending_claim(&self, client: &ClientId, fits: impl Fn(&Claim) -> bool) -> Option<u64> {
-        let is_pending = |claim: &Claim| claim.client == *client && 0 < claim.attendants;
+        let is_pending = |claim: &Claim| claim.client == *client && 0 < claim.waiters;
         self.claims.iter().find(|(_, claim)| is_pending(claim) && fits(claim)).map(|(request, _)| *request)
     }
 

@@ -1,6 +1,6 @@
 //! A draining node offers its session while, at every step, a client connects, a node dies or a link breaks.
 
-use super::world::Parcel;
+use super::world::Transfer;
 use super::*;
 
 /// More steps than any of these moves has.
@@ -22,7 +22,7 @@ impl World {
     fn offer(&mut self, from: u128, to: u128) {
         if let Some(epoch) = self.site(from).held.as_ref().and_then(|held| held.epoch) {
             let offer = SessionFrame::Offer(vec![(client(), epoch)]);
-            self.post(node(from), node(to), Parcel::Frame(offer));
+            self.post(node(from), node(to), Transfer::Frame(offer));
         }
     }
 }

@@ -60,16 +60,16 @@ pub(in crate::cluster) struct Site {
 }
 
 /// A message in flight on a link.
-pub(in crate::cluster) enum Parcel {
+pub(in crate::cluster) enum Transfer {
     Frame(SessionFrame),
-    Directory(RegistryFrame),
+    Registry(RegistryFrame),
     Session(MoveId, Option<Stamp>, Box<Snapshot>),
 }
 
 pub(in crate::cluster) struct World {
     pub(in crate::cluster) now: Instant,
     pub(in crate::cluster) sites: BTreeMap<NodeId, Site>,
-    pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Parcel>>,
+    pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Transfer>>,
     /// Links that hold back all messages.
     pub(in crate::cluster) blocked: BTreeSet<(NodeId, NodeId)>,
     pub(in crate::cluster) time: u64,
@@ -224,10 +224,10 @@ impl World {
     fn perform_of_registry(&mut self, at: NodeId, actions: Vec<session_registry::Action>) {
         for action in actions {
             match action {
-                session_registry::Action::Send { to, frame } => self.post(at, to, Parcel::Directory(frame)),
+                session_registry::Action::Send { to, frame } => self.post(at, to, Transfer::Registry(frame)),
                 session_registry::Action::Tell { to, number, view, sessions } => {
                     for frame in RegistryFrame::telling(number, view, sessions) {
-                        self.post(at, to, Parcel::Directory(frame));
+                        self.post(at, to, Transfer::Registry(frame));
                     }
                 }
                 session_registry::Action::Located { request, at: place, is_done } => {
@@ -295,9 +295,9 @@ impl World {
     pub(in crate::cluster) fn perform_one(&mut self, at: NodeId, action: Action) {
         let Some(site) = self.sites.get_mut(&at) else { return };
         match action {
-            Action::Send { to, frame } => self.post(at, to, Parcel::Frame(frame)),
+            Action::Send { to, frame } => self.post(at, to, Transfer::Frame(frame)),
             Action::SendSession { id, begin, snapshot } => {
-                self.post(at, id.to, Parcel::Session(id, begin, snapshot));
+                self.post(at, id.to, Transfer::Session(id, begin, snapshot));
             }
             Action::Yield(takeover_request) => {
                 let had = site.held.as_ref().and_then(|held| held.epoch);
@@ -376,7 +376,7 @@ impl World {
                 }
                 for to in self.sites.keys().copied().filter(|id| *id != at).collect::<Vec<_>>() {
                     let held = SessionFrame::Held(vec![(client.clone(), epoch)]);
-                    self.post(at, to, Parcel::Frame(held));
+                    self.post(at, to, Transfer::Frame(held));
                 }
             }
             Action::Tell { ticket, claimed } => {
@@ -404,7 +404,7 @@ impl World {
                     .and_then(|held| held.epoch);
                 if let Some(ours) = own.filter(|ours| sessions.iter().any(|(_, theirs)| ours < theirs)) {
                     let frame = SessionFrame::Held(vec![(client(), ours)]);
-                    self.post(at, other, Parcel::Frame(frame));
+                    self.post(at, other, Transfer::Frame(frame));
                 }
                 let newer = sessions.into_iter().filter_map(|(client, theirs)| {
                     let epoch = own.filter(|own| theirs < *own)?;
@@ -422,7 +422,7 @@ impl World {
                 for to in self.sites.keys().copied().filter(|id| *id != at).collect::<Vec<_>>() {
                     let held = epoch.map(|epoch| vec![(client(), epoch)]);
                     held.into_iter()
-                        .for_each(|held| self.post(at, to, Parcel::Frame(SessionFrame::Held(held))));
+                        .for_each(|held| self.post(at, to, Transfer::Frame(SessionFrame::Held(held))));
                 }
             }
             Action::Released { request, client } => {
@@ -433,8 +433,8 @@ impl World {
         }
     }
 
-    pub(in crate::cluster) fn post(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
-        self.links.entry((from, to)).or_default().push_back(parcel);
+    pub(in crate::cluster) fn post(&mut self, from: NodeId, to: NodeId, transfer: Transfer) {
+        self.links.entry((from, to)).or_default().push_back(transfer);
     }
 
     /// Delivers the next message of some link; false if none is left.
@@ -445,24 +445,24 @@ impl World {
     /// Delivers the next message of the link selected by `choice`; false if none is left.
     pub(in crate::cluster) fn step_on(&mut self, choice: usize) -> bool {
         self.steps += 1;
-        let is_busy = |(link, transfers): &(&(NodeId, NodeId), &VecDeque<Parcel>)| {
+        let is_busy = |(link, transfers): &(&(NodeId, NodeId), &VecDeque<Transfer>)| {
             !transfers.is_empty() && !self.blocked.contains(link)
         };
         let busy: Vec<(NodeId, NodeId)> = self.links.iter().filter(is_busy).map(|(link, _)| *link).collect();
         let Some((from, to)) = busy.get(choice % busy.len().max(1)).copied() else { return false };
         match self.links.get_mut(&(from, to)).and_then(VecDeque::pop_front) {
-            Some(Parcel::Frame(SessionFrame::Offer(sessions))) => {
+            Some(Transfer::Frame(SessionFrame::Offer(sessions))) => {
                 let epoch = self.stamp(to.as_u128());
                 let clients = sessions.into_iter().map(|(client, _)| client);
                 self.act(to, |takeover, now, out| takeover.on_offered(now, from, epoch, clients, out));
             }
-            Some(Parcel::Frame(frame)) => {
+            Some(Transfer::Frame(frame)) => {
                 self.act(to, |takeover, now, out| takeover.on_frame(now, from, frame, out));
             }
-            Some(Parcel::Directory(frame)) => {
+            Some(Transfer::Registry(frame)) => {
                 self.direct(to, |registry, _, out| registry.on_frame(from, frame, out));
             }
-            Some(Parcel::Session(id, begin, snapshot)) => self.hand_over(from, id, begin, snapshot, true),
+            Some(Transfer::Session(id, begin, snapshot)) => self.hand_over(from, id, begin, snapshot, true),
             None => {}
         }
         true
@@ -494,7 +494,7 @@ impl World {
     pub(in crate::cluster) fn break_within(&mut self, from: u128, to: u128) -> bool {
         let transfers = self.links.remove(&(node(from), node(to)));
         let next = transfers.and_then(|mut transfers| transfers.pop_front());
-        let Some(Parcel::Session(id, begin, snapshot)) = next else { return false };
+        let Some(Transfer::Session(id, begin, snapshot)) = next else { return false };
         self.hand_over(node(from), id, begin, snapshot, false);
         true
     }
@@ -545,7 +545,7 @@ impl World {
             let held = self.site(at).held.as_ref().filter(|held| held.leaving.is_none() || held.is_off);
             if let Some(epoch) = held.and_then(|held| held.epoch) {
                 let frame = SessionFrame::Held(vec![(client(), epoch)]);
-                self.post(node(at), node(peer), Parcel::Frame(frame));
+                self.post(node(at), node(peer), Transfer::Frame(frame));
             }
         }
     }

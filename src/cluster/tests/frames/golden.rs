@@ -46,8 +46,8 @@ fn read_and_write(frame: &[u8]) -> (String, Vec<u8>) {
         Data::Retained(RetainedData::RetainMoved(moved)) => moved.encode(&mut again).unwrap(),
         Data::Retained(RetainedData::RetainDone(question)) => encode_retain_done(*question, &mut again),
         Data::Shared(SharedData::Order(order)) => order.encode(&mut again).unwrap(),
-        Data::Forward(ForwardData::Entrust(entrust)) => entrust.encode(&mut again).unwrap(),
-        Data::Forward(ForwardData::EntrustShared(entrust)) => entrust.encode(&mut again).unwrap(),
+        Data::Forward(ForwardData::Entrust(spooled)) => spooled.encode(&mut again).unwrap(),
+        Data::Forward(ForwardData::EntrustShared(spooled)) => spooled.encode(&mut again).unwrap(),
         Data::Forward(ForwardData::Kept(kept)) => kept.encode(&mut again),
         Data::Shared(SharedData::Settled(settled)) => settled.encode(&mut again).unwrap(),
     }

@@ -51,7 +51,7 @@ impl Purpose {
 #[derive(Clone, Debug)]
 pub struct SpooledMessage {
     /// The message's position in the spool.
-    pub mark: LogPosition,
+    pub position: LogPosition,
     /// The last part of the message id. The other parts are this node's id and the incarnation of the
     /// position.
     pub seq: u64,
@@ -85,15 +85,18 @@ pub(super) struct Next<'a> {
 impl Next<'_> {
     /// Appends the message's frame; `None` if no frame can hold the message.
     pub(super) fn encode(&self, now: Instant, out: &mut Vec<u8>) -> Option<()> {
-        let Self { message: &SpooledMessage { mark, seq, ref purpose, ref message, .. }, before, is_late } =
-            *self;
+        let Self {
+            message: &SpooledMessage { position, seq, ref purpose, ref message, .. },
+            before,
+            is_late,
+        } = *self;
         let publish = Publish::new(seq, &message.publication(), || now).ok()?;
         let encoded = match purpose.share() {
             Some(group) => {
                 let (share, filter) = (group.share()?.clone(), group.filter.clone());
-                EntrustShared { mark, before, share, filter, publish }.encode(out)
+                EntrustShared { position, before, share, filter, publish }.encode(out)
             }
-            None => Entrust { mark, before, is_late, stamp: purpose.stamp(), publish }.encode(out),
+            None => Entrust { position, before, is_late, stamp: purpose.stamp(), publish }.encode(out),
         };
         encoded.ok()
     }
@@ -201,7 +204,7 @@ impl Spool {
         if !(fits || claim == Some(Claim::Promised)) || self.bytes_max == 0 {
             return Err(Full);
         }
-        self.last = message.mark.seq;
+        self.last = message.position.seq;
         self.bytes += message.cost();
         self.flow.published += 1;
         let is_late = claim.is_none();
@@ -265,7 +268,7 @@ impl Spool {
     pub(in crate::cluster) fn end_reservation(&mut self, through: Option<LogPosition>) -> usize {
         let before = self.entries.len();
         if let Some(through) = through {
-            self.retain(|entry| !entry.is_reserved || through < entry.message.mark);
+            self.retain(|entry| !entry.is_reserved || through < entry.message.position);
         }
         self.entries.iter_mut().for_each(|entry| entry.is_reserved = false);
         self.flow.returned += before - self.entries.len();
@@ -274,7 +277,7 @@ impl Spool {
 
     /// Starts sending on a new connection, after the peer's receive position `taken`.
     pub(super) fn open(&mut self, taken: LogPosition) {
-        let received = self.entries.partition_point(|entry| entry.message.mark <= taken);
+        let received = self.entries.partition_point(|entry| entry.message.position <= taken);
         (self.sent, self.is_open) = (received, true);
     }
 
@@ -312,7 +315,7 @@ impl Spool {
             return None;
         }
         let before =
-            self.sent.checked_sub(1).map_or(LogPosition::default(), |at| self.entries[at].message.mark);
+            self.sent.checked_sub(1).map_or(LogPosition::default(), |at| self.entries[at].message.position);
         let Entry { message, is_late, .. } = &self.entries[self.sent];
         Some(Next { message, before, is_late: *is_late })
     }
@@ -336,7 +339,7 @@ impl Spool {
 
     /// Removes the sent messages up to the peer's durable position.
     pub(super) fn on_kept(&mut self, kept: LogPosition) {
-        while 0 < self.sent && self.entries.front().is_some_and(|entry| entry.message.mark <= kept) {
+        while 0 < self.sent && self.entries.front().is_some_and(|entry| entry.message.position <= kept) {
             self.remove(0);
             self.flow.stored += 1;
         }
@@ -357,7 +360,7 @@ impl Spool {
         redate: &dyn Fn(&Arc<Message>) -> Arc<Message>,
     ) {
         let incarnation = self.incarnation;
-        let read = self.entries.iter_mut().filter(|entry| entry.message.mark.incarnation != incarnation);
+        let read = self.entries.iter_mut().filter(|entry| entry.message.position.incarnation != incarnation);
         for Entry { message, .. } in read {
             (message.until, message.message) = (plan(message.until), redate(&message.message));
         }
@@ -394,7 +397,7 @@ impl Spool {
             if entry.is_free() {
                 uncount(&mut self.shared, &entry.message);
             }
-            self.gone.stored.extend(is_stored.then_some(entry.message.mark));
+            self.gone.stored.extend(is_stored.then_some(entry.message.position));
             false
         });
     }
@@ -418,7 +421,7 @@ impl Spool {
         self.bytes -= message.cost();
         if at < self.stored {
             self.stored -= 1;
-            self.gone.stored.push(message.mark);
+            self.gone.stored.push(message.position);
         }
         self.sent -= usize::from(at < self.sent);
     }
@@ -435,17 +438,17 @@ impl Spool {
 
     /// The number up to which all of this incarnation's messages have left the spool.
     pub(in crate::cluster) fn gone_through(&self) -> u64 {
-        match self.entries.front().map(|entry| entry.message.mark) {
+        match self.entries.front().map(|entry| entry.message.position) {
             None => self.last,
-            Some(mark) if mark.incarnation == self.incarnation => mark.seq - 1,
+            Some(position) if position.incarnation == self.incarnation => position.seq - 1,
             Some(_) => 0,
         }
     }
 
     /// The number of the newest persisted message; 0 if it is not from this incarnation or there is none.
     pub(in crate::cluster) fn stored_through(&self) -> u64 {
-        let newest = self.stored.checked_sub(1).map(|at| self.entries[at].message.mark);
-        newest.filter(|mark| mark.incarnation == self.incarnation).map_or(0, |mark| mark.seq)
+        let newest = self.stored.checked_sub(1).map(|at| self.entries[at].message.position);
+        newest.filter(|position| position.incarnation == self.incarnation).map_or(0, |position| position.seq)
     }
 
     /// The number of the first entry not known to be sent on the current connection.
@@ -510,13 +513,13 @@ impl Progress {
         Self { taken }
     }
 
-    /// Whether to accept the message at `mark`, whose predecessor in the sender's spool is `before`. Refuses
+    /// Whether to accept the message at `position`, whose predecessor in the sender's spool is `before`. Refuses
     /// a duplicate, and a message whose predecessor is missing; the sender then resends from an earlier
     /// position.
-    pub(in crate::cluster) fn take(&mut self, mark: LogPosition, before: LogPosition) -> bool {
-        let is_next = self.taken < mark && before <= self.taken;
+    pub(in crate::cluster) fn take(&mut self, position: LogPosition, before: LogPosition) -> bool {
+        let is_next = self.taken < position && before <= self.taken;
         if is_next {
-            self.taken = mark;
+            self.taken = position;
         }
         is_next
     }

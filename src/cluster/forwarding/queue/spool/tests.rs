@@ -28,9 +28,9 @@ pub(in crate::cluster::forwarding) fn message(
         expires_at: expiry.map(|expiry| now + expiry),
         publisher: None,
     };
-    let mark = LogPosition { incarnation: 1, seq: number };
+    let position = LogPosition { incarnation: 1, seq: number };
     SpooledMessage {
-        mark,
+        position,
         seq: number,
         purpose: Purpose::Deliver,
         until: now + HOUR,
@@ -48,13 +48,13 @@ fn filled(now: Instant, numbers: std::ops::RangeInclusive<u64>) -> Spool {
 fn sent(spool: &mut Spool, now: Instant) -> Vec<(u64, u64)> {
     let mut sent = Vec::new();
     while let Some(Next { message, before, .. }) = spool.next(now) {
-        sent.push((message.mark.seq, before.seq));
+        sent.push((message.position.seq, before.seq));
         spool.on_sent();
     }
     sent
 }
 
-fn mark(number: u64) -> LogPosition {
+fn position(number: u64) -> LogPosition {
     LogPosition { incarnation: 1, seq: number }
 }
 
@@ -65,15 +65,15 @@ fn spool_resumes_at_the_peers_position_on_each_connection() {
     assert_eq!(sent(&mut spool, now), [], "nobody has said where to begin");
     spool.open(LogPosition::default());
     assert_eq!(sent(&mut spool, now), [(1, 0), (2, 1), (3, 2), (4, 3)]);
-    spool.on_kept(mark(2));
+    spool.on_kept(position(2));
     assert_eq!((spool.size().0, spool.gone_through()), (2, 2));
     spool.close();
     assert!(spool.next(now).is_none());
-    spool.open(mark(3));
+    spool.open(position(3));
     assert_eq!(sent(&mut spool, now), [(4, 3)], "3 is there, though it is not kept yet");
-    spool.open(mark(2));
+    spool.open(position(2));
     assert_eq!(sent(&mut spool, now), [(3, 0), (4, 3)], "the peer lost 3 with its life");
-    spool.on_kept(mark(4));
+    spool.on_kept(position(4));
     assert_eq!((spool.size(), spool.gone_through()), ((0, 0), 4));
 }
 
@@ -82,7 +82,7 @@ fn watermark_does_not_remove_unsent_messages() {
     let now = clock::now();
     let mut spool = filled(now, 1..=2);
     spool.open(LogPosition::default());
-    spool.on_kept(mark(2));
+    spool.on_kept(position(2));
     assert_eq!(spool.size().0, 2);
 }
 
@@ -98,13 +98,13 @@ fn spool_drops_and_counts_messages_by_age_and_message_expiry() {
     spool.open(LogPosition::default());
     assert!(spool.next(now).is_some_and(|next| next.is_late));
     assert_eq!(sent(&mut spool, now + second), [(1, 0), (3, 1)]);
-    assert_eq!(spool.take_gone(), Gone { expired: 1, too_old: 0, too_large: 0, stored: vec![mark(2)] });
+    assert_eq!(spool.take_gone(), Gone { expired: 1, too_old: 0, too_large: 0, stored: vec![position(2)] });
     spool.sweep(now + second);
     assert_eq!(spool.take_gone(), Gone::default());
     spool.sweep(now + HOUR);
     assert_eq!(
         spool.take_gone(),
-        Gone { expired: 0, too_old: 2, too_large: 0, stored: vec![mark(1), mark(3)] }
+        Gone { expired: 0, too_old: 2, too_large: 0, stored: vec![position(1), position(3)] }
     );
     assert_eq!((spool.size(), spool.unsent(), spool.has_stored()), ((0, 0), 0, false));
 }
@@ -147,7 +147,7 @@ fn shared_subscription_messages_are_redispatched_while_the_peer_is_offline() {
     spool.append(now, 1, message(now, 4, None), OFFLINE).unwrap();
     spool.open(LogPosition::default());
     sent(&mut spool, now);
-    let numbers = |taken: Vec<SpooledMessage>| taken.iter().map(|it| it.mark.seq).collect::<Vec<_>>();
+    let numbers = |taken: Vec<SpooledMessage>| taken.iter().map(|it| it.position.seq).collect::<Vec<_>>();
     assert_eq!(numbers(spool.reserve_shared(&one, 9)), [0; 0], "the peer is there");
     spool.on_lost();
     spool.append(now, 1, of_group(5, &one, once), OFFLINE).unwrap();
@@ -159,12 +159,12 @@ fn shared_subscription_messages_are_redispatched_while_the_peer_is_offline() {
     );
     spool.open(LogPosition::default());
     assert_eq!(sent(&mut spool, now), [(1, 0)], "the next one may be somebody else's by now");
-    assert_eq!(spool.end_reservation(Some(mark(2))), 1);
+    assert_eq!(spool.end_reservation(Some(position(2))), 1);
     assert_eq!(sent(&mut spool, now), [(3, 1), (4, 3), (5, 4), (6, 5)]);
     spool.on_lost();
     assert_eq!(spool.shared(), [Arc::clone(&other)]);
     assert_eq!(
-        (numbers(spool.reserve_shared(&other, 9)), spool.end_reservation(Some(mark(3)))),
+        (numbers(spool.reserve_shared(&other, 9)), spool.end_reservation(Some(position(3)))),
         (vec![3], 1)
     );
     assert_eq!((spool.size().0, spool.has_shared()), (4, false));
@@ -176,7 +176,7 @@ fn only_overdue_spooled_messages_are_persisted_and_only_once() {
     let later = now + Duration::from_millis(500);
     let mut spool = filled(now, 1..=2);
     spool.append(later, 1, message(now, 3, None), LIVE).unwrap();
-    let stored = |spool: &mut Spool, at| spool.store(at).map(|it| it.mark.seq).collect::<Vec<_>>();
+    let stored = |spool: &mut Spool, at| spool.store(at).map(|it| it.position.seq).collect::<Vec<_>>();
     assert_eq!(stored(&mut spool, now), [1, 2]);
     assert_eq!((stored(&mut spool, now), spool.stored_through()), (vec![], 2));
     assert_eq!((stored(&mut spool, later), spool.stored_through()), (vec![3], 3));
@@ -241,21 +241,21 @@ fn spool_delivers_exactly_once_across_restarts_of_either_end() {
             match random.random_range(0..if is_calm { 60 } else { 100 }) {
                 0..20 if !is_calm => {
                     (number, published) = (number + 1, published + 1);
-                    let mark = LogPosition { incarnation, seq: number };
-                    let spooled = SpooledMessage { mark, ..message(now, published, None) };
+                    let position = LogPosition { incarnation, seq: number };
+                    let spooled = SpooledMessage { position, ..message(now, published, None) };
                     spool.append(now, 1, spooled, LIVE).unwrap();
                     // The publisher is acknowledged once the message is on a disk, here the sender's.
                     disk.extend(spool.store(now).cloned());
                 }
                 0..40 => {
                     if let Some(Next { message, before, .. }) = spool.next(now) {
-                        link.push_back((message.mark, before, message.seq));
+                        link.push_back((message.position, before, message.seq));
                         spool.on_sent();
                     }
                 }
                 40..50 => {
-                    if let Some((mark, before, seq)) = link.pop_front()
-                        && receiver.progress.take(mark, before)
+                    if let Some((position, before, seq)) = link.pop_front()
+                        && receiver.progress.take(position, before)
                     {
                         receiver.taken.push(seq);
                     }
@@ -263,7 +263,7 @@ fn spool_delivers_exactly_once_across_restarts_of_either_end() {
                 50..55 => {
                     receiver.disk = (receiver.progress, receiver.taken.clone());
                     spool.on_kept(receiver.disk.0.taken());
-                    spool.take_gone().stored.iter().for_each(|gone| disk.retain(|it| it.mark != *gone));
+                    spool.take_gone().stored.iter().for_each(|gone| disk.retain(|it| it.position != *gone));
                 }
                 // A new connection. Some of what was under way is sent again, as the link does.
                 55..85 => {
@@ -286,7 +286,7 @@ fn spool_delivers_exactly_once_across_restarts_of_either_end() {
         link.clear();
         spool.open(receiver.progress.taken());
         while let Some(Next { message, before, .. }) = spool.next(now) {
-            assert!(receiver.progress.take(message.mark, before), "seed {seed}: {message:?}");
+            assert!(receiver.progress.take(message.position, before), "seed {seed}: {message:?}");
             receiver.taken.push(message.seq);
             spool.on_sent();
         }

@@ -68,7 +68,7 @@ fn a_wrong_table_is_repaired_although_changes_come_all_the_time() {
         routes.start_load(B, snapshot.digest()).is_err(),
         "an older one is of no use as long as nothing is wrong"
     );
-    routes.doubt(B);
+    routes.mark_diverged(B);
     let Ok(mut load) = routes.start_load(B, snapshot.digest()) else { panic!("it repairs") };
     routes.load(&mut load, &snapshot.keys);
     change_both(&mut routes, &mut owner, 11);

@@ -12,49 +12,49 @@ fn device(name: &str) -> Connect<'_> {
 }
 
 /// Restarts the node on this disk, with a subscriber to the status of all devices.
-fn next_life(memory: &Memory) -> (Keeper, Peer) {
-    let keeper = Keeper::start(memory.clone());
-    let watcher = keeper.node.client("watcher");
+fn next_life(memory: &Memory) -> (DiskNode, Peer) {
+    let disk_node = DiskNode::start(memory.clone());
+    let watcher = disk_node.node.client("watcher");
     watcher.subscribe("+", Qos::AtMostOnce);
-    (keeper, watcher)
+    (disk_node, watcher)
 }
 
 /// [MQTT-3.1.2-8]; section 3.1.2.5: a server that has failed may publish the Will after its restart.
 #[test]
 fn the_will_of_a_clean_session_is_published_after_a_restart() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
+    let mut disk_node = DiskNode::start(memory.clone());
     let empty = memory.len();
     let connected =
-        ["gone", "back", "polite", "lost", "replaced"].map(|name| keeper.node.connect(&device(name)));
-    keeper.writer.write();
+        ["gone", "back", "polite", "lost", "replaced"].map(|name| disk_node.node.connect(&device(name)));
+    disk_node.writer.write();
     let [_gone, _back, polite, lost, _replaced] = &connected;
     polite.disconnect();
     lost.lose_connection();
-    let anew = keeper.node.connect(&device("replaced"));
-    keeper.writer.write();
-    drop((connected, anew, keeper));
+    let anew = disk_node.node.connect(&device("replaced"));
+    disk_node.writer.write();
+    drop((connected, anew, disk_node));
 
-    let (mut keeper, watcher) = next_life(&memory);
+    let (mut disk_node, watcher) = next_life(&memory);
     // Wills published before the crash arrive only as retained messages.
     assert_eq!(watcher.received(), ["PUBLISH lost:offline q0 retain", "PUBLISH replaced:offline q0 retain"]);
-    keeper.node.advance(secs(9));
-    let back = keeper.node.connect(&Connect::new(V311, "back"));
+    disk_node.node.advance(secs(9));
+    let back = disk_node.node.connect(&Connect::new(V311, "back"));
     assert_eq!(back.received(), [""; 0], "CONNACK promises that its Will is void");
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(back.received(), ["CONNACK Success"]);
     assert_eq!(watcher.received(), [""; 0], "they may come back");
-    keeper.node.advance(secs(1));
+    disk_node.node.advance(secs(1));
     assert_eq!(watcher.received(), ["PUBLISH gone:offline q0", "PUBLISH replaced:offline q0"]);
-    keeper.node.advance(secs(1_000));
+    disk_node.node.advance(secs(1_000));
     assert_eq!(watcher.received(), [""; 0], "once only");
     back.disconnect();
-    keeper.writer.write();
-    drop((back, watcher, keeper));
+    disk_node.writer.write();
+    drop((back, watcher, disk_node));
 
-    let (keeper, watcher) = next_life(&memory);
+    let (disk_node, watcher) = next_life(&memory);
     watcher.received();
-    keeper.node.advance(secs(1_000));
+    disk_node.node.advance(secs(1_000));
     assert_eq!(watcher.received(), [""; 0], "nothing is left of the life before");
     assert_eq!(memory.len(), empty + 3, "but for what is retained");
 }
@@ -63,17 +63,17 @@ fn the_will_of_a_clean_session_is_published_after_a_restart() {
 #[test]
 fn the_will_of_a_clean_session_outlives_several_restarts() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
-    let peer = keeper.node.connect(&device("gone"));
-    keeper.writer.write();
-    drop((peer, keeper));
+    let mut disk_node = DiskNode::start(memory.clone());
+    let peer = disk_node.node.connect(&device("gone"));
+    disk_node.writer.write();
+    drop((peer, disk_node));
     for _ in 0..3 {
-        let (mut keeper, _) = next_life(&memory);
-        keeper.node.advance(secs(9));
-        keeper.writer.write();
+        let (mut disk_node, _) = next_life(&memory);
+        disk_node.node.advance(secs(9));
+        disk_node.writer.write();
     }
-    let (keeper, watcher) = next_life(&memory);
-    keeper.node.advance(secs(10));
+    let (disk_node, watcher) = next_life(&memory);
+    disk_node.node.advance(secs(10));
     assert_eq!(watcher.received(), ["PUBLISH gone:offline q0"]);
 }
 
@@ -81,48 +81,48 @@ fn the_will_of_a_clean_session_outlives_several_restarts() {
 #[test]
 fn shutdown_publishes_the_wills_of_an_earlier_incarnation() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
-    let peer = keeper.node.connect(&device("gone"));
-    keeper.writer.write();
-    drop((peer, keeper));
-    let mut keeper = Keeper::start(memory.clone());
-    keeper.node.broker.shutdown(keeper.node.clock.now());
-    keeper.writer.write();
-    drop(keeper);
-    let (keeper, watcher) = next_life(&memory);
+    let mut disk_node = DiskNode::start(memory.clone());
+    let peer = disk_node.node.connect(&device("gone"));
+    disk_node.writer.write();
+    drop((peer, disk_node));
+    let mut disk_node = DiskNode::start(memory.clone());
+    disk_node.node.broker.shutdown(disk_node.node.clock.now());
+    disk_node.writer.write();
+    drop(disk_node);
+    let (disk_node, watcher) = next_life(&memory);
     assert_eq!(watcher.received(), ["PUBLISH gone:offline q0 retain"]);
-    keeper.node.advance(secs(1_000));
+    disk_node.node.advance(secs(1_000));
     assert_eq!(watcher.received(), [""; 0]);
 }
 
 #[test]
 fn a_clean_session_costs_the_disk_nothing_without_a_will_and_one_record_with_one() {
-    let mut keeper = Keeper::start(Memory::default());
-    keeper.writer.write();
-    let written = |keeper: &mut Keeper| {
-        keeper.writer.write();
-        let metrics = &keeper.node.metrics;
+    let mut disk_node = DiskNode::start(Memory::default());
+    disk_node.writer.write();
+    let written = |disk_node: &mut DiskNode| {
+        disk_node.writer.write();
+        let metrics = &disk_node.node.metrics;
         (metrics.storage_commits.get(), metrics.storage_writes.get())
     };
-    let before = written(&mut keeper);
-    let plain = keeper.node.client("plain");
+    let before = written(&mut disk_node);
+    let plain = disk_node.node.client("plain");
     plain.subscribe("a", Qos::AtLeastOnce);
     plain.publish("a", "x", Qos::AtLeastOnce);
     plain.disconnect();
-    assert_eq!(written(&mut keeper), before);
-    let armed = keeper.node.connect(&device("armed"));
+    assert_eq!(written(&mut disk_node), before);
+    let armed = disk_node.node.connect(&device("armed"));
     assert_eq!(armed.received(), [""; 0], "CONNACK promises that the Will outlives the node");
-    assert_eq!(written(&mut keeper), (before.0 + 1, before.1 + 1));
+    assert_eq!(written(&mut disk_node), (before.0 + 1, before.1 + 1));
     assert_eq!(armed.received(), ["CONNACK Success"]);
     armed.subscribe("a", Qos::AtLeastOnce);
     armed.publish("a", "x", Qos::AtLeastOnce);
-    assert_eq!(written(&mut keeper), (before.0 + 1, before.1 + 1));
+    assert_eq!(written(&mut disk_node), (before.0 + 1, before.1 + 1));
     armed.disconnect();
-    assert_eq!(written(&mut keeper), (before.0 + 2, before.1 + 2));
-    let brief = keeper.node.connect(&device("brief"));
+    assert_eq!(written(&mut disk_node), (before.0 + 2, before.1 + 2));
+    let brief = disk_node.node.connect(&device("brief"));
     brief.disconnect();
     assert_eq!(
-        written(&mut keeper),
+        written(&mut disk_node),
         (before.0 + 2, before.1 + 2),
         "one that came and went at once costs nothing"
     );
@@ -139,11 +139,11 @@ fn no_will_is_lost_whenever_the_node_is_killed() {
             let trouble = Trouble { after, errors: None, is_kept };
             let engine =
                 Faulty { engine: memory.clone(), trouble, commits: 0, has_begun: Arc::clone(&has_begun) };
-            let mut keeper = Keeper::start(engine);
+            let mut disk_node = DiskNode::start(engine);
             let (mut connected, mut accepted, mut over) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
             for (number, name) in names.iter().enumerate() {
-                let peer = keeper.node.connect(&device(name));
-                keeper.writer.write();
+                let peer = disk_node.node.connect(&device(name));
+                disk_node.writer.write();
                 if has_begun.load(Ordering::Relaxed) {
                     break;
                 }
@@ -151,7 +151,7 @@ fn no_will_is_lost_whenever_the_node_is_killed() {
                 accepted.insert(name.clone());
                 if number % 3 == 0 {
                     peer.disconnect();
-                    keeper.writer.write();
+                    disk_node.writer.write();
                     accepted.remove(name);
                     if !has_begun.load(Ordering::Relaxed) {
                         over.insert(name.clone());
@@ -160,9 +160,9 @@ fn no_will_is_lost_whenever_the_node_is_killed() {
                 connected.push(peer);
             }
             let was_killed = has_begun.load(Ordering::Relaxed);
-            drop((connected, keeper));
-            let (keeper, watcher) = next_life(&memory);
-            keeper.node.advance(secs(10));
+            drop((connected, disk_node));
+            let (disk_node, watcher) = next_life(&memory);
+            disk_node.node.advance(secs(10));
             let came = watcher.received();
             let wills: BTreeSet<String> =
                 came.iter().filter_map(|it| Some(it.split([' ', ':']).nth(1)?.to_owned())).collect();
@@ -181,23 +181,24 @@ fn no_will_is_lost_whenever_the_node_is_killed() {
 #[test]
 fn recovered_wills_and_delayed_messages_are_authorized_by_the_new_rules() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
+    let mut disk_node = DiskNode::start(memory.clone());
     let connected = ["mine", "other"].map(|topic| {
-        let ending = keeper.node.connect(&with_will(Connect::new(V311, topic), topic));
+        let ending = disk_node.node.connect(&with_will(Connect::new(V311, topic), topic));
         let name = format!("{topic}, kept");
-        let kept = keeper.node.connect(&with_will(resuming(&name, 3_600), topic));
+        let kept = disk_node.node.connect(&with_will(resuming(&name, 3_600), topic));
         assert_eq!(kept.publish(&format!("$delayed/30/{topic}"), "later", Qos::AtMostOnce), "");
         (ending, kept)
     });
-    keeper.writer.write();
-    drop((connected, keeper));
-    let mut keeper = Keeper::start_with_rules(memory, rules(&["allow publish mine", "allow subscribe #"]));
-    let reader = keeper.node.client("reader");
+    disk_node.writer.write();
+    drop((connected, disk_node));
+    let mut disk_node =
+        DiskNode::start_with_rules(memory, rules(&["allow publish mine", "allow subscribe #"]));
+    let reader = disk_node.node.client("reader");
     reader.subscribe("#", Qos::AtMostOnce);
-    keeper.writer.write();
-    keeper.node.advance(secs(10));
+    disk_node.writer.write();
+    disk_node.node.advance(secs(10));
     assert_eq!(reader.received(), ["PUBLISH mine:gone q0"; 2]);
-    keeper.node.advance(secs(30));
+    disk_node.node.advance(secs(30));
     assert_eq!(reader.received(), ["PUBLISH mine:later q0"]);
-    assert_eq!(keeper.node.dropped(DropReason::NotAuthorized), 3);
+    assert_eq!(disk_node.node.dropped(DropReason::NotAuthorized), 3);
 }

@@ -79,12 +79,12 @@ impl Engine for Full {
 }
 
 /// A node whose disk is written when a test says so.
-struct Keeper {
+struct DiskNode {
     node: Node,
     writer: Writer,
 }
 
-impl Keeper {
+impl DiskNode {
     fn start(engine: impl Engine + 'static) -> Self {
         Self::start_as(engine, Node::new(), Settings::default())
     }
@@ -232,14 +232,14 @@ fn release(peer: &Peer, id: u16) {
 
 /// Lets both read and answer until nothing more comes; the disk is written between any two rounds.
 fn settle(
-    keeper: &mut Keeper,
+    disk_node: &mut DiskNode,
     sender: &mut Sender,
     receiver: &mut Receiver,
     [from, to]: [Option<&Peer>; 2],
     rounds_max: usize,
 ) {
     for _ in 0..rounds_max {
-        keeper.writer.write();
+        disk_node.writer.write();
         let mut is_quiet = true;
         for (peer, is_sender) in [(from, true), (to, false)] {
             let Some(peer) = peer else { continue };
@@ -287,14 +287,14 @@ fn suffer_on<N: Engine + 'static>(
     let has_begun = Arc::new(AtomicBool::new(false));
     let engine = Faulty { engine, trouble, commits: 0, has_begun: Arc::clone(&has_begun) };
     let is_dead = || trouble.errors.is_none() && has_begun.load(Ordering::Relaxed);
-    let mut keeper = Keeper::start(engine);
+    let mut disk_node = DiskNode::start(engine);
     let (mut sender, mut receiver) = (Sender::default(), Receiver::default());
-    let mut from = keeper.connect("sender");
-    let mut to = Some(keeper.connect("receiver"));
+    let mut from = disk_node.connect("sender");
+    let mut to = Some(disk_node.connect("receiver"));
     if let Some(to) = &to {
         to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::ExactlyOnce), Some(7));
     }
-    keeper.writer.write();
+    disk_node.writer.write();
     let has_subscribed =
         to.as_ref().is_some_and(|to| to.received().iter().any(|line| line == "SUBACK GrantedQos2"));
     assert!(has_subscribed || has_begun.load(Ordering::Relaxed));
@@ -305,13 +305,13 @@ fn suffer_on<N: Engine + 'static>(
         }
         match random.random_range(0..10) {
             0 if to.is_some() => to.take().iter().for_each(Peer::lose_connection),
-            0 | 1 if to.is_none() => to = Some(keeper.connect("receiver")),
+            0 | 1 if to.is_none() => to = Some(disk_node.connect("receiver")),
             2 => sender.on_lost(&from, has_begun.load(Ordering::Relaxed)),
             _ => {}
         }
         if from.is_closed() {
             sender.on_lost(&from, has_begun.load(Ordering::Relaxed));
-            from = keeper.connect("sender");
+            from = disk_node.connect("sender");
             sender.resume(&from);
         }
         if to.as_ref().is_some_and(Peer::is_closed) {
@@ -327,20 +327,20 @@ fn suffer_on<N: Engine + 'static>(
         sender.publish(&from, payload, qos);
         // Sometimes several events share a commit, and flows are cut in their middle.
         let rounds_max = random.random_range(0..4);
-        settle(&mut keeper, &mut sender, &mut receiver, [Some(&from), to.as_ref()], rounds_max);
+        settle(&mut disk_node, &mut sender, &mut receiver, [Some(&from), to.as_ref()], rounds_max);
     }
-    drop((from, to, keeper));
+    drop((from, to, disk_node));
 
     let at = format!("script {script}, {trouble:?}");
-    let mut keeper = Keeper::start(next());
-    let to = keeper.connect("receiver");
+    let mut disk_node = DiskNode::start(next());
+    let to = disk_node.connect("receiver");
     if has_subscribed {
         let connack = to.take("CONNACK");
         assert_eq!(connack, "Success present", "{at}");
     }
-    let from = keeper.connect("sender");
+    let from = disk_node.connect("sender");
     sender.resume(&from);
-    settle(&mut keeper, &mut sender, &mut receiver, [Some(&from), Some(&to)], 1_000);
+    settle(&mut disk_node, &mut sender, &mut receiver, [Some(&from), Some(&to)], 1_000);
     assert!(sender.open.is_empty(), "{at}: {:?}", sender.open);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let mut order = Vec::new();
@@ -358,7 +358,7 @@ fn suffer_on<N: Engine + 'static>(
         assert!(is_right, "{at}: {payload} came {count} times of {:?}", receiver.got);
     }
     if let Some(last) = order.iter().rfind(|payload| payload.ends_with("retained")) {
-        let late = keeper.node.client("late");
+        let late = disk_node.node.client("late");
         late.subscribe("q/retained", Qos::AtMostOnce);
         let kept = late.take("PUBLISH");
         let payload = kept.split([':', ' ']).nth(1).unwrap_or_default();
@@ -417,13 +417,13 @@ fn an_error_at_any_commit_is_followed_by_no_false_acknowledgement() {
 
 #[test]
 fn nothing_is_acknowledged_before_it_is_written() {
-    let mut keeper = Keeper::start(Memory::default());
-    let to = keeper.connect("receiver");
+    let mut disk_node = DiskNode::start(Memory::default());
+    let to = disk_node.connect("receiver");
     to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
     assert_eq!(to.received(), ["CONNACK Success"]);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(to.received(), ["SUBACK GrantedQos1"]);
-    let from = keeper.node.client("sender");
+    let from = disk_node.node.client("sender");
     publish(&from, 1, "nobody", Qos::AtMostOnce, false);
     publish(&from, 2, "one", Qos::AtLeastOnce, false);
     assert_eq!(from.received(), [""; 0]);
@@ -432,55 +432,55 @@ fn nothing_is_acknowledged_before_it_is_written() {
         ["PUBLISH q/plain:nobody q0", "PUBLISH q/plain:one q1 #1"],
         "QoS 1 waits for nothing"
     );
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(from.received(), ["PUBACK #2 Success"]);
     // A message that needs no persistence is acknowledged at once.
     publish(&from, 3, "retained", Qos::AtMostOnce, false);
-    let other = keeper.node.client("other");
+    let other = disk_node.node.client("other");
     assert_eq!(other.publish("elsewhere", "x", Qos::ExactlyOnce), "NoMatchingSubscribers");
 }
 
 #[test]
 fn full_disk_refuses_only_messages_that_need_persistence() {
     let (memory, is_full) = (Memory::default(), Arc::new(AtomicBool::new(false)));
-    let mut keeper = Keeper::start(Full(memory.clone(), Arc::clone(&is_full)));
-    let to = keeper.connect("receiver");
+    let mut disk_node = DiskNode::start(Full(memory.clone(), Arc::clone(&is_full)));
+    let to = disk_node.connect("receiver");
     to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-    keeper.writer.write();
+    disk_node.writer.write();
     to.received();
     to.lose_connection();
-    let from = keeper.node.client("sender");
-    let old = keeper.node.welcome(&Connect::new(V311, "old"));
+    let from = disk_node.node.client("sender");
+    let old = disk_node.node.accept(&Connect::new(V311, "old"));
 
     is_full.store(true, Ordering::Relaxed);
     publish(&from, 1, "first", Qos::AtLeastOnce, false);
-    keeper.writer.write();
-    let obstacle = keeper.node.broker.storage_obstacle();
+    disk_node.writer.write();
+    let obstacle = disk_node.node.broker.storage_obstacle();
     assert!(obstacle.is_some_and(|obstacle| obstacle.contains("no space left")));
     // A client that waits for the disk is disconnected without an acknowledgement.
     assert_eq!(from.received(), ["DISCONNECT QuotaExceeded"]);
-    let from = keeper.node.client("sender");
+    let from = disk_node.node.client("sender");
     assert_eq!(from.publish("q/plain", "second", Qos::AtLeastOnce), "QuotaExceeded");
     assert_eq!(from.publish("q/plain", "third", Qos::ExactlyOnce), "QuotaExceeded");
     publish(&old, 1, "fourth", Qos::AtLeastOnce, false);
     assert!(old.is_closed());
     assert_eq!(old.received(), [""; 0], "older clients know only promises");
     // Clean sessions and QoS 0 carry on.
-    let clean = keeper.node.client("clean");
+    let clean = disk_node.node.client("clean");
     assert_eq!(clean.subscribe("c", Qos::ExactlyOnce), "GrantedQos2");
     assert_eq!(from.publish("c", "x", Qos::ExactlyOnce), "Success");
     assert_eq!(clean.consume(), ["c:x"]);
-    assert_eq!(keeper.node.dropped(DropReason::StorageFailing), 3);
+    assert_eq!(disk_node.node.dropped(DropReason::StorageFailing), 3);
 
     is_full.store(false, Ordering::Relaxed);
-    keeper.writer.write();
-    assert_eq!(keeper.node.broker.storage_obstacle(), None);
+    disk_node.writer.write();
+    assert_eq!(disk_node.node.broker.storage_obstacle(), None);
     publish(&from, 9, "fifth", Qos::AtLeastOnce, false);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(from.received(), ["PUBACK #9 Success"]);
-    drop(keeper);
-    let mut keeper = Keeper::start(memory);
-    let to = keeper.connect("receiver");
+    drop(disk_node);
+    let mut disk_node = DiskNode::start(memory);
+    let to = disk_node.connect("receiver");
     assert_eq!(to.consume(), ["q/plain:first", "q/plain:fifth"]);
 }
 
@@ -488,12 +488,12 @@ fn full_disk_refuses_only_messages_that_need_persistence() {
 #[test]
 fn admin_publish_is_durable_before_it_is_acknowledged() {
     let is_full = Arc::new(AtomicBool::new(false));
-    let mut keeper = Keeper::start(Full(Memory::default(), Arc::clone(&is_full)));
-    let to = keeper.connect("receiver");
+    let mut disk_node = DiskNode::start(Full(Memory::default(), Arc::clone(&is_full)));
+    let to = disk_node.connect("receiver");
     to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-    keeper.writer.write();
+    disk_node.writer.write();
     to.lose_connection();
-    let (broker, now) = (Arc::clone(&keeper.node.broker), keeper.node.clock.now());
+    let (broker, now) = (Arc::clone(&disk_node.node.broker), disk_node.node.clock.now());
     let announce = |topic: &str, qos, retain| {
         let announcement = Announcement::new(topic, b"x".to_vec()).and_then(|it| it.at_qos(qos)).unwrap();
         broker.admin().publisher.publish(now, &announcement.retained(retain)).map(|it| it.durability)
@@ -507,49 +507,49 @@ fn admin_publish_is_durable_before_it_is_acknowledged() {
         writer.write();
         assert_eq!((is_told.load(Ordering::Relaxed), durability.safety()), (true, Safety::Safe), "{topic}");
     };
-    check_kept(&mut keeper.writer, "q/plain", 1, false);
-    check_kept(&mut keeper.writer, "retained", 0, true);
-    check_kept(&mut keeper.writer, "$delayed/100/q/later", 0, false);
+    check_kept(&mut disk_node.writer, "q/plain", 1, false);
+    check_kept(&mut disk_node.writer, "retained", 0, true);
+    check_kept(&mut disk_node.writer, "$delayed/100/q/later", 0, false);
     assert_eq!(announce("q/fleeting", 0, false).unwrap().safety(), Safety::Safe);
     assert_eq!(announce("nobody", 2, false).unwrap().safety(), Safety::Safe);
 
     is_full.store(true, Ordering::Relaxed);
     let durability = announce("q/plain", 1, false).unwrap();
-    keeper.writer.write();
+    disk_node.writer.write();
     assert!(matches!(durability.safety(), Safety::Refused(why) if why.contains("no space left")));
     for (topic, qos, retain) in [("q/plain", 1, false), ("r", 0, true), ("$delayed/9/a", 0, false)] {
         let refused = announce(topic, qos, retain).err().unwrap();
         assert!(matches!(&refused, Refused::Storage(why) if why.contains("no space left")), "{refused}");
     }
-    assert_eq!(keeper.node.dropped(DropReason::StorageFailing), 3);
+    assert_eq!(disk_node.node.dropped(DropReason::StorageFailing), 3);
     assert_eq!(announce("nobody", 1, false).unwrap().safety(), Safety::Safe, "nothing has to be kept");
 }
 
 /// The CONNACK of a client that reconnects at once waits for the same commit as its old connection did.
 #[test]
 fn takeover_before_a_commit_wakes_the_new_connection() {
-    let mut keeper = Keeper::start(Memory::default());
-    let old = keeper.node.connect(&resuming("restless", 100));
-    let new = keeper.node.connect(&resuming("restless", 100));
+    let mut disk_node = DiskNode::start(Memory::default());
+    let old = disk_node.node.connect(&resuming("restless", 100));
+    let new = disk_node.node.connect(&resuming("restless", 100));
     old.was_woken();
     new.was_woken();
-    keeper.writer.write();
+    disk_node.writer.write();
     assert!(new.was_woken());
 }
 
 #[test]
 fn bans_survive_a_restart_until_they_expire() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
-    let (broker, now) = (&keeper.node.broker, keeper.node.clock.now());
+    let mut disk_node = DiskNode::start(memory.clone());
+    let (broker, now) = (&disk_node.node.broker, disk_node.node.clock.now());
     for (who, seconds) in [("client:a", None), ("user:b", Some(1_000)), ("address:10.0.0.0/8", None)] {
         broker.bans().ban(now, who.parse().unwrap(), seconds.map(secs), "why").unwrap();
     }
     assert!(broker.bans().lift(now, &"client:a".parse().unwrap()));
-    keeper.writer.write();
-    drop(keeper);
-    let keeper = Keeper::start(memory.clone());
-    let listed = || keeper.node.broker.bans().list(keeper.node.clock.now());
+    disk_node.writer.write();
+    drop(disk_node);
+    let disk_node = DiskNode::start(memory.clone());
+    let listed = || disk_node.node.broker.bans().list(disk_node.node.clock.now());
     let who: Vec<String> = listed().into_iter().map(|ban| ban.who).collect();
     assert_eq!(who, ["user:b", "address:10.0.0.0/8"]);
     assert!(listed()[0].seconds_left.is_some_and(|left| (990..=1_000).contains(&left)), "{:?}", listed());
@@ -560,11 +560,11 @@ fn bans_survive_a_restart_until_they_expire() {
 fn recovery_restores_subscriptions_will_and_delayed_messages() {
     use crate::codec::{Will, WillProperties};
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
+    let mut disk_node = DiskNode::start(memory.clone());
     let empty = memory.len();
     let properties = WillProperties { delay: Some(60), ..WillProperties::default() };
     let will = Will { topic: "will", payload: b"gone", qos: Qos::AtLeastOnce, retain: false, properties };
-    let peer = keeper.node.connect(&Connect { will: Some(will), ..resuming("fin", 100) });
+    let peer = disk_node.node.connect(&Connect { will: Some(will), ..resuming("fin", 100) });
     let options = crate::codec::SubscribeOptions {
         no_local: true,
         ..crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce)
@@ -576,26 +576,26 @@ fn recovery_restores_subscriptions_will_and_delayed_messages() {
         packet_id: PacketId::new(3),
         ..Publish::new("$delayed/20/a/later", b"y")
     }));
-    keeper.writer.write();
-    drop((peer, keeper));
+    disk_node.writer.write();
+    drop((peer, disk_node));
 
-    let mut keeper = Keeper::start(memory.clone());
-    assert_eq!(keeper.node.gauges(), [0, 1, 1]);
-    assert_eq!((keeper.node.metrics.retained.get(), keeper.node.metrics.delayed.get()), (1, 1));
-    let watcher = keeper.node.client("watcher");
+    let mut disk_node = DiskNode::start(memory.clone());
+    assert_eq!(disk_node.node.gauges(), [0, 1, 1]);
+    assert_eq!((disk_node.node.metrics.retained.get(), disk_node.node.metrics.delayed.get()), (1, 1));
+    let watcher = disk_node.node.client("watcher");
     watcher.subscribe("will", Qos::AtLeastOnce);
-    let gus = keeper.node.client("gus");
+    let gus = disk_node.node.client("gus");
     gus.publish("a/b", "z", Qos::AtMostOnce);
-    keeper.node.advance(secs(25));
-    keeper.node.advance(secs(36));
+    disk_node.node.advance(secs(25));
+    disk_node.node.advance(secs(36));
     assert_eq!(watcher.consume(), ["will:gone"], "its delay counts from the end of the node");
-    keeper.writer.write();
-    let peer = keeper.connect("fin");
+    disk_node.writer.write();
+    let peer = disk_node.connect("fin");
     peer.take("CONNACK");
     assert_eq!(peer.received(), [""; 0], "No Local: the delayed message was its own");
     peer.disconnect_with(ReasonCode::NormalDisconnection, Some(0));
     gus.publish_with(Publish { retain: true, ..Publish::new("q/retained", b"") });
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(memory.len(), empty, "nothing is left behind");
 }
 
@@ -605,36 +605,36 @@ fn recovery_restores_subscriptions_will_and_delayed_messages() {
 fn restored_backup_does_not_republish_wills_or_delayed_messages() {
     use crate::codec::{Will, WillProperties};
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
+    let mut disk_node = DiskNode::start(memory.clone());
     let properties = WillProperties { delay: Some(60), ..WillProperties::default() };
     let will = Will { topic: "will", payload: b"gone", qos: Qos::AtLeastOnce, retain: false, properties };
-    let peer = keeper.node.connect(&Connect { will: Some(will), ..resuming("fin", 100) });
+    let peer = disk_node.node.connect(&Connect { will: Some(will), ..resuming("fin", 100) });
     for (id, topic) in [(1, "$delayed/20/done"), (2, "$delayed/50/due")] {
         let (qos, packet_id) = (Qos::AtLeastOnce, PacketId::new(id));
         peer.send(&Packet::Publish(Publish { qos, packet_id, ..Publish::new(topic, b"later") }));
     }
-    keeper.writer.write();
-    drop((peer, keeper));
+    disk_node.writer.write();
+    drop((peer, disk_node));
 
-    let keeper = Keeper::start(memory);
-    let watcher = keeper.node.client("watcher");
+    let disk_node = DiskNode::start(memory);
+    let watcher = disk_node.node.client("watcher");
     watcher.subscribe("#", Qos::AtLeastOnce);
-    let now = keeper.node.clock.now();
+    let now = disk_node.node.clock.now();
     let restored = OutOfDate { until_ms: u64::MAX, is_restored: true };
-    keeper.node.broker.on_out_of_date(now, Some(now + secs(30)), restored);
-    keeper.node.advance(secs(55));
-    keeper.node.advance(secs(36));
+    disk_node.node.broker.on_out_of_date(now, Some(now + secs(30)), restored);
+    disk_node.node.advance(secs(55));
+    disk_node.node.advance(secs(36));
     assert_eq!(watcher.consume(), ["due:later"]);
-    assert_eq!(keeper.node.dropped(DropReason::OutOfDate), 1);
+    assert_eq!(disk_node.node.dropped(DropReason::OutOfDate), 1);
 }
 
 /// A long replay resumes after a restart at the point that it had reached.
 #[test]
 fn retained_replay_resumes_after_a_crash() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
+    let mut disk_node = DiskNode::start(memory.clone());
     let empty = memory.len();
-    let publisher = keeper.node.client("publisher");
+    let publisher = disk_node.node.client("publisher");
     let retain = |peer: &Peer, payload: &str| {
         for (id, topic) in (1..).zip(["t/1", "t/2", "t/3", "t/4"]) {
             let publish = Publish::new(topic, payload.as_bytes());
@@ -644,28 +644,28 @@ fn retained_replay_resumes_after_a_crash() {
         }
     };
     retain(&publisher, "kept");
-    let peer = keeper.node.connect(&one_by_one("c"));
+    let peer = disk_node.node.connect(&one_by_one("c"));
     peer.send_subscribe("t/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-    keeper.writer.write();
-    drop((peer, publisher, keeper));
+    disk_node.writer.write();
+    drop((peer, publisher, disk_node));
 
-    let mut keeper = Keeper::start(memory.clone());
-    let peer = keeper.node.connect(&one_by_one("c"));
-    keeper.writer.write();
+    let mut disk_node = DiskNode::start(memory.clone());
+    let peer = disk_node.node.connect(&one_by_one("c"));
+    disk_node.writer.write();
     assert_eq!(peer.received(), ["CONNACK Success present", "PUBLISH t/1:kept q1 #1 dup retain"]);
     peer.puback(1);
     assert_eq!(peer.received(), ["PUBLISH t/2:kept q1 #2 retain"]);
-    keeper.writer.write();
-    drop((peer, keeper));
+    disk_node.writer.write();
+    drop((peer, disk_node));
 
-    let mut keeper = Keeper::start(memory.clone());
-    let peer = keeper.node.connect(&one_by_one("c"));
-    keeper.writer.write();
+    let mut disk_node = DiskNode::start(memory.clone());
+    let peer = disk_node.node.connect(&one_by_one("c"));
+    disk_node.writer.write();
     assert_eq!(peer.consume(), ["t/2:kept", "t/3:kept", "t/4:kept"]);
     peer.disconnect_with(ReasonCode::NormalDisconnection, Some(0));
-    let publisher = keeper.node.client("publisher");
+    let publisher = disk_node.node.client("publisher");
     retain(&publisher, "");
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(memory.len(), empty, "nothing is left behind");
 }
 
@@ -688,15 +688,15 @@ impl Keep for Hasty {
 /// Otherwise an early wake-up finds nothing to do, and the client waits forever.
 #[test]
 fn output_is_marked_held_before_durability_callbacks_can_run() {
-    let mut keeper = Keeper::start(Memory::default());
-    let peer = keeper.connect("publisher");
+    let mut disk_node = DiskNode::start(Memory::default());
+    let peer = disk_node.connect("publisher");
     let client = Arc::clone(peer.client());
     let hasty = Arc::new(Hasty { client: Arc::clone(&client), was_held: AtomicBool::new(false) });
     let mut durability_wait = DurabilityWait::default();
     durability_wait.add(Arc::clone(&hasty) as Arc<dyn Keep>, 1);
     client.with_state(|state| {
         let (session, out) = state.session_and_outbox();
-        session.on_packet(keeper.node.clock.now(), Packet::PingReq, out).unwrap();
+        session.on_packet(disk_node.node.clock.now(), Packet::PingReq, out).unwrap();
         client.hold(state, Ticket::default(), durability_wait);
     });
     assert!(hasty.was_held.load(Ordering::Relaxed));
@@ -706,8 +706,9 @@ fn output_is_marked_held_before_durability_callbacks_can_run() {
 #[test]
 fn a_client_that_waits_for_the_disk_cannot_fill_the_memory() {
     let sessions = session::Settings { outbox_bytes_max: 64, ..session::Settings::default() };
-    let mut keeper = Keeper::start_as(Memory::default(), Node::with_sessions(sessions), Settings::default());
-    let peer = keeper.connect("client");
+    let mut disk_node =
+        DiskNode::start_as(Memory::default(), Node::with_sessions(sessions), Settings::default());
+    let peer = disk_node.connect("client");
     publish(&peer, 1, "retained", Qos::AtLeastOnce, false);
     let (client, generation) = (peer.client(), peer.client().generation());
     let mut answers = 0;
@@ -717,8 +718,8 @@ fn a_client_that_waits_for_the_disk_cannot_fill_the_memory() {
         assert!(answers < 100, "it is read all the time");
     }
     assert_eq!(client.duty(generation), Duty::AwaitWakeUp);
-    keeper.writer.write();
+    disk_node.writer.write();
     client.settle(generation);
-    keeper.node.broker.on_writable(keeper.node.clock.now(), client, generation);
+    disk_node.node.broker.on_writable(disk_node.node.clock.now(), client, generation);
     assert_eq!(client.duty(generation), Duty::Wait);
 }

@@ -16,19 +16,19 @@ const TICK: Duration = Duration::from_millis(100);
 
 /// Checks the wall clock and runs one tick, as the node does. `start` pairs the test clock with the wall
 /// clock.
-fn tick(keeper: &Keeper, start: (Instant, u64)) {
-    let now = keeper.node.clock.now();
+fn tick(disk_node: &DiskNode, start: (Instant, u64)) {
+    let now = disk_node.node.clock.now();
     let unix_ms = start.1 + now.saturating_duration_since(start.0).as_millis() as u64;
-    keeper.node.broker.recovery().on_wall_clock(now, unix_ms.saturating_add_signed(WRONG_BY_MS.get()));
-    keeper.node.advance(TICK);
+    disk_node.node.broker.recovery().on_wall_clock(now, unix_ms.saturating_add_signed(WRONG_BY_MS.get()));
+    disk_node.node.advance(TICK);
 }
 
 /// Stores one of each kind of deadline: a delayed message at 12 s, a Will at 14 s, and the expiry of a
 /// retained message at 16 s, a session at 18 s and a ban at 20 s.
-fn fill(keeper: &mut Keeper) {
+fn fill(disk_node: &mut DiskNode) {
     let properties = WillProperties { delay: Some(14), ..WillProperties::default() };
     let will = Will { topic: "will", payload: b"gone", qos: Qos::AtLeastOnce, retain: false, properties };
-    let peer = keeper.node.connect(&Connect { will: Some(will), ..resuming("away", 18) });
+    let peer = disk_node.node.connect(&Connect { will: Some(will), ..resuming("away", 18) });
     peer.send(&Packet::Publish(Publish {
         qos: Qos::AtLeastOnce,
         packet_id: PacketId::new(1),
@@ -42,28 +42,28 @@ fn fill(keeper: &mut Keeper) {
         ..Publish::new("kept", b"x")
     }));
     peer.lose_connection();
-    keeper
+    disk_node
         .node
         .broker
         .bans()
-        .ban(keeper.node.clock.now(), "client:x".parse().unwrap(), Some(secs(20)), "")
+        .ban(disk_node.node.clock.now(), "client:x".parse().unwrap(), Some(secs(20)), "")
         .unwrap();
-    keeper.writer.write();
+    disk_node.writer.write();
 }
 
 /// Returns when each deadline fires, in tenths of a second, if the clock is corrected at `right_at`.
-fn times(keeper: &Keeper, start: (Instant, u64), right_at: usize) -> [usize; 5] {
-    let watcher = keeper.node.client("watcher");
+fn times(disk_node: &DiskNode, start: (Instant, u64), right_at: usize) -> [usize; 5] {
+    let watcher = disk_node.node.client("watcher");
     ["will", "later"].into_iter().for_each(|topic| _ = watcher.subscribe(topic, Qos::AtMostOnce));
     let mut times = [0; 5];
     for tenth in 1..250 {
         if tenth == right_at {
             WRONG_BY_MS.set(0);
         }
-        tick(keeper, start);
+        tick(disk_node, start);
         let came = watcher.received();
         let came = |topic: &str| came.iter().any(|line| line.contains(topic));
-        let Node { metrics, broker, clock, .. } = &keeper.node;
+        let Node { metrics, broker, clock, .. } = &disk_node.node;
         let is_over = [
             came("later"),
             came("will"),
@@ -93,13 +93,13 @@ fn recovered_deadlines_fire_on_time_despite_a_wrong_clock_at_startup() {
         let right_at_max = if wrong_by_ms == 7_000 { 40 } else { 90 };
         for right_at in [1, 20, right_at_max] {
             let memory = Memory::default();
-            let mut keeper = Keeper::start(memory.clone());
-            fill(&mut keeper);
-            drop(keeper);
+            let mut disk_node = DiskNode::start(memory.clone());
+            fill(&mut disk_node);
+            drop(disk_node);
             WRONG_BY_MS.set(wrong_by_ms);
             let start = (clock::now(), clock::unix_ms());
-            let keeper = Keeper::start(memory);
-            let times = times(&keeper, start, right_at);
+            let disk_node = DiskNode::start(memory);
+            let times = times(&disk_node, start, right_at);
             check_in_time(times, &format!("wrong by {wrong_by_ms} ms until {right_at}"));
         }
     }
@@ -111,14 +111,14 @@ fn deadlines_stored_with_a_wrong_clock_are_correct_after_a_restart() {
     for wrong_by_ms in [-HOUR_MS, HOUR_MS] {
         let memory = Memory::default();
         WRONG_BY_MS.set(wrong_by_ms);
-        let mut keeper = Keeper::start(memory.clone());
-        fill(&mut keeper);
+        let mut disk_node = DiskNode::start(memory.clone());
+        fill(&mut disk_node);
         WRONG_BY_MS.set(0);
-        keeper.writer.write();
-        drop(keeper);
+        disk_node.writer.write();
+        drop(disk_node);
         let start = (clock::now(), clock::unix_ms());
-        let keeper = Keeper::start(memory);
-        check_in_time(times(&keeper, start, 0), &format!("wrong by {wrong_by_ms} ms"));
+        let disk_node = DiskNode::start(memory);
+        check_in_time(times(&disk_node, start, 0), &format!("wrong by {wrong_by_ms} ms"));
     }
 }
 
@@ -128,25 +128,25 @@ fn message_expiry_stored_with_a_wrong_clock_is_correct_after_a_restart() {
     for wrong_by_ms in [-HOUR_MS, HOUR_MS] {
         let memory = Memory::default();
         WRONG_BY_MS.set(wrong_by_ms);
-        let mut keeper = Keeper::start(memory.clone());
-        let away = keeper.connect("away");
+        let mut disk_node = DiskNode::start(memory.clone());
+        let away = disk_node.connect("away");
         away.send_subscribe("q/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-        keeper.writer.write();
+        disk_node.writer.write();
         away.lose_connection();
         for (id, expiry) in [(1, 600), (2, 3_000)] {
             let properties =
                 PublishProperties { message_expiry: Some(expiry), ..PublishProperties::default() };
             let (qos, packet_id, payload) = (Qos::AtLeastOnce, PacketId::new(id), expiry.to_string());
             let publish = Publish { qos, packet_id, properties, ..Publish::new("q/a", payload.as_bytes()) };
-            keeper.node.client("sender").send(&Packet::Publish(publish));
+            disk_node.node.client("sender").send(&Packet::Publish(publish));
         }
-        keeper.writer.write();
+        disk_node.writer.write();
         WRONG_BY_MS.set(0);
-        keeper.writer.write();
-        drop(keeper);
-        let mut keeper = Keeper::start(memory);
-        keeper.node.advance(secs(601));
-        assert_eq!(keeper.connect("away").consume(), ["q/a:3000"], "wrong by {wrong_by_ms} ms");
+        disk_node.writer.write();
+        drop(disk_node);
+        let mut disk_node = DiskNode::start(memory);
+        disk_node.node.advance(secs(601));
+        assert_eq!(disk_node.connect("away").consume(), ["q/a:3000"], "wrong by {wrong_by_ms} ms");
     }
 }
 
@@ -155,12 +155,12 @@ fn message_expiry_stored_with_a_wrong_clock_is_correct_after_a_restart() {
 #[test]
 fn session_expiry_tolerates_a_fast_clock_at_startup() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
-    keeper.connect("away").lose_connection();
-    keeper.writer.write();
-    drop(keeper);
+    let mut disk_node = DiskNode::start(memory.clone());
+    disk_node.connect("away").lose_connection();
+    disk_node.writer.write();
+    drop(disk_node);
     WRONG_BY_MS.set(24 * 365 * HOUR_MS);
-    let mut keeper = Keeper::start(memory);
-    keeper.node.advance(secs(5));
-    assert_eq!(keeper.connect("away").take("CONNACK"), "Success present");
+    let mut disk_node = DiskNode::start(memory);
+    disk_node.node.advance(secs(5));
+    assert_eq!(disk_node.connect("away").take("CONNACK"), "Success present");
 }

@@ -27,41 +27,41 @@ impl Engine for NearlyFull {
 #[test]
 fn nearly_full_disk_refuses_messages_but_allows_deletions() {
     let (memory, is_short) = (Memory::default(), Arc::new(AtomicBool::new(false)));
-    let mut keeper = Keeper::start(NearlyFull(memory.clone(), Arc::clone(&is_short)));
-    let to = keeper.connect("receiver");
+    let mut disk_node = DiskNode::start(NearlyFull(memory.clone(), Arc::clone(&is_short)));
+    let to = disk_node.connect("receiver");
     to.send_subscribe("q/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-    keeper.writer.write();
+    disk_node.writer.write();
     let empty = memory.len();
     to.lose_connection();
-    let from = keeper.node.client("sender");
+    let from = disk_node.node.client("sender");
     publish(&from, 1, "first", Qos::AtLeastOnce, false);
     is_short.store(true, Ordering::Relaxed);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(from.received(), ["PUBACK #1 Success"], "what has come is kept");
 
-    let obstacle = keeper.node.broker.storage_obstacle().unwrap();
+    let obstacle = disk_node.node.broker.storage_obstacle().unwrap();
     assert!(
         obstacle.ends_with("nearly full: 7 MiB are left, and 9 MiB are kept for deletions (disk_reserve)")
     );
-    assert_eq!(keeper.node.metrics.storage_failing.get(), 1);
+    assert_eq!(disk_node.node.metrics.storage_failing.get(), 1);
     for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
         assert_eq!(from.publish("q/plain", "refused", qos), "QuotaExceeded");
     }
-    assert_eq!(keeper.node.dropped(DropReason::StorageFailing), 2);
-    let to = keeper.connect("receiver");
+    assert_eq!(disk_node.node.dropped(DropReason::StorageFailing), 2);
+    let to = disk_node.connect("receiver");
     assert_eq!(to.consume(), ["q/plain:first"]);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(memory.len(), empty, "its room is free again");
     to.send_subscribe("r/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(to.received(), ["SUBACK GrantedQos1"]);
 
     is_short.store(false, Ordering::Relaxed);
-    keeper.writer.write();
-    assert_eq!(keeper.node.broker.storage_obstacle(), None);
-    assert_eq!(keeper.node.metrics.storage_failing.get(), 0);
+    disk_node.writer.write();
+    assert_eq!(disk_node.node.broker.storage_obstacle(), None);
+    assert_eq!(disk_node.node.metrics.storage_failing.get(), 0);
     publish(&from, 2, "second", Qos::AtLeastOnce, false);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(from.received(), ["PUBACK #2 Success"]);
 }
 
@@ -85,13 +85,13 @@ impl Engine for Stuck {
 #[test]
 fn stalled_disk_is_reported_and_persistent_messages_are_refused() {
     let gate = Arc::new(Barrier::new(2));
-    let mut keeper = Keeper::start(Stuck(Memory::default(), Arc::clone(&gate)));
-    let from = keeper.node.client("sender");
+    let mut disk_node = DiskNode::start(Stuck(Memory::default(), Arc::clone(&gate)));
+    let from = disk_node.node.client("sender");
     publish(&from, 1, "retained", Qos::AtLeastOnce, false);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(from.received(), ["PUBACK #1 NoMatchingSubscribers"]);
     publish(&from, 2, "new-retained", Qos::AtLeastOnce, false);
-    let Keeper { node, mut writer } = keeper;
+    let DiskNode { node, mut writer } = disk_node;
     let write = std::thread::Builder::new().spawn(move || writer.write()).unwrap();
     gate.wait();
     let now = clock::now();
@@ -113,21 +113,21 @@ fn stalled_disk_is_reported_and_persistent_messages_are_refused() {
 #[test]
 fn slow_disk_applies_backpressure_only_to_persistent_messages() {
     const MIB: usize = 1 << 20;
-    let mut keeper = Keeper::start(Memory::default());
+    let mut disk_node = DiskNode::start(Memory::default());
     for name in ["first", "second", "third", "fourth"] {
-        let receiver = keeper.connect(name);
+        let receiver = disk_node.connect(name);
         receiver.send_subscribe("kept/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
         receiver.lose_connection();
     }
-    let from = keeper.node.client("sender");
+    let from = disk_node.node.client("sender");
     let large = vec![b'x'; MIB];
     let message = |topic: &'static str, qos| {
         let packet_id = PacketId::new(1).filter(|_| qos != Qos::AtMostOnce);
         Publish { qos, packet_id, ..Publish::new(topic, b"next") }
     };
     let must_wait = |publish: &Publish<'_>| {
-        let (client, broker) = (from.client(), &keeper.node.broker);
-        broker.backpressure().must_wait(keeper.node.clock.now(), client, client.generation(), publish)
+        let (client, broker) = (from.client(), &disk_node.node.broker);
+        broker.backpressure().must_wait(disk_node.node.clock.now(), client, client.generation(), publish)
     };
     let kept = message("kept/a", Qos::AtLeastOnce);
     for id in 1..=9 {
@@ -146,7 +146,7 @@ fn slow_disk_applies_backpressure_only_to_persistent_messages() {
     assert_eq!(duty(), Duty::AwaitWakeUp);
     assert!(!must_wait(&message("other", Qos::AtLeastOnce)), "nobody keeps it");
     assert!(!must_wait(&message("kept/a", Qos::AtMostOnce)), "nobody keeps it at this QoS");
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(duty(), Duty::Wait, "the disk has caught up");
     assert!(!must_wait(&kept));
 }

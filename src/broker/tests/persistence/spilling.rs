@@ -14,31 +14,31 @@ struct Place {
     memory: Memory,
     sessions: session::Settings,
     queue_memory_max: usize,
-    keeper: Keeper,
+    disk_node: DiskNode,
 }
 
 impl Place {
     fn new(queue_memory_max: usize, sessions: session::Settings) -> Self {
         let memory = Memory::default();
         let node = Node::with_sessions(sessions.clone());
-        let keeper = Keeper::start_as(memory.clone(), node, limits(queue_memory_max));
-        Self { memory, sessions, queue_memory_max, keeper }
+        let disk_node = DiskNode::start_as(memory.clone(), node, limits(queue_memory_max));
+        Self { memory, sessions, queue_memory_max, disk_node }
     }
 
     /// The node is killed and comes back. Its clients have lost their connections.
     fn restart(&mut self) {
         let node =
-            Node { clock: self.keeper.node.clock.clone(), ..Node::with_sessions(self.sessions.clone()) };
-        self.keeper = Keeper::start_as(self.memory.clone(), node, limits(self.queue_memory_max));
+            Node { clock: self.disk_node.node.clock.clone(), ..Node::with_sessions(self.sessions.clone()) };
+        self.disk_node = DiskNode::start_as(self.memory.clone(), node, limits(self.queue_memory_max));
     }
 
     /// Returns the queued bytes that are in memory.
     fn bytes_here(&self) -> i64 {
-        self.keeper.node.metrics.queued_memory_bytes.get()
+        self.disk_node.node.metrics.queued_memory_bytes.get()
     }
 
     fn queued(&self) -> [i64; 2] {
-        let metrics = &self.keeper.node.metrics;
+        let metrics = &self.disk_node.node.metrics;
         [metrics.queued.get(), metrics.queued_bytes.get()]
     }
 
@@ -46,7 +46,7 @@ impl Place {
     fn consume(&mut self, peer: &Peer) -> Vec<String> {
         let mut got = Vec::new();
         loop {
-            self.keeper.writer.write();
+            self.disk_node.writer.write();
             let more = peer.consume();
             if more.is_empty() {
                 return got;
@@ -58,17 +58,17 @@ impl Place {
     /// Publishes and runs the store's writer.
     fn publish(&mut self, from: &Peer, id: u16, payload: &str) {
         publish(from, id, payload, Qos::AtLeastOnce, false);
-        self.keeper.writer.write();
+        self.disk_node.writer.write();
         assert_eq!(from.received(), [format!("PUBACK #{id} Success")]);
     }
 
     /// Creates an offline session with these messages queued.
     fn sleeper(&mut self, payloads: impl IntoIterator<Item = String>) {
-        let to = self.keeper.connect("receiver");
+        let to = self.disk_node.connect("receiver");
         to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-        self.keeper.writer.write();
+        self.disk_node.writer.write();
         to.lose_connection();
-        let from = self.keeper.node.client("sender");
+        let from = self.disk_node.node.client("sender");
         for (id, payload) in (1..).zip(payloads) {
             self.publish(&from, id, &payload);
         }
@@ -98,11 +98,11 @@ fn spilled_queue_is_delivered_completely_and_in_order() {
     assert_eq!(messages, 60);
     assert!(60 * PADDING as i64 <= bytes);
     assert!(place.bytes_here() <= 1 << 16, "one session has a part of the memory: {}", place.bytes_here());
-    let to = place.keeper.connect("receiver");
+    let to = place.disk_node.connect("receiver");
     let mut got = Vec::new();
     let mut most = 0;
     loop {
-        place.keeper.writer.write();
+        place.disk_node.writer.write();
         let lines = to.received();
         most = most.max(place.bytes_here());
         if lines.is_empty() {
@@ -125,19 +125,19 @@ fn spilled_queue_resumes_after_a_crash() {
     place.sleeper((0..30).map(long));
     place.restart();
     assert_eq!((place.queued()[0], place.bytes_here()), (30, 0), "nothing is read before it is wanted");
-    let to = place.keeper.connect("receiver");
+    let to = place.disk_node.connect("receiver");
     for number in 1..=11 {
-        place.keeper.writer.write();
+        place.disk_node.writer.write();
         to.received();
         to.puback(number);
     }
-    place.keeper.writer.write();
+    place.disk_node.writer.write();
     place.restart();
-    let to = place.keeper.connect("receiver");
+    let to = place.disk_node.connect("receiver");
     assert_eq!(place.consume(&to), expected(11..30));
     let empty = Place::new(0, session::Settings::default()).memory.len();
     to.disconnect_with(ReasonCode::NormalDisconnection, Some(0));
-    place.keeper.writer.write();
+    place.disk_node.writer.write();
     assert_eq!(place.memory.len(), empty, "nothing is left behind");
 }
 
@@ -147,7 +147,7 @@ fn spilled_queue_resumes_after_a_crash() {
 fn spilled_queue_is_delivered_when_resumed_with_session_expiry_zero() {
     let mut place = Place::new(0, session::Settings::default());
     place.sleeper((0..20).map(long));
-    let to = place.keeper.node.connect(&resuming("receiver", 0));
+    let to = place.disk_node.node.connect(&resuming("receiver", 0));
     assert_eq!(place.consume(&to), expected(0..20));
 }
 
@@ -155,7 +155,7 @@ fn spilled_queue_is_delivered_when_resumed_with_session_expiry_zero() {
 fn shared_subscription_redispatches_spilled_messages() {
     for ends in [false, true] {
         let mut place = Place::new(0, session::Settings::default());
-        let [a, b] = ["a", "b"].map(|name| place.keeper.connect(name));
+        let [a, b] = ["a", "b"].map(|name| place.disk_node.connect(name));
         for peer in [&a, &b] {
             peer.send_subscribe(
                 "$share/g/q/#",
@@ -163,23 +163,23 @@ fn shared_subscription_redispatches_spilled_messages() {
                 None,
             );
         }
-        place.keeper.writer.write();
+        place.disk_node.writer.write();
         b.disconnect_with(ReasonCode::NormalDisconnection, Some(0));
         a.lose_connection();
-        let from = place.keeper.node.client("sender");
+        let from = place.disk_node.node.client("sender");
         (0..20).for_each(|number| place.publish(&from, number + 1, &long(usize::from(number))));
-        let b = place.keeper.connect("b");
+        let b = place.disk_node.connect("b");
         b.send_subscribe("$share/g/q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
         if ends {
-            place.keeper.node.connect(&Connect::new(V5, "a")).disconnect();
+            place.disk_node.node.connect(&Connect::new(V5, "a")).disconnect();
         }
         let mut got = Vec::new();
         for _ in 0..5 {
-            place.keeper.node.advance(secs(1));
+            place.disk_node.node.advance(secs(1));
             got.extend(place.consume(&b));
         }
         assert_eq!(got, expected(0..20), "the session ends: {ends}");
-        assert_eq!(place.keeper.node.dropped_in_all(), 0);
+        assert_eq!(place.disk_node.node.dropped_in_all(), 0);
         assert_eq!(place.queued(), [0, 0]);
     }
 }
@@ -188,21 +188,21 @@ fn shared_subscription_redispatches_spilled_messages() {
 #[test]
 fn session_may_end_during_a_shared_subscription_redispatch() {
     let mut place = Place::new(0, session::Settings::default());
-    let [a, b] = ["a", "b"].map(|name| place.keeper.connect(name));
+    let [a, b] = ["a", "b"].map(|name| place.disk_node.connect(name));
     let join = |peer: &Peer, group| {
         let filter = format!("$share/{group}/q/#");
         peer.send_subscribe(&filter, crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
     };
     ["g", "h"].into_iter().for_each(|group| join(&a, group));
-    place.keeper.writer.write();
+    place.disk_node.writer.write();
     a.lose_connection();
-    let from = place.keeper.node.client("sender");
+    let from = place.disk_node.node.client("sender");
     (0..10).for_each(|number| place.publish(&from, number + 1, &long(usize::from(number))));
     join(&b, "g");
-    place.keeper.node.connect(&Connect::new(V5, "a")).disconnect();
+    place.disk_node.node.connect(&Connect::new(V5, "a")).disconnect();
     let mut got = Vec::new();
     for _ in 0..5 {
-        place.keeper.node.advance(secs(1));
+        place.disk_node.node.advance(secs(1));
         got.extend(place.consume(&b));
     }
     assert_eq!(got, expected(0..10));
@@ -214,16 +214,16 @@ fn queue_limit_and_session_expiry_survive_a_restart() {
     let mut place = Place::new(0, session::Settings { queue_len_max: 5, ..session::Settings::default() });
     place.sleeper((0..5).map(|number| number.to_string()));
     place.restart();
-    let now = place.keeper.node.clock.now();
-    let listed = place.keeper.node.broker.admin().listings.find_session(now, "receiver").unwrap();
+    let now = place.disk_node.node.clock.now();
+    let listed = place.disk_node.node.broker.admin().listings.find_session(now, "receiver").unwrap();
     assert_eq!(listed.away_seconds, None, "nobody knows since when");
     assert!(
         listed.expires_in_seconds.is_some_and(|seconds| (3_500..=3_600).contains(&seconds)),
         "{listed:?}"
     );
-    let from = place.keeper.node.client("sender");
+    let from = place.disk_node.node.client("sender");
     (0..3).for_each(|number| place.publish(&from, number + 1, "more"));
-    assert_eq!((place.queued()[0], place.keeper.node.dropped(DropReason::QueueFull)), (5, 3));
+    assert_eq!((place.queued()[0], place.disk_node.node.dropped(DropReason::QueueFull)), (5, 3));
 }
 
 #[test]
@@ -233,11 +233,16 @@ fn message_removed_during_takeover_is_not_counted_as_unreadable() {
     let read = Arc::new(Mutex::new(None));
     let answer = Arc::clone(&read);
     let then = Box::new(move |snapshot| *answer.lock() = Some(snapshot));
-    crate::cluster::Sessions::read_waiting(place.keeper.node.broker.takeover(), 1, vec![1, 2, 1_000], then);
-    place.keeper.writer.write();
+    crate::cluster::Sessions::read_waiting(
+        place.disk_node.node.broker.takeover(),
+        1,
+        vec![1, 2, 1_000],
+        then,
+    );
+    place.disk_node.writer.write();
     let read: Option<session::Snapshot> = read.lock().take();
     assert_eq!(read.map(|snapshot| snapshot.queue.len()), Some(2));
-    assert_eq!(place.keeper.node.dropped_in_all(), 0);
+    assert_eq!(place.disk_node.node.dropped_in_all(), 0);
 }
 
 /// A disk on which reads fail, for some messages or for all.
@@ -276,10 +281,11 @@ fn a_message_that_cannot_be_read_is_counted_and_the_others_come() {
     let mut place = Place::new(0, session::Settings::default());
     place.sleeper((0..10).map(long));
     let lost = vec![(b'b', 3), (b'b', 10)];
-    place.keeper = Keeper::start(Scratched { memory: place.memory.clone(), lost, is_away: Arc::default() });
-    let to = place.keeper.connect("receiver");
+    place.disk_node =
+        DiskNode::start(Scratched { memory: place.memory.clone(), lost, is_away: Arc::default() });
+    let to = place.disk_node.connect("receiver");
     assert_eq!(place.consume(&to), expected((0..9).filter(|number| *number != 2)));
-    assert_eq!(place.keeper.node.dropped(DropReason::Unreadable), 2);
+    assert_eq!(place.disk_node.node.dropped(DropReason::Unreadable), 2);
     assert_eq!(place.queued(), [0, 0]);
 }
 
@@ -289,14 +295,15 @@ fn corrupt_record_does_not_block_further_writes() {
     let mut place = Place::new(0, session::Settings::default());
     place.sleeper((0..10).map(|number| number.to_string()));
     let lost = vec![(b's', 4)];
-    place.keeper = Keeper::start(Scratched { memory: place.memory.clone(), lost, is_away: Arc::default() });
-    let to = place.keeper.connect("receiver");
+    place.disk_node =
+        DiskNode::start(Scratched { memory: place.memory.clone(), lost, is_away: Arc::default() });
+    let to = place.disk_node.connect("receiver");
     assert_eq!(place.consume(&to).len(), 9);
-    assert_eq!(place.keeper.node.dropped(DropReason::Unreadable), 1);
+    assert_eq!(place.disk_node.node.dropped(DropReason::Unreadable), 1);
     assert_eq!(place.queued(), [0, 0]);
     for _ in 0..3 {
-        place.keeper.writer.write();
-        assert_eq!(place.keeper.node.broker.storage_obstacle(), None);
+        place.disk_node.writer.write();
+        assert_eq!(place.disk_node.node.broker.storage_obstacle(), None);
     }
 }
 
@@ -306,15 +313,15 @@ fn disk_outage_drops_no_spilled_messages() {
     place.sleeper((0..30).map(long));
     let is_away = Arc::new(AtomicBool::new(false));
     let (memory, lost) = (place.memory.clone(), Vec::new());
-    place.keeper = Keeper::start(Scratched { memory, lost, is_away: Arc::clone(&is_away) });
-    let to = place.keeper.connect("receiver");
+    place.disk_node = DiskNode::start(Scratched { memory, lost, is_away: Arc::clone(&is_away) });
+    let to = place.disk_node.connect("receiver");
     is_away.store(true, Ordering::Relaxed);
     let mut got = place.consume(&to);
     assert!((1..30).contains(&got.len()), "{} were read before", got.len());
     is_away.store(false, Ordering::Relaxed);
     got.extend(place.consume(&to));
     assert_eq!(got, expected(0..30));
-    assert_eq!(place.keeper.node.dropped_in_all(), 0);
+    assert_eq!(place.disk_node.node.dropped_in_all(), 0);
 }
 
 #[derive(Clone, Debug)]
@@ -362,9 +369,9 @@ struct Side {
 impl Side {
     fn new(queue_memory_max: usize, restarts: bool, sessions: session::Settings) -> Self {
         let mut place = Place::new(queue_memory_max, sessions);
-        let to = place.keeper.connect("receiver");
+        let to = place.disk_node.connect("receiver");
         to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::ExactlyOnce), None);
-        let from = place.keeper.connect("sender");
+        let from = place.disk_node.connect("sender");
         Self {
             place,
             restarts,
@@ -396,7 +403,7 @@ impl Side {
                 self.sender.open.push_back((self.sender.last_id, Some((payload, *qos))));
             }
             Step::Leave => self.leave(),
-            Step::Return if self.to.is_none() => self.to = Some(self.place.keeper.connect("receiver")),
+            Step::Return if self.to.is_none() => self.to = Some(self.place.disk_node.connect("receiver")),
             Step::Return => {}
             Step::Answer(count) => self.answer(*count),
             Step::Restart => {
@@ -406,19 +413,19 @@ impl Side {
                     self.dropped = self.dropped();
                     // Force the records of just-sent messages to disk, which would otherwise be written some
                     // milliseconds later.
-                    let Keeper { node, writer } = &mut self.place.keeper;
+                    let DiskNode { node, writer } = &mut self.place.disk_node;
                     node.broker.context.store.as_ref().unwrap().close();
                     writer.write();
                     self.place.restart();
                 } else {
                     self.from.lose_connection();
                 }
-                self.from = self.place.keeper.connect("sender");
+                self.from = self.place.disk_node.connect("sender");
                 self.sender.resume(&self.from);
                 // A recovered session gets its listener's limits only when its client connects.
-                self.to = Some(self.place.keeper.connect("receiver"));
+                self.to = Some(self.place.disk_node.connect("receiver"));
             }
-            Step::Wait => self.place.keeper.node.advance(Duration::from_millis(1_370)),
+            Step::Wait => self.place.disk_node.node.advance(Duration::from_millis(1_370)),
         }
         self.settle();
     }
@@ -439,7 +446,7 @@ impl Side {
     /// Runs until the disk is idle and everything possible has been sent.
     fn settle(&mut self) {
         loop {
-            self.place.keeper.writer.write();
+            self.place.disk_node.writer.write();
             let answers = self.from.received();
             for line in &answers {
                 if let Some(id) = id_in(line) {
@@ -460,7 +467,8 @@ impl Side {
     }
 
     fn dropped(&self) -> [u64; 2] {
-        let now = [DropReason::QueueFull, DropReason::Expired].map(|it| self.place.keeper.node.dropped(it));
+        let now =
+            [DropReason::QueueFull, DropReason::Expired].map(|it| self.place.disk_node.node.dropped(it));
         [0, 1].map(|at| self.dropped[at] + now[at])
     }
 

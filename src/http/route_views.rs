@@ -11,7 +11,7 @@ use super::answer::refuse;
 use crate::cluster::{NodeId, RouteViews};
 
 /// GET /api/v1/cluster/beliefs
-pub(super) async fn beliefs(Shared(state): Shared<State>) -> Json<RouteViews> {
+pub(super) async fn of_all(Shared(state): Shared<State>) -> Json<RouteViews> {
     Json(state.cluster.as_ref().map_or_else(
         || RouteViews { id: state.identity.id, name: state.identity.name.clone(), owners: Vec::new() },
         |cluster| cluster.route_inspector().route_views(),

@@ -24,7 +24,7 @@ use crate::tasks::Tasks;
 pub(super) const PREFIX: &str = "/api/v1/at/";
 
 /// Handles remote queries from peers.
-pub(super) struct Desk {
+pub(super) struct HttpQueryHandler {
     /// The router for callers that may make changes on the node they contacted. This node's own permissions
     /// also apply.
     answers: Router,
@@ -33,7 +33,7 @@ pub(super) struct Desk {
     tasks: Tasks,
 }
 
-impl Desk {
+impl HttpQueryHandler {
     pub(super) fn new(state: &State, tasks: Tasks) -> Self {
         // A peer that requests a change has already authorized the caller, by its own bind address or by the
         // token.
@@ -49,15 +49,15 @@ impl Desk {
     }
 }
 
-impl QueryHandler for Desk {
-    fn answer(&self, question: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>) {
+impl QueryHandler for HttpQueryHandler {
+    fn answer(&self, query: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>) {
         let Ok(place) = Arc::clone(&self.free).try_acquire_owned() else {
             return reply(refusal(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once"));
         };
-        let router = if question.may_change { &self.answers } else { &self.answers_to_others };
+        let router = if query.may_change { &self.answers } else { &self.answers_to_others };
         let answers = TowerToHyperService::new(router.clone());
         self.tasks.spawn("peer-question", async move {
-            let answer = tokio::time::timeout(ANSWER_TIME_MAX, look_up(answers, question)).await;
+            let answer = tokio::time::timeout(ANSWER_TIME_MAX, look_up(answers, query)).await;
             let late = |_| refusal(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long");
             reply(answer.unwrap_or_else(late));
             drop(place);
@@ -65,9 +65,9 @@ impl QueryHandler for Desk {
     }
 }
 
-async fn look_up(answers: TowerToHyperService<Router>, question: RemoteQuery) -> Answer {
-    let method = if question.removes { Method::DELETE } else { Method::GET };
-    let Ok(request) = Request::builder().method(method).uri(&question.path).body(Body::empty()) else {
+async fn look_up(answers: TowerToHyperService<Router>, query: RemoteQuery) -> Answer {
+    let method = if query.removes { Method::DELETE } else { Method::GET };
+    let Ok(request) = Request::builder().method(method).uri(&query.path).body(Body::empty()) else {
         return refusal(StatusCode::BAD_REQUEST, "that is no path");
     };
     let Ok(response) = answers.call(request).await;

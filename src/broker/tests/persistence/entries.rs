@@ -22,23 +22,23 @@ impl Engine for Counting {
 #[track_caller]
 fn check(payload: &str, sessions: usize, expected: [usize; 2]) {
     let (memory, count) = (Memory::default(), Arc::new(AtomicUsize::new(0)));
-    let mut keeper = Keeper::start(Counting(memory.clone(), Arc::clone(&count)));
+    let mut disk_node = DiskNode::start(Counting(memory.clone(), Arc::clone(&count)));
     let names: Vec<String> = (0..sessions).map(|number| format!("receiver{number}")).collect();
     for name in &names {
-        let to = keeper.connect(name);
+        let to = disk_node.connect(name);
         to.send_subscribe("q/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-        keeper.writer.write();
+        disk_node.writer.write();
         to.lose_connection();
     }
-    let from = keeper.node.client("sender");
+    let from = disk_node.node.client("sender");
     (1..=10).for_each(|id| publish(&from, id, payload, Qos::AtLeastOnce, false));
-    keeper.writer.write();
+    disk_node.writer.write();
     let kept = count.swap(0, Ordering::Relaxed);
     let entries = memory.len();
     for name in &names {
-        let to = keeper.connect(name);
+        let to = disk_node.connect(name);
         assert_eq!(to.consume().len(), 10);
-        keeper.writer.write();
+        disk_node.writer.write();
     }
     assert_eq!([kept, count.load(Ordering::Relaxed)], expected, "{sessions} sessions");
     assert_eq!(memory.len(), entries - kept, "nothing is left behind");
@@ -56,20 +56,20 @@ fn a_message_for_one_session_is_written_once_and_removed_once() {
 #[test]
 fn a_retained_message_that_one_session_has_taken_stays_whole_for_the_next() {
     let memory = Memory::default();
-    let mut keeper = Keeper::start(memory.clone());
-    let from = keeper.node.client("sender");
+    let mut disk_node = DiskNode::start(memory.clone());
+    let from = disk_node.node.client("sender");
     publish(&from, 1, "retained", Qos::AtLeastOnce, false);
     let [a, b] = ["a", "b"].map(|name| {
-        let to = keeper.connect(name);
+        let to = disk_node.connect(name);
         to.send_subscribe("q/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
-        keeper.writer.write();
+        disk_node.writer.write();
         to
     });
     assert_eq!(a.consume(), ["q/retained:retained"]);
-    keeper.writer.write();
+    disk_node.writer.write();
     b.lose_connection();
-    keeper.writer.write();
-    drop(keeper);
-    let mut keeper = Keeper::start(memory);
-    assert_eq!(keeper.connect("b").consume(), ["q/retained:retained"]);
+    disk_node.writer.write();
+    drop(disk_node);
+    let mut disk_node = DiskNode::start(memory);
+    assert_eq!(disk_node.connect("b").consume(), ["q/retained:retained"]);
 }

@@ -37,8 +37,8 @@ fn check_goes_on(export: &str) {
     let directory = tempfile::tempdir().unwrap();
     let moment = Moment { now: clock::now(), unix_ms: clock::unix_ms() };
     storage::import(directory.path(), moment, &mut export.as_bytes()).unwrap();
-    let mut keeper = Keeper::start(Disk::open(directory.path()).unwrap());
-    let near = keeper.connect("near");
+    let mut disk_node = DiskNode::start(Disk::open(directory.path()).unwrap());
+    let near = disk_node.connect("near");
     assert_eq!(
         near.received().iter().map(|line| without_expiry(line)).collect::<Vec<_>>(),
         [
@@ -50,14 +50,14 @@ fn check_goes_on(export: &str) {
         ]
     );
     release(&near, 9);
-    keeper.writer.write();
+    disk_node.writer.write();
     assert_eq!(near.received(), ["PUBCOMP #9 Success"]);
-    let other = keeper.node.client("other");
+    let other = disk_node.node.client("other");
     other.subscribe("kept", Qos::AtMostOnce);
     assert_eq!(other.take("PUBLISH"), "kept:21.5 q0 retain");
     other.publish("near/4", "new", Qos::AtMostOnce);
     assert_eq!(near.consume(), ["near/4:new"]);
-    let bans = keeper.node.broker.bans().list(keeper.node.clock.now());
+    let bans = disk_node.node.broker.bans().list(disk_node.node.clock.now());
     assert_eq!(bans.iter().map(|ban| ban.who.as_str()).collect::<Vec<_>>(), ["client:troublemaker"]);
 }
 

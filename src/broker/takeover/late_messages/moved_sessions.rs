@@ -17,7 +17,7 @@ const NOTES_MAX: usize = 1 << 17;
 
 /// The records of all sessions that await late messages.
 #[derive(Default)]
-pub(super) struct Departed {
+pub(super) struct MovedSessions {
     notes: Mutex<Notes>,
     /// Number of records, for a lock-free emptiness check.
     count: AtomicUsize,
@@ -47,7 +47,7 @@ pub(in crate::broker) type LateQueues = BTreeMap<ClientId, LateQueue>;
 
 pub(in crate::broker) type LateQueue = (Stamp, Option<Arc<str>>, Vec<Queued>);
 
-impl Departed {
+impl MovedSessions {
     pub(super) fn is_empty(&self) -> bool {
         self.count.load(Ordering::Acquire) == 0
     }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     /// Returns the recipients of a peer's message, with QoS and Subscription Identifiers.
-    fn queues(departed: &Departed, from: NodeId, topic: &str) -> Vec<(String, Qos, Vec<u32>)> {
+    fn queues(moved: &MovedSessions, from: NodeId, topic: &str) -> Vec<(String, Qos, Vec<u32>)> {
         let publication = Publication {
             topic: TopicRef::parse(topic).unwrap(),
             payload: b"",
@@ -210,7 +210,7 @@ mod tests {
             publisher: None,
         };
         let (id, mut found) = (MessageId { node: from.as_u128(), incarnation: 1, seq: 1 }, LateQueues::new());
-        let left_out = departed.follow(from, id, &publication, &mut found);
+        let left_out = moved.follow(from, id, &publication, &mut found);
         assert_eq!(left_out, usize::from(topic == "full"));
         let one = |(client, (_, _, queue)): (ClientId, LateQueue)| {
             let [copy] = &queue[..] else { panic!("{queue:?}") };
@@ -223,9 +223,9 @@ mod tests {
 
     #[test]
     fn late_messages_of_a_missing_peer_follow_moved_sessions() {
-        let (departed, epoch) = (Departed::default(), Stamp { time: 1, node: Q });
+        let (moved, epoch) = (MovedSessions::default(), Stamp { time: 1, node: Q });
         let note = |name: &str, subscriptions: &[Subscription], missing: &[NodeId]| {
-            departed.note(
+            moved.note(
                 &client(name),
                 (epoch, None),
                 subscriptions.to_vec(),
@@ -233,32 +233,32 @@ mod tests {
                 2,
             );
         };
-        assert!(departed.is_empty());
+        assert!(moved.is_empty());
         note("nobody is missing", &[subscription("#", Qos::ExactlyOnce, 1)], &[]);
         note("only in a group", &[subscription("$share/g/#", Qos::ExactlyOnce, 1)], &[P]);
-        assert!(departed.is_empty());
+        assert!(moved.is_empty());
 
         let both = [subscription("a/#", Qos::AtLeastOnce, 1), subscription("a/+", Qos::AtMostOnce, 2)];
         note("a", &both, &[P, Q]);
         note("b", &[subscription("b", Qos::ExactlyOnce, 3)], &[P]);
         note("never", &[subscription("#", Qos::AtMostOnce, 4)], &[P]);
-        assert_eq!(queues(&departed, P, "a/1"), [("a".to_owned(), Qos::AtLeastOnce, vec![1, 2])]);
-        assert_eq!(queues(&departed, P, "b"), [("b".to_owned(), Qos::ExactlyOnce, vec![3])]);
-        assert_eq!(queues(&departed, Q, "b"), []);
+        assert_eq!(queues(&moved, P, "a/1"), [("a".to_owned(), Qos::AtLeastOnce, vec![1, 2])]);
+        assert_eq!(queues(&moved, P, "b"), [("b".to_owned(), Qos::ExactlyOnce, vec![3])]);
+        assert_eq!(queues(&moved, Q, "b"), []);
         note("full", &[subscription("full", Qos::AtLeastOnce, 6)], &[P]);
-        departed.notes.lock().by_client.get_mut(&client("full")).unwrap().room = 0;
-        assert_eq!(queues(&departed, P, "full"), []);
+        moved.notes.lock().by_client.get_mut(&client("full")).unwrap().room = 0;
+        assert_eq!(queues(&moved, P, "full"), []);
 
         // The session came back and left again, with another subscription.
         note("a", &[subscription("c", Qos::ExactlyOnce, 5)], &[Q]);
-        assert_eq!(queues(&departed, P, "a/1"), []);
-        assert_eq!(queues(&departed, P, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
-        departed.on_heard_out(P);
-        assert_eq!(departed.missing(), [Q]);
-        assert_eq!(queues(&departed, P, "c"), []);
-        assert_eq!(queues(&departed, Q, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
-        departed.on_heard_out(Q);
-        assert!(departed.is_empty() && departed.missing().is_empty());
-        assert!(departed.notes.lock().wanted.is_empty());
+        assert_eq!(queues(&moved, P, "a/1"), []);
+        assert_eq!(queues(&moved, P, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
+        moved.on_heard_out(P);
+        assert_eq!(moved.missing(), [Q]);
+        assert_eq!(queues(&moved, P, "c"), []);
+        assert_eq!(queues(&moved, Q, "c"), [("a".to_owned(), Qos::ExactlyOnce, vec![5])]);
+        moved.on_heard_out(Q);
+        assert!(moved.is_empty() && moved.missing().is_empty());
+        assert!(moved.notes.lock().wanted.is_empty());
     }
 }

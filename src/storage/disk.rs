@@ -37,7 +37,7 @@ const CACHE_BYTES: u64 = 8 << 20;
 const WORKERS: usize = 4;
 /// Most sealed memtables and unmerged runs of tables before a commit waits for the workers. Beyond these
 /// fjall stalls the commit itself, indefinitely if its threads have exited.
-const SEALED_MAX: usize = 2;
+pub(super) const SEALED_MAX: usize = 2;
 const RUNS_MAX: usize = 16;
 const RUNS_MAX_ALONE: usize = 25;
 const WORKERS_PAUSE: Duration = Duration::from_millis(1);

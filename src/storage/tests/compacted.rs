@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::super::batch::Batch;
-use super::super::disk::Disk;
+use super::super::disk::{Disk, SEALED_MAX};
 use super::super::engine::Engine;
 use super::torn;
 
@@ -72,5 +72,27 @@ fn compaction_preserves_the_store_contents() {
             assert_eq!(keys.iter().map(|key| disk.get(key).unwrap()).collect::<Vec<_>>(), each);
         }
         assert!(0 < compactions, "seed {seed}");
+    }
+}
+
+/// Without the bound, memory and journal would grow while the store's worker threads fall behind.
+#[test]
+fn commit_waits_until_the_workers_have_few_memtables_to_flush() {
+    let directory = torn::directory();
+    let (mut disk, mut model) = (Disk::open(directory.path()).unwrap(), Model::new());
+    for round in 0..100 {
+        let mut batch = Batch::default();
+        for number in 0..20 {
+            batch.put(key(number), vec![round; 20]);
+            model.insert(key(number), vec![round; 20]);
+        }
+        disk.commit(&batch, false).unwrap();
+        let keys = &disk.opened().unwrap().keys;
+        let (memtables, _) = keys.pending();
+        assert!(memtables <= SEALED_MAX, "{memtables} memtables wait in round {round}");
+        keys.begin_flush().unwrap();
+    }
+    for (key, value) in model {
+        assert_eq!(disk.get(&key).unwrap(), Some(value));
     }
 }

@@ -4,11 +4,14 @@
 #![cfg(unix)]
 #![expect(clippy::disallowed_methods, reason = "process tests run in real time against real processes")]
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use serde_json::Value;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_flockmq");
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -136,4 +139,35 @@ fn one_node_for_a_home_and_three_nodes_work_as_printed() {
     }
     let expected = "weather/oslo sunny\n";
     assert_eq!(follow(&three, directory.path(), &[1883, 1884, 1885], expected), expected);
+}
+
+/// The names of the programs that the packages in and below `folder` build.
+fn programs_below(folder: &Path) -> BTreeSet<String> {
+    let mut programs = BTreeSet::new();
+    if folder.join("Cargo.toml").is_file() {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["metadata", "--no-deps", "--offline", "--format-version", "1"]).current_dir(folder);
+        let output = cargo.output().unwrap();
+        assert!(output.status.success(), "{}: {output:?}", folder.display());
+        let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let packages = metadata["packages"].as_array().unwrap();
+        let targets = packages.iter().flat_map(|package| package["targets"].as_array().unwrap());
+        let binaries = targets.filter(|target| target["kind"][0] == "bin");
+        programs.extend(binaries.map(|target| target["name"].as_str().unwrap().to_owned()));
+    }
+    for entry in std::fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        // Cargo does not search hidden folders either.
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_searched = !name.starts_with('.') && !["target", "node_modules"].contains(&&*name);
+        if is_searched && entry.file_type().unwrap().is_dir() {
+            programs.extend(programs_below(&entry.path()));
+        }
+    }
+    programs
+}
+
+/// `cargo install --git URL` needs a package name as soon as two packages of the repository have a program.
+#[test]
+fn cargo_install_finds_one_program_in_the_repository() {
+    assert_eq!(programs_below(Path::new(ROOT)), BTreeSet::from(["flockmq".to_owned()]));
 }

@@ -124,9 +124,9 @@ impl Scope {
     #[must_use]
     pub fn has_unknown_gap(&self) -> bool {
         self.levels.iter().any(|level| match level {
-            Level::Text(text) => text.contains("${"),
+            Level::Text(text) => resembles_placeholder(text),
             Level::Made(parts) => {
-                parts.iter().any(|part| matches!(part, Part::Text(text) if text.contains("${")))
+                parts.iter().any(|part| matches!(part, Part::Text(text) if resembles_placeholder(text)))
             }
             Level::Any | Level::Rest => false,
         })
@@ -251,6 +251,17 @@ impl Likeness {
     }
 }
 
+/// Whether literal text looks like a misspelt placeholder, such as `${user}`, `$username`, `{clientid}` or `%U`.
+fn resembles_placeholder(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    // `%C3` is percent-encoding.
+    let is_capital = |rest: &str| {
+        rest.strip_prefix(['C', 'U']).is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_hexdigit()))
+    };
+    ["${", "$username", "$clientid", "{username}", "{clientid}"].iter().any(|form| lower.contains(form))
+        || text.split('%').skip(1).any(is_capital)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -263,6 +274,16 @@ mod tests {
     #[track_caller]
     fn check(scope: &str, filter: &str, whose: &Names, expected: Overlap) {
         assert_eq!(Scope::parse(scope).unwrap().overlap(filter, whose), expected, "{scope} and {filter}");
+    }
+
+    #[test]
+    fn misspelt_placeholder_is_recognized() {
+        for text in ["a/${user}", "a/$username/#", "a/$clientId", "a/{username}", "a/%U/#", "%u-%C"] {
+            assert!(Scope::parse(text).unwrap().has_unknown_gap(), "{text}");
+        }
+        for text in ["a/${username}/${clientid}", "%u-%c/#", "$SYS/#", "k%C3%BCche", "50%", "a/username"] {
+            assert!(!Scope::parse(text).unwrap().has_unknown_gap(), "{text}");
+        }
     }
 
     #[test]

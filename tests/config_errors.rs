@@ -106,6 +106,36 @@ fn a_key_in_the_wrong_section_is_shown_the_right_one() {
 }
 
 #[test]
+fn a_line_added_at_the_end_of_the_file_is_told_its_place() {
+    check(
+        "[auth]\ndata_dir = \"data\"",
+        "node.toml:2: auth.data_dir: unknown key in this section: move the line above the first section",
+    );
+    check(
+        "[http]\nlistener.proxy_protocol_from = []",
+        "node.toml:2: http.listener: unknown key in this section: move the line into the section listener, without \
+         \"listener.\"",
+    );
+    check(
+        "[auth]\nallow_anonymous = true\n[auth]\nbind_sessions = true",
+        "node.toml:3: the file has this section twice: put its lines under one heading",
+    );
+}
+
+#[test]
+fn a_separate_port_and_a_missing_underscore_get_a_remedy() {
+    check(
+        "[[listener]]\nport = 1883",
+        "node.toml:2: listener.0.port: unknown key: address and port are one value, bind = \"IP:port\"",
+    );
+    check_environment(
+        "",
+        &[("FLOCKMQ__AUTH_ALLOW_ANONYMOUS", "no")],
+        "FLOCKMQ__AUTH_ALLOW_ANONYMOUS: auth_allow_anonymous: unknown key, did you mean FLOCKMQ__AUTH__ALLOW_ANONYMOUS?",
+    );
+}
+
+#[test]
 fn of_several_unknown_keys_the_first_is_named() {
     check("[mqtt]\nzzz = 1\n[auth]\nzzz = 1", "node.toml:2: mqtt.zzz: unknown key");
     check("[auth]\nzzz = 1\n[mqtt]\nzzz = 1", "node.toml:2: auth.zzz: unknown key");

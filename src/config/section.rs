@@ -111,14 +111,38 @@ impl Reader {
             Origin::Default | Origin::Environment(_) | Origin::Flag(_) => usize::MAX,
         };
         if let Some(unknown) = self.unknown.iter().min_by_key(|unknown| line(unknown)) {
-            let mut problem = "unknown key".to_owned();
-            if let Some(nearest) = self.nearest(unknown) {
-                problem.push_str(&format!(", did you mean \"{nearest}\"?"));
-            }
+            let problem = format!("unknown key{}", self.remedy(unknown).unwrap_or_default());
             return Err(ConfigError::new(&unknown.origin, join(&unknown.path, &unknown.key), problem));
         }
         let known = self.known.iter();
         Ok(known.flat_map(|(section, keys)| keys.iter().map(move |key| join(section, key))).collect())
+    }
+
+    /// The text that follows "unknown key", if the likely mistake is known.
+    fn remedy(&self, unknown: &Unknown) -> Option<String> {
+        let Unknown { section, key, origin, .. } = unknown;
+        let is_in_file = matches!(origin, Origin::File { .. });
+        if let Some(nearest) = self.nearest(unknown) {
+            let belongs_on_top = is_in_file && nearest == *key && self.known.get("")?.contains(&key.as_str());
+            return Some(match belongs_on_top {
+                true => " in this section: move the line above the first section".to_owned(),
+                false => format!(", did you mean \"{nearest}\"?"),
+            });
+        }
+        if !is_in_file {
+            // A variable with one underscore between its section and its key.
+            let (section, key) = key.split_once('_').filter(|_| section.is_empty())?;
+            let name = format!("FLOCKMQ__{section}__{key}").to_uppercase();
+            return self.known.get(section)?.contains(&key).then(|| format!(", did you mean {name}?"));
+        }
+        if self.known.contains_key(key) {
+            return Some(format!(
+                " in this section: move the line into the section {key}, without \"{key}.\""
+            ));
+        }
+        let is_part_of_address =
+            matches!(key.as_str(), "host" | "port") && self.known.get(section)?.contains(&"bind");
+        is_part_of_address.then(|| ": address and port are one value, bind = \"IP:port\"".to_owned())
     }
 
     /// Suggests a similar name in the same section, or else the same name in another section.

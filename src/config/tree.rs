@@ -56,7 +56,13 @@ pub(super) fn parse_file(path: &str, text: &str) -> Result<Table, ConfigError> {
         let own = text.get(..at).map_or("", |before| before.trim_end_matches(['\n', '\r']));
         let start = own.rfind('\n').map_or(0, |at| at + 1);
         let line = text.get(start..).and_then(|rest| rest.lines().next()).unwrap_or_default();
-        let problem = hint(line).or_else(|| hint(places.line_at(at))).unwrap_or(error.message());
+        let is_header = places.line_at(at).trim_start().starts_with('[');
+        let problem = match error.message() {
+            "duplicate key" if is_header => {
+                "the file has this section twice: put its lines under one heading"
+            }
+            message => hint(line).or_else(|| hint(places.line_at(at))).unwrap_or(message),
+        };
         ConfigError::new(&places.origin(at), places.key_at(at), problem)
     })?;
     Ok(convert_table(document.into_inner(), &|at| places.origin(at)))

@@ -4,7 +4,6 @@
 mod answer;
 mod audit;
 mod bans;
-mod beliefs;
 mod changes;
 mod clients;
 mod configuration;
@@ -20,9 +19,10 @@ mod logins;
 mod merge;
 mod publish;
 mod query;
-mod questions;
 mod readers;
+mod remote_query;
 mod retained;
+mod route_views;
 mod routes;
 mod settings;
 mod token;
@@ -47,8 +47,8 @@ use crate::tasks::Tasks;
 use crate::tls::{Certificates, Watcher};
 use gate::Gate;
 use hosts::HostNames;
-use questions::Desk;
 use readers::Readers;
+use remote_query::HttpQueryHandler;
 
 /// The listener could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -181,7 +181,7 @@ impl Server {
     pub fn start(self, state: State, tasks: &Tasks) {
         let state = State { readers: Readers::new(tasks.clone()), ..state };
         if let Some(cluster) = &state.cluster {
-            cluster.queries().set_handler(Arc::new(Desk::new(&state, tasks.clone())));
+            cluster.queries().set_handler(Arc::new(HttpQueryHandler::new(&state, tasks.clone())));
         }
         let gate = Gate::new(&state, self.host_names, tasks.clone());
         tasks.spawn_essential(

@@ -20,7 +20,7 @@ pub(super) use self::admitted::Entrance;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
 use super::throttle::{Limit, Throttle};
-use super::transport::Security;
+use super::transport::{Security, protocol_of};
 use super::unfinished::TooMuch;
 use crate::broker::{Admission, Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
 use crate::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode};
@@ -523,6 +523,11 @@ impl Conversation {
     fn on_bytes(&mut self, now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
         let mut used = 0;
         self.has_backlog = false;
+        // A PROXY header of version 1 begins like a PUBREC of 82 bytes, for whose rest the node would wait.
+        if matches!(self.stage, Stage::New) && protocol_of(bytes) == Some("proxy") {
+            self.refuse_silently("proxy");
+            return Err(End::Ours);
+        }
         loop {
             let size_max = match self.attached() {
                 _ if self.is_waiting() => return Ok(used),

@@ -219,7 +219,9 @@ class Client:
         self.mqtt.loop_stop()
 
     def cut(self, _job):
-        self.mqtt.socket().shutdown(socket.SHUT_RDWR)
+        # The library's WebSocket wrapper has no shutdown, so a second handle of the descriptor does it.
+        with socket.fromfd(self.mqtt.socket().fileno(), socket.AF_INET, socket.SOCK_STREAM) as handle:
+            handle.shutdown(socket.SHUT_RDWR)
 
     def move(self, job):
         self.cut(job)

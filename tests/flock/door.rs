@@ -100,7 +100,11 @@ impl Door {
             |name: &str| CertificateDer::from_pem_file(self.path(&format!("{name}.crt"))).expect("PEM");
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&format!("{authority}/ca"))).expect("an authority");
-        let builder = ClientConfig::builder().with_root_certificates(roots);
+        let builder =
+            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+                .with_safe_default_protocol_versions()
+                .expect("the versions of the provider")
+                .with_root_certificates(roots);
         let Some(own) = own else { return builder.with_no_client_auth() };
         let key = PrivateKeyDer::from_pem_file(self.path(&format!("{own}.key"))).expect("PEM");
         builder.with_client_auth_cert(vec![certificate(own)], key).expect("a pair")

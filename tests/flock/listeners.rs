@@ -180,7 +180,7 @@ fn reload_applies_a_listeners_limits_and_leaves_its_address() {
     let mut early = Client::connect(door.at[0], &options("early"));
     let (is_done, said) =
         door.reload(&[("max_connections = 9", "max_connections = 1"), ("rate = 0", "rate = 5")]);
-    assert!(is_done && said.contains("listener.1.max_connections") && !said.contains("restart"), "{said}");
+    assert!(is_done && said.contains("listener.1.max_connections") && !said.contains("next start"), "{said}");
     assert!(Client::try_connect(door.at[0], &options("late")).is_err());
     early.publish_many("x", 8);
     assert!(0.0 < door.node().metric_of("flockmq_throttled_total", "messages"));
@@ -190,7 +190,7 @@ fn reload_applies_a_listeners_limits_and_leaves_its_address() {
         ("ADDRESS0", "ADDRESS1"),
         ("rate = 5", "rate = 5\n[listener.auth]\nallow_anonymous = false"),
     ]);
-    assert!(is_done && said.contains("restart") && said.contains("listener.1.bind"), "{said}");
+    assert!(is_done && said.contains("next start") && said.contains("listener.1.bind"), "{said}");
     early.ping();
 }
 

@@ -9,7 +9,7 @@ use crate::reloading::set_password;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_for, wait_until};
-use crate::terminal::Terminal;
+use crate::terminal::{Terminal, repository_file};
 
 const LISTENER: &str = "[[listener]]\ntype = \"tls\"\nbind = \"ADDRESS0\"\n";
 const MUTUAL: &str = "client_ca = \"DIR/a/ca.crt\"\nuser_name = \"cn\"\n";
@@ -33,8 +33,7 @@ fn shell(door: &Door, command: &str) -> (bool, String) {
 
 #[test]
 fn tls_section_of_the_manual_works_as_printed() {
-    let page =
-        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/listeners.md")).expect("the page");
+    let page = repository_file("docs/listeners.md");
     let section =
         page.split("\n## TLS\n").nth(1).and_then(|rest| rest.split("\n##").next()).expect("a section");
     let config = section.split("```").nth(1).and_then(|block| block.strip_prefix("toml")).expect("a file");
@@ -46,7 +45,7 @@ fn tls_section_of_the_manual_works_as_printed() {
     terminal.export("FLOCKMQ__HTTP__BIND", "127.0.0.1:0");
     terminal.run(make);
     terminal.save("flockmq.toml", config);
-    let _node = terminal.start(serve.trim_end_matches(" &"));
+    let _node = terminal.start(serve.trim_end_matches(" &"), "node.log");
     wait_for("the node listens", PATIENCE, || std::net::TcpStream::connect(("127.0.0.1", port)).ok());
     assert_eq!(terminal.run(&format!("{publish} -q 1")), "");
 }
@@ -139,7 +138,10 @@ fn client_at_the_wrong_port_is_closed_at_once_and_named() {
     door.wait_line(&["client refused", "reason=not_tls", "this listener needs TLS"]);
     assert!(Peer::connect(tls(door.node().mqtt(), "localhost", door.tls_config("a", None)), "tls").is_err());
     door.wait_line(&["client refused", "reason=tls", "the client uses TLS"]);
-    assert_eq!(door.node().log().matches("client refused").count(), 2);
+    let mut proxied = tcp(door.node().mqtt());
+    proxied.write_all(b"PROXY UNKNOWN\r\n").expect("the port is open");
+    door.wait_line(&["client refused", "reason=proxy", "proxy_protocol_from"]);
+    assert_eq!(door.node().log().matches("client refused").count(), 3);
 }
 
 #[test]
@@ -209,7 +211,7 @@ fn reload_under_load_disconnects_nobody_and_loses_nothing() {
             sent += 1;
         }
         let (is_done, said) = reload.join().expect("the command ran");
-        assert!(is_done && said.contains("listener.1.tls.cert") && !said.contains("restart"), "{said}");
+        assert!(is_done && said.contains("listener.1.tls.cert") && !said.contains("next start"), "{said}");
         publisher.publish("all", &[sent], 1);
         sent
     });

@@ -98,6 +98,7 @@ impl Driver {
     }
 
     /// Makes later connections use a listener of this type, and trust the authority in the file `ca`.
+    #[allow(dead_code, reason = "only the tests of real clients use it")]
     pub(crate) fn use_transport(&mut self, kind: &str, ca: &std::path::Path) {
         self.defaults.insert("transport".to_owned(), kind.into());
         self.defaults.insert("ca".to_owned(), ca.display().to_string().into());

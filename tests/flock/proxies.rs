@@ -9,6 +9,7 @@ use crate::door::{Door, Peer, TLS, publish_packet, tls};
 use crate::process::Process;
 use crate::support::flock::Flock;
 use crate::support::{PATIENCE, wait_for};
+use crate::terminal::repository_file;
 
 const BEHIND_PROXY: &str = "proxy_protocol_from = [\"127.0.0.1\"]\n";
 
@@ -22,11 +23,6 @@ fn start(door: &Door, command: &[&str]) -> Process {
         Process(child.unwrap_or_else(|error| panic!("{command:?}: {error}; run scripts/setup-tests")));
     wait_for("the balancer accepts", PATIENCE, || TcpStream::connect(door.at[0]).ok());
     process
-}
-
-fn shipped(name: &str) -> String {
-    fs::read_to_string(format!("{}/config/{name}", env!("CARGO_MANIFEST_DIR")))
-        .expect("a file of the project")
 }
 
 #[test]
@@ -44,7 +40,7 @@ fn haproxy_tlvs_name_the_user_of_a_verified_certificate() {
         let http = door.node().spec.http_port;
         config += &format!("    setenv FLOCKMQ_NODE{n} ADDRESS1\n    setenv FLOCKMQ_HTTP{n} {http}\n");
     }
-    config += &shipped("haproxy.cfg").replace("alpn mqtt", verifying);
+    config += &repository_file("config/haproxy.cfg").replace("alpn mqtt", verifying);
     fs::write(door.path("haproxy.cfg"), door.fill(&config)).expect("a writable directory");
     let _balancer = start(&door, &["haproxy", "-db", "-q", "-f", "DIR/haproxy.cfg"]);
 
@@ -74,7 +70,8 @@ fn proxy_header_comes_before_the_tls_handshake() {
 fn clients_behind_nginx_are_spread_and_served_while_a_node_is_dead() {
     let mut flock = Flock::start_with(3, |_, spec| BEHIND_PROXY.clone_into(&mut spec.listener_lines));
     let door = Door::new();
-    let mut config = shipped("nginx.conf").replace("/etc/flockmq/certs", "DIR/a").replace("/run", "DIR");
+    let mut config =
+        repository_file("config/nginx.conf").replace("/etc/flockmq/certs", "DIR/a").replace("/run", "DIR");
     for (node, port) in flock.nodes.iter().zip(1883..) {
         config = config.replace(&format!("127.0.0.1:{port} "), &format!("{} ", node.mqtt()));
     }

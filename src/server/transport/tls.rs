@@ -287,14 +287,14 @@ fn append(
 
 /// Sorts an error by the remedy that an operator needs.
 fn violation(error: &Error) -> Violation {
-    use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA};
+    use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, DecryptError, UnknownCA};
     let reason = match error {
         Error::NoCertificatesPresented => "certificate_missing",
         Error::InvalidCertificate(CertificateError::Revoked) => "certificate_revoked",
         Error::InvalidCertificate(_) => "certificate_invalid",
-        Error::AlertReceived(BadCertificate | CertificateExpired | CertificateUnknown | UnknownCA) => {
-            "server_not_trusted"
-        }
+        Error::AlertReceived(
+            BadCertificate | CertificateExpired | CertificateUnknown | DecryptError | UnknownCA,
+        ) => "server_not_trusted",
         Error::PeerIncompatible(_) => "tls_incompatible",
         _ => "tls_protocol",
     };

@@ -25,7 +25,7 @@ use crate::tasks::Tasks;
 pub(super) const PREFIX: &str = "/api/v1/at/";
 
 /// Handles remote queries from peers.
-pub(super) struct Desk {
+pub(super) struct HttpQueryHandler {
     /// The router for callers that may make changes on the node they contacted.
     answers: Router,
     answers_to_others: Router,
@@ -35,7 +35,7 @@ pub(super) struct Desk {
     tasks: Tasks,
 }
 
-impl Desk {
+impl HttpQueryHandler {
     pub(super) fn new(state: &State, tasks: Tasks) -> Self {
         let own = State { changes: Changes { allowed: true, ..state.changes.clone() }, ..state.clone() };
         let others = State { changes: Changes { allowed: false, ..state.changes.clone() }, ..state.clone() };
@@ -49,19 +49,18 @@ impl Desk {
     }
 }
 
-impl QueryHandler for Desk {
-    fn answer(&self, question: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>) {
+impl QueryHandler for HttpQueryHandler {
+    fn answer(&self, query: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>) {
         let Ok(place) = Arc::clone(&self.free).try_acquire_owned() else {
             return reply(refusal(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once"));
         };
         // A peer that requests a change has already authorized the caller, by its own bind address or by
         // credentials.
         let takes_changes = self.changes.allowed || self.changes.accounts.has_any();
-        let router =
-            if question.may_change && takes_changes { &self.answers } else { &self.answers_to_others };
+        let router = if query.may_change && takes_changes { &self.answers } else { &self.answers_to_others };
         let answers = TowerToHyperService::new(router.clone());
         self.tasks.spawn("peer-question", async move {
-            let answer = tokio::time::timeout(ANSWER_TIME_MAX, look_up(answers, question)).await;
+            let answer = tokio::time::timeout(ANSWER_TIME_MAX, look_up(answers, query)).await;
             let late = |_| refusal(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long");
             reply(answer.unwrap_or_else(late));
             drop(place);
@@ -69,15 +68,15 @@ impl QueryHandler for Desk {
     }
 }
 
-async fn look_up(answers: TowerToHyperService<Router>, question: RemoteQuery) -> Answer {
-    let method = if question.removes { Method::DELETE } else { Method::GET };
-    let Ok(request) = Request::builder().method(&method).uri(&question.path).body(Body::empty()) else {
+async fn look_up(answers: TowerToHyperService<Router>, query: RemoteQuery) -> Answer {
+    let method = if query.removes { Method::DELETE } else { Method::GET };
+    let Ok(request) = Request::builder().method(&method).uri(&query.path).body(Body::empty()) else {
         return refusal(StatusCode::BAD_REQUEST, "that is no path");
     };
     let Ok(response) = answers.call(request).await;
     let status = response.status();
-    if question.removes && status.is_success() {
-        Entry::log_for_peer(&method, &question.path, status);
+    if query.removes && status.is_success() {
+        Entry::log_for_peer(&method, &query.path, status);
     }
     match to_bytes(response.into_body(), PEER_ANSWER_BYTES_MAX).await {
         Ok(body) => Answer { status: status.as_u16(), body: body.into() },

@@ -12,6 +12,7 @@ pub(crate) const CLUSTER: Folders = Folders {
         "inbound",
         "link",
         "frame",
+        "keyring",
         "settings",
         "rendezvous",
         "stamp",
@@ -114,6 +115,7 @@ const ROWS: &[Folder] = &[
     folder("routing", &[]),
     // Values.
     folder("frame", &[]),
+    folder("keyring", &[]),
     folder("settings", &[]),
     folder("rendezvous", &[]),
     folder("stamp", &[]),

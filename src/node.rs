@@ -1,6 +1,7 @@
 //! The composition root: makes one node out of its parts, and takes it down in reverse order.
 
 mod check;
+mod cluster_secrets;
 mod reload;
 
 use std::io::{BufRead, Write};
@@ -15,7 +16,7 @@ use tracing::{info, warn};
 use crate::auth::Authenticator;
 use crate::broker::{Broker, DrainOrder, LAST_PACKETS_WAIT_MAX};
 pub use crate::cluster::Renewal;
-use crate::cluster::{Cluster, Identity, Inbound, NodeId, Sessions as _};
+use crate::cluster::{Cluster, Identity, Inbound, Keyring, NodeId, Sessions as _};
 use crate::config::{Config, ConfigError};
 use crate::http;
 use crate::metrics::Metrics;
@@ -158,7 +159,8 @@ impl Node {
         tasks.spawn_essential("broker", tick(Arc::clone(&broker), tasks.clone()));
         let token = config.http.token.clone();
         let reloader = source.map(|source| {
-            Reloader::new(source, Arc::clone(&broker), tasks.clone(), config.values, token.clone())
+            let keyring = cluster.as_ref().map(|cluster| cluster.keyring().clone());
+            Reloader::new(source, Arc::clone(&broker), tasks.clone(), config.values, token.clone(), keyring)
         });
         let changes = http::Changes {
             allowed: config.http.changes_allowed(),
@@ -222,6 +224,12 @@ impl Node {
     #[must_use]
     pub fn reloader(&self) -> Option<Reloader> {
         self.reloader.clone()
+    }
+
+    /// The cluster's secrets in force; `None` for a standalone node.
+    #[must_use]
+    pub fn keyring(&self) -> Option<Keyring> {
+        self.cluster.as_ref().map(|cluster| cluster.keyring().clone())
     }
 
     /// Waits until an operator asks the node to leave.

@@ -284,6 +284,22 @@ fn the_secret_has_one_source_and_is_never_shown() {
 }
 
 #[test]
+fn the_accepted_secret_stands_beside_a_secret_and_is_never_shown() {
+    check(
+        "[cluster]\naccepted_secret = \"hush\"",
+        "node.toml:2: cluster.accepted_secret: needs cluster.secret or cluster.secret_file beside it",
+    );
+    let both = "[cluster]\nsecret = \"old\"\naccepted_secret = \"hush\"\n";
+    check(
+        &format!("{both}accepted_secret_file = \"/nowhere\""),
+        "node.toml:4: cluster.accepted_secret_file: cluster.accepted_secret is set too: set one of the two",
+    );
+    let config = load_with(both, &[], &Overrides::default()).unwrap();
+    assert!(config.cluster.as_ref().unwrap().accepted_secret.is_some());
+    assert!(!format!("{config:?} {:?}", config.values.iter().collect::<Vec<_>>()).contains("hush"));
+}
+
+#[test]
 fn a_secret_that_breaks_the_syntax_is_not_shown_either() {
     check_line("[cluster]\nsecret = hush-hush", 2, "cluster.secret");
     check_line("[cluster]\nsecret = \"hush-hush", 2, "cluster.secret");

@@ -136,6 +136,11 @@ fn examples_of_keys_without_a_default_are_right() {
         if matches!(entry.key().as_str(), "cluster.secret_file" | "http.token_file") {
             continue; // Its example is a file that is not there.
         }
+        let text = match entry.key().as_str() {
+            "cluster.accepted_secret_file" => continue, // As above.
+            "cluster.accepted_secret" => format!("{text}secret = \"down\"\n"),
+            _ => text,
+        };
         load_text(&text);
     }
 }

@@ -100,7 +100,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         let context = runtime.handle().clone();
         let own = Arc::clone(&source);
         let starting = runtime.spawn_blocking(move || context.block_on(start.run(own)));
-        let (node, config, is_asked_to_stop) = match runtime.block_on(started(starting, &mut signals)) {
+        let (node, mut config, is_asked_to_stop) = match runtime.block_on(started(starting, &mut signals)) {
             Started::Running(node, config, is_asked_to_stop) => (*node, config, is_asked_to_stop),
             Started::Refused(failure) => return Err(failure),
             Started::Abandoned => {
@@ -110,10 +110,16 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
                 return Ok(());
             }
         };
-        match runtime.block_on(serve(node, is_asked_to_stop, &mut signals, &mut hang_ups))? {
-            Some(renewal) => start = Start::Again(config, renewal),
-            None => return Ok(()),
+        let keyring = node.keyring();
+        let Some(renewal) = runtime.block_on(serve(node, is_asked_to_stop, &mut signals, &mut hang_ups))?
+        else {
+            return Ok(());
+        };
+        // The secret may have been rotated since the configuration was first read.
+        if let Some((keyring, cluster)) = keyring.zip(config.cluster.as_mut()) {
+            keyring.copy_to(cluster);
         }
+        start = Start::Again(config, renewal);
     }
 }
 

@@ -12,7 +12,7 @@ use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
 use super::forwarding::spool_store::SpoolStore;
 use super::inbound::Inbound;
-use super::link::handshake::Credentials;
+use super::link::endpoint::Endpoint;
 use super::link::table::{Connect, Links};
 use super::node_id::NodeId;
 use super::settings::{Identity, Settings};
@@ -39,7 +39,7 @@ set its clock, then restart it";
 pub struct Context {
     pub(super) settings: Settings,
     pub(super) identity: Identity,
-    pub(super) credentials: Credentials,
+    pub(super) endpoint: Endpoint,
     pub(super) metrics: Arc<Metrics>,
     pub(super) tasks: Tasks,
     /// Cancelled when this cluster stops, also without the rest of the node.
@@ -58,7 +58,7 @@ impl Context {
     pub(super) fn new(
         settings: Settings,
         identity: Identity,
-        credentials: Credentials,
+        endpoint: Endpoint,
         tasks: Tasks,
         metrics: Arc<Metrics>,
         connect: Connect,
@@ -71,7 +71,7 @@ impl Context {
             stamps: StampClock::new(identity.id),
             settings,
             identity,
-            credentials,
+            endpoint,
             metrics,
             tasks,
             stop,

@@ -18,6 +18,7 @@ pub mod frame;
 mod hash;
 mod inbound;
 mod intake;
+pub mod keyring;
 mod link;
 pub mod membership;
 pub mod node_id;
@@ -78,6 +79,7 @@ pub use self::forwarding::driver::forward::Touched;
 pub use self::forwarding::queue::spool::{Purpose, SpooledMessage};
 pub use self::forwarding::spool_store::SpoolStore;
 pub use self::inbound::{Inbound, InboundBurst, Members, Takers};
+pub use self::keyring::Keyring;
 pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
 pub use self::membership::past::OutOfDate;
 pub use self::membership::peers::PeerState;
@@ -129,12 +131,14 @@ struct Entrance {
     /// `host:port` that peers dial.
     address: String,
     membership: Arc<dyn Membership>,
+    /// The secrets that gossip and links share.
+    keyring: Keyring,
 }
 
 impl Cluster {
     /// Builds the features, each from those that it calls. Calls in the other direction go through `this`.
     fn compose(this: &Weak<Self>, context: Arc<Context>, entrance: Entrance, local_addr: SocketAddr) -> Self {
-        let Entrance { listener, address, membership: gossip } = entrance;
+        let Entrance { listener, address, membership: gossip, .. } = entrance;
         let membership = MembershipDriver::new(&context, Arc::clone(&gossip), this.clone());
         let routing = RoutingDriver::new(&context, &membership);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
@@ -291,6 +295,12 @@ impl Cluster {
     #[must_use]
     pub fn route_inspector(&self) -> &RouteInspector {
         &self.route_inspector
+    }
+
+    /// The secrets in force.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        &self.context.endpoint.keyring
     }
 
     /// The bound TCP address; the UDP one is the same.

@@ -20,8 +20,11 @@ pub struct Settings {
     pub server_reference: Option<String>,
     /// Seeds, `host:port`; this node's own address may be among them.
     pub node_address: Vec<String>,
-    /// The shared secret. `None` is for a cluster on loopback only, and `config` enforces that.
+    /// The shared secret at the start; [`Keyring`](super::Keyring) has the one in force. `None` is for a cluster on
+    /// loopback only, and `config` enforces that.
     pub secret: Option<Secret>,
+    /// A second secret that peers may prove while the secret is being rotated. This node never sends with it.
+    pub accepted_secret: Option<Secret>,
     /// Pause between two gossip rounds, and between two looks at the peers.
     pub gossip_interval: Duration,
     /// A peer without any sign of life for this long is down.
@@ -79,6 +82,7 @@ impl Default for Settings {
             server_reference: None,
             node_address: Vec::new(),
             secret: None,
+            accepted_secret: None,
             gossip_interval: Duration::from_millis(200),
             dead_after: Duration::from_millis(2_500),
             heartbeat_interval: Duration::from_millis(500),

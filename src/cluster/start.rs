@@ -8,12 +8,13 @@ use tracing::{info, warn};
 use super::connections::accept::run_listener;
 use super::context::Context;
 use super::inbound::Inbound;
+use super::keyring::Keyring;
 use super::link::Link;
-use super::link::handshake::{Credentials, Hello, cluster_hash};
+use super::link::endpoint::Endpoint;
+use super::link::handshake::Hello;
 use super::link::release::{Release, features_wanted};
-use super::membership::gossip::seal::Key;
 use super::membership::gossip::{Gossip, GossipError, GossipSettings};
-use super::settings::{Identity, Secret, Settings};
+use super::settings::{Identity, Settings};
 use super::{Cluster, Entrance};
 use crate::metrics::Metrics;
 use crate::net::mesh::TcpListener;
@@ -62,6 +63,7 @@ impl Cluster {
         if settings.secret.is_none() {
             warn!("no cluster secret: every process on this machine can join");
         }
+        let keyring = Keyring::new(&settings);
         let mut attempts = 1;
         let (listener, gossip, address) = loop {
             let (listener, local_addr) = bind_tcp(settings.listen).await?;
@@ -72,7 +74,7 @@ impl Cluster {
                 advertise: resolved,
                 seeds: settings.node_address.clone(),
                 interval: settings.gossip_interval,
-                key: key(&settings, "gossip"),
+                keys: keyring.gossip(),
             };
             let (id, incarnation, name) = (identity.id, identity.incarnation, &identity.name);
             let started =
@@ -89,7 +91,7 @@ impl Cluster {
             }
         };
         let release = Release::THIS;
-        let entrance = Entrance { listener, address, membership: Arc::new(gossip) };
+        let entrance = Entrance { listener, address, membership: Arc::new(gossip), keyring };
         Self::with_entrance(settings, identity, release, tasks, metrics, entrance)
     }
 
@@ -105,20 +107,15 @@ impl Cluster {
         let listen = settings.listen;
         let local_addr =
             entrance.listener.local_addr().map_err(|error| StartError::Bind { listen, error })?;
-        let credentials = Credentials {
-            cluster_hash: cluster_hash(&settings.name),
-            key: *key(&settings, "mesh").bytes(),
-            versions: release.versions,
-            hello: Hello {
-                node: identity.id,
-                incarnation: identity.incarnation,
-                name: identity.name.clone(),
-                features: release.features & features_wanted(&settings),
-                data_of: settings.data_of,
-                plain_ports: 0,
-            },
-            has_secret: settings.secret.is_some(),
+        let hello = Hello {
+            node: identity.id,
+            incarnation: identity.incarnation,
+            name: identity.name.clone(),
+            features: release.features & features_wanted(&settings),
+            data_of: settings.data_of,
+            plain_ports: 0,
         };
+        let endpoint = Endpoint::new(&settings, entrance.keyring.clone(), release.versions, hello);
         let cluster = Arc::new_cyclic(|this: &Weak<Self>| {
             let cluster = Weak::clone(this);
             let connect = move |link: &Arc<Link>| {
@@ -126,7 +123,7 @@ impl Cluster {
                     cluster.connections.connect(link);
                 }
             };
-            let context = Context::new(settings, identity, credentials, tasks, metrics, Box::new(connect));
+            let context = Context::new(settings, identity, endpoint, tasks, metrics, Box::new(connect));
             Self::compose(this, context, entrance, local_addr)
         });
         let advice = cluster.admin.secret_advice();
@@ -190,11 +187,4 @@ async fn advertised_address(
     }
     resolved.set_port(local_addr.port());
     Ok((resolved.to_string(), resolved))
-}
-
-/// The key for one purpose. Without a secret the cluster's name stands in for it, which keeps clusters apart
-/// and protects nothing.
-fn key(settings: &Settings, purpose: &str) -> Key {
-    let secret = settings.secret.as_ref().map_or(&b"no secret"[..], Secret::expose);
-    Key::derive(&settings.name, secret, purpose)
 }

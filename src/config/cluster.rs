@@ -22,8 +22,14 @@ pub(super) struct Draft {
     listen: Place,
     advertise: Place,
     dead_after: Place,
-    secret: Option<Placed<String>>,
-    secret_file: Option<Placed<PathBuf>>,
+    secret: SecretKeys,
+    accepted_secret: SecretKeys,
+}
+
+/// The two keys that can give one secret: its text, or its file.
+struct SecretKeys {
+    text: Option<Placed<String>>,
+    file: Option<Placed<PathBuf>>,
 }
 
 /// Reads the section over the defaults in `settings`. Returns `None` if it is absent.
@@ -44,8 +50,12 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     settings.advertise = advertised.map(|placed| placed.value);
     settings.server_reference = section.take("server_reference", host_port)?.map(|placed| placed.value);
     section.fill("node_address", list(host_port), &mut settings.node_address)?;
-    let secret = section.take_secret("secret")?;
-    let secret_file = section.take("secret_file", path)?;
+    let secret =
+        SecretKeys { text: section.take_secret("secret")?, file: section.take("secret_file", path)? };
+    let accepted_secret = SecretKeys {
+        text: section.take_secret("accepted_secret")?,
+        file: section.take("accepted_secret_file", path)?,
+    };
     section.fill("gossip_interval", duration(10 * MS..=60_000 * MS), &mut settings.gossip_interval)?;
     let dead_after = section.fill("dead_after", duration(100 * MS..=HOUR), &mut settings.dead_after)?;
     section.fill("heartbeat_interval", duration(10 * MS..=60_000 * MS), &mut settings.heartbeat_interval)?;
@@ -72,7 +82,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.fill("drain_rate", rate, &mut settings.drain_rate)?;
     section.fill("drain_timeout", duration(Duration::ZERO..=24 * HOUR), &mut settings.drain_timeout)?;
     section.fill("join_grace", duration(Duration::ZERO..=HOUR), &mut settings.join_grace)?;
-    Ok(Draft { settings, listen, advertise, dead_after, secret, secret_file })
+    Ok(Draft { settings, listen, advertise, dead_after, secret, accepted_secret })
 }
 
 impl Draft {
@@ -83,8 +93,14 @@ impl Draft {
 
     /// Checks the values against each other and reads the secret.
     pub(super) fn settle(self) -> Result<Settings, ConfigError> {
-        let Self { mut settings, listen, advertise, dead_after, secret, secret_file } = self;
-        settings.secret = read_secret(secret, secret_file)?;
+        let Self { mut settings, listen, advertise, dead_after, secret, accepted_secret } = self;
+        settings.secret = read_secret(secret)?.map(|placed| placed.value);
+        if let Some(Placed { value, place }) = read_secret(accepted_secret)? {
+            if settings.secret.is_none() {
+                return Err(place.error("needs cluster.secret or cluster.secret_file beside it"));
+            }
+            settings.accepted_secret = Some(value);
+        }
         if !settings.listen.ip().is_loopback() && settings.secret.is_none() {
             let problem = format!(
                 "{} can be reached from other machines: set cluster.secret or cluster.secret_file",
@@ -120,14 +136,11 @@ pub(super) fn host_names(settings: &Settings) -> impl Iterator<Item = String> {
 
 /// Reads the secret from the key whose source has higher precedence. Setting both keys in one source is an
 /// error.
-fn read_secret(
-    secret: Option<Placed<String>>,
-    secret_file: Option<Placed<PathBuf>>,
-) -> Result<Option<Secret>, ConfigError> {
-    let (text, place) = match (secret, secret_file) {
+fn read_secret(keys: SecretKeys) -> Result<Option<Placed<Secret>>, ConfigError> {
+    let (text, place) = match (keys.text, keys.file) {
         (None, None) => return Ok(None),
         (Some(secret), Some(file)) if secret.place.origin.rank() == file.place.origin.rank() => {
-            return Err(file.place.error("cluster.secret is set too: set one of the two"));
+            return Err(file.place.error(format!("{} is set too: set one of the two", secret.place.key)));
         }
         (Some(secret), Some(file)) if secret.place.origin.rank() > file.place.origin.rank() => {
             (secret.value, secret.place)
@@ -135,7 +148,8 @@ fn read_secret(
         (Some(secret), None) => (secret.value, secret.place),
         (_, Some(file)) => (read_secret_file(&file.value, &file.place)?, file.place),
     };
-    Secret::new(text.into_bytes()).map(Some).map_err(|_| place.error("the secret is empty"))
+    let value = Secret::new(text.into_bytes()).map_err(|_| place.error("the secret is empty"))?;
+    Ok(Some(Placed { value, place }))
 }
 
 fn read_secret_file(file: &Path, place: &Place) -> Result<String, ConfigError> {

@@ -7,7 +7,7 @@ use super::error::Origin;
 use super::tree::{Node, Table, Value};
 
 /// Keys whose values are never displayed.
-const SECRETS: &[&str] = &["cluster.secret"];
+const SECRETS: &[&str] = &["cluster.secret", "cluster.accepted_secret"];
 const HIDDEN: &str = "(not shown)";
 
 /// All keys that a source sets, as `section.key`, entries of lists with their numbers.

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use super::authenticator;
+use super::{authenticator, cluster_secrets};
 use crate::broker::{Broker, Burst};
+use crate::cluster::Keyring;
 use crate::config::{Config, ConfigError, Values};
 use crate::http::{Reload, Reloaded, Token};
 use crate::net::clock;
@@ -31,6 +32,7 @@ pub struct Reloader {
     in_force: Arc<Mutex<Values>>,
     /// The bearer token for mutating HTTP requests.
     token: Option<Token>,
+    keyring: Option<Keyring>,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -47,8 +49,17 @@ impl Reloader {
         tasks: Tasks,
         in_force: Values,
         token: Option<Token>,
+        keyring: Option<Keyring>,
     ) -> Self {
-        Self { source, broker, tasks, in_force: Arc::new(Mutex::new(in_force)), token, turn: Arc::default() }
+        Self {
+            source,
+            broker,
+            tasks,
+            in_force: Arc::new(Mutex::new(in_force)),
+            token,
+            keyring,
+            turn: Arc::default(),
+        }
     }
 
     /// Applies the current users and rules, and reports which other changes need a restart.
@@ -69,8 +80,9 @@ impl Reloader {
         })?;
         let users = authenticator.users();
         let changed = config.values.changed_since(&self.in_force.lock());
-        let (applied, waiting): (Vec<String>, _) =
+        let (mut applied, mut waiting): (Vec<String>, _) =
             changed.into_iter().partition(|key| key.starts_with(AT_ONCE));
+        cluster_secrets::apply(self.keyring.as_ref(), &config, &mut applied, &mut waiting);
         self.in_force.lock().take(&config.values, &applied);
         let changed_users = self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules);
         if let Some((token, new)) = self.token.as_ref().zip(config.http.token.as_ref()) {

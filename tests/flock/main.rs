@@ -49,6 +49,7 @@ mod released;
 mod reloading;
 mod retained;
 mod rolling;
+mod rotation;
 mod routes;
 mod rules;
 mod scale;

@@ -12,7 +12,7 @@ use crate::cluster::membership::peers::{Disagreement, Peer, PeerState};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::summary::{agrees, positions, summary};
 use crate::cluster::routing::table::{Digest, Routes};
-use crate::cluster::settings::{SECRET_BYTES_ENOUGH, Settings};
+use crate::cluster::settings::{SECRET_BYTES_ENOUGH, Secret};
 use crate::log_position::LogPosition;
 use crate::net::clock::now;
 
@@ -190,19 +190,27 @@ impl Admin {
     /// Operator advice for a guessable secret. Empty if the secret is strong or the node listens on loopback
     /// only.
     pub(in crate::cluster) fn secret_advice(&self) -> String {
-        let Settings { listen, secret, .. } = &self.context.settings;
-        let Some(secret) = secret.as_ref().filter(|_| !listen.ip().is_loopback()) else {
+        if self.context.settings.listen.ip().is_loopback() {
             return String::new();
+        }
+        let fault = |secret: Option<Secret>| match secret? {
+            secret if secret.is_example() => {
+                Some("is the one of the example files, which everybody knows".to_owned())
+            }
+            secret if secret.is_short() => {
+                Some(format!("has fewer than {SECRET_BYTES_ENOUGH} bytes and can be guessed"))
+            }
+            _ => None,
         };
-        let fault = if secret.is_example() {
-            "is the one of the example files, which everybody knows".to_owned()
-        } else if secret.is_short() {
-            format!("has fewer than {SECRET_BYTES_ENOUGH} bytes and can be guessed")
-        } else {
-            return String::new();
-        };
-        let random: u128 = rand::random();
-        format!("cluster.secret {fault}: give all nodes the same other one, such as {random:032x}")
+        let secrets = self.context.endpoint.keyring.secrets();
+        if let Some(fault) = fault(secrets.own) {
+            let random: u128 = rand::random();
+            return format!(
+                "cluster.secret {fault}: give all nodes the same other one, such as {random:032x}"
+            );
+        }
+        let advice = |fault| format!("cluster.accepted_secret {fault}: remove it once no node sends with it");
+        fault(secrets.accepted).map(advice).unwrap_or_default()
     }
 }
 

@@ -9,10 +9,12 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use super::renewal::Lease;
 use super::{Connections, control, data, dial};
-use crate::cluster::link::handshake::{HandshakeError, Opened, StreamKind, accept};
+use crate::cluster::link::endpoint::Connection;
+use crate::cluster::link::handshake::{ConnectionKind, HandshakeError, Opened, StreamKind};
 use crate::cluster::link::stream::{Reader, Writer};
-use crate::cluster::link::{HANDSHAKE_MAX, Link};
+use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
 use crate::net::clock::now;
 use crate::net::mesh::{TcpListener, TcpStream};
 use crate::net::places::{Newcomer, Place, Places, Source};
@@ -91,18 +93,26 @@ struct Stranger {
     proven: Arc<Proven>,
 }
 
-async fn run(connections: &Connections, mut stream: TcpStream, stranger: Stranger) {
+async fn run(connections: &Connections, stream: TcpStream, stranger: Stranger) {
     let proven = tokio::select! {
-        proven = prove(connections, &mut stream) => proven,
+        proven = prove(connections, stream) => proven,
         () = stranger.put_out.cancelled() => None,
     };
-    let Some(opened) = proven else { return };
+    let Some(connection) = proven else { return };
     stranger.proven.note(stranger.source);
     drop(stranger);
+    match connection.opened.kind {
+        ConnectionKind::Stream(kind) => run_stream(connections, kind, connection).await,
+        ConnectionKind::Renewal => connections.proofs.renew(connection).await,
+    }
+}
+
+async fn run_stream(connections: &Connections, kind: StreamKind, connection: Connection) {
+    let Connection { opened, stream, proof } = connection;
     if !connections.on_hello(&opened.peer) {
         if connections.membership.refuses(opened.peer.node, opened.peer.incarnation) {
             connections.context.count_rejected("mesh_forgotten");
-            if opened.kind == StreamKind::Control {
+            if kind == StreamKind::Control {
                 let (read_half, write_half) = stream.into_split();
                 let mut reader = Reader::new(read_half, opened.opener);
                 let mut writer = Writer::new(write_half, opened.sealer);
@@ -115,26 +125,22 @@ async fn run(connections: &Connections, mut stream: TcpStream, stranger: Strange
     }
     let link = connections.context.links.get_or_create(opened.peer.node);
     link.agreed_on(opened.version);
-    let place = link.take_place(opened.kind);
-    tokio::select! {
-        () = run_proven(connections, &link, opened, stream) => {}
-        () = place.cancelled() => {}
-    }
+    let (place, lease) = (link.take_place(kind), Lease::new(&opened, proof));
+    let error = tokio::select! {
+        error = run_proven(connections, &link, kind, opened, stream) => error,
+        error = lease.hold_accepted(&connections.context, &connections.proofs) => error,
+        () = place.cancelled() => return,
+    };
+    let error = dial::report(connections, &error);
+    debug!(peer = %link.peer.short(), ?kind, %error, "accepted link ended");
 }
 
 /// Runs the handshake. On failure returns `None`; the reason is counted and logged, but not sent to the other
 /// end.
-async fn prove(connections: &Connections, stream: &mut TcpStream) -> Option<Opened> {
+async fn prove(connections: &Connections, stream: TcpStream) -> Option<Connection> {
     let from = stream.peer_addr().ok();
-    let own = stream
-        .set_nodelay(true)
-        .and_then(|()| Ok(connections.context.credentials.on(stream.peer_addr()?, stream.local_addr()?)));
-    let result = match own {
-        Ok(own) => timeout(HANDSHAKE_MAX, accept(stream, &own)).await,
-        Err(error) => Ok(Err(HandshakeError::Io(error))),
-    };
-    match result {
-        Ok(Ok(opened)) => Some(opened),
+    match timeout(HANDSHAKE_MAX, connections.context.endpoint.accept(stream)).await {
+        Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
             // Errors that an operator can fix get a rate-limited warning.
             let is_mendable = matches!(
@@ -159,19 +165,23 @@ async fn prove(connections: &Connections, stream: &mut TcpStream) -> Option<Open
     }
 }
 
-async fn run_proven(connections: &Connections, link: &Arc<Link>, opened: Opened, stream: TcpStream) {
+async fn run_proven(
+    connections: &Connections,
+    link: &Arc<Link>,
+    kind: StreamKind,
+    opened: Opened,
+    stream: TcpStream,
+) -> LinkError {
     let (read_half, write_half) = stream.into_split();
-    let Opened { kind, peer, opening, sealer, opener, version: _ } = opened;
+    let Opened { peer, opening, sealer, opener, .. } = opened;
     let mut reader = Reader::new(read_half, opener);
     let mut writer = Writer::new(write_half, sealer);
-    let error = match kind {
+    match kind {
         StreamKind::Control => {
             control::run_accepted(connections, link, &peer, &mut reader, &mut writer).await
         }
         StreamKind::Data => {
             data::run_accepted(connections, link, &peer, &opening, &mut reader, &mut writer).await
         }
-    };
-    let error = dial::report(connections, &error);
-    debug!(peer = %link.peer.short(), ?kind, %error, "accepted link ended");
+    }
 }

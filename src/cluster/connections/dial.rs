@@ -6,15 +6,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
+use super::renewal::Lease;
 use super::{Connections, control, data};
-use crate::cluster::link::handshake::{Opened, StreamKind, dial};
-use crate::cluster::link::probe::DialError;
+use crate::cluster::link::endpoint::{Connection, DialError};
+use crate::cluster::link::handshake::StreamKind;
 use crate::cluster::link::stream::{Reader, Writer};
 use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
 use crate::net::backoff::Backoff;
 use crate::net::clock::now;
-use crate::net::mesh::{TcpStream, shows_nobody};
-use crate::net::names;
+use crate::net::mesh::shows_nobody;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -49,9 +49,9 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
         was_wanted = true;
         let mut is_nobody_there = false;
         let error = match connect(connections, link, kind, &wanted).await {
-            Ok((opened, stream)) => {
+            Ok(connection) => {
                 let began = now();
-                let error = run_connection(connections, link, opened, stream).await;
+                let error = run_connection(connections, link, kind, &wanted, connection).await;
                 if kind == StreamKind::Data {
                     link.queue.with(|queue| queue.on_closed());
                 }
@@ -94,48 +94,40 @@ async fn connect(
     link: &Link,
     kind: StreamKind,
     address: &str,
-) -> Result<(Opened, TcpStream), DialError> {
-    let result = timeout(HANDSHAKE_MAX, async {
-        let mut stream = names::connect(address, TcpStream::connect).await?;
-        stream.set_nodelay(true)?;
-        let opening = match kind {
-            StreamKind::Control => Vec::new(),
-            StreamKind::Data => data::opening(link),
-        };
-        let own = connections.context.credentials.on(stream.local_addr()?, stream.peer_addr()?);
-        let opened = dial(&mut stream, kind, &own, link.peer, &opening).await?;
-        Ok::<_, DialError>((opened, stream))
-    });
-    let (opened, stream) = match result.await {
-        Err(_) => Err(DialError::Timeout),
-        Ok(result) => result,
-    }
-    .inspect_err(|error| {
-        if let DialError::Handshake(error) = error
-            && let Some(reason) = error.reason()
-        {
-            connections.context.count_rejected(reason);
-        }
-    })?;
-    if !connections.on_hello(&opened.peer) {
+) -> Result<Connection, DialError> {
+    let opening = || match kind {
+        StreamKind::Control => Vec::new(),
+        StreamKind::Data => data::opening(link),
+    };
+    let dialed = connections.context.endpoint.dial(address, kind.into(), link.peer, opening);
+    let connection =
+        timeout(HANDSHAKE_MAX, dialed).await.unwrap_or(Err(DialError::Timeout)).inspect_err(|error| {
+            if let DialError::Handshake(error) = error
+                && let Some(reason) = error.reason()
+            {
+                connections.context.count_rejected(reason);
+            }
+        })?;
+    if !connections.on_hello(&connection.opened.peer) {
         return Err(DialError::OlderLife);
     }
-    link.agreed_on(opened.version);
-    Ok((opened, stream))
+    link.agreed_on(connection.opened.version);
+    Ok(connection)
 }
 
 async fn run_connection(
     connections: &Connections,
     link: &Arc<Link>,
-    opened: Opened,
-    stream: TcpStream,
+    kind: StreamKind,
+    address: &str,
+    Connection { opened, stream, proof }: Connection,
 ) -> String {
-    let life = link.life();
+    let (life, lease) = (link.life(), Lease::new(&opened, proof));
     let (read_half, write_half) = stream.into_split();
     let mut reader = Reader::new(read_half, opened.opener);
     let mut writer = Writer::new(write_half, opened.sealer);
     let ended = async {
-        match opened.kind {
+        match kind {
             StreamKind::Control => {
                 control::run_dialed(connections, link, &opened.peer, &mut reader, &mut writer).await
             }
@@ -144,6 +136,7 @@ async fn run_connection(
     };
     let error = tokio::select! {
         error = ended => error,
+        error = lease.hold_dialed(&connections.context, address) => error,
         () = life.cancelled() => return "the peer's incarnation ended".to_owned(),
     };
     report(connections, &error)

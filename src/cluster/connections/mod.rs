@@ -7,11 +7,13 @@ pub(super) mod accept;
 mod control;
 mod data;
 mod dial;
+mod renewal;
 
 use std::sync::Arc;
 
 use tracing::warn;
 
+use self::renewal::AcceptedProofs;
 use super::context::Context;
 use super::feature::{Feature, Features};
 use super::forwarding::driver::ForwardingDriver;
@@ -31,6 +33,7 @@ pub(super) struct Connections {
     routing: Arc<RoutingDriver>,
     forwarding: Arc<ForwardingDriver>,
     features: Features,
+    proofs: AcceptedProofs,
 }
 
 impl Connections {
@@ -46,7 +49,8 @@ impl Connections {
             membership: Arc::clone(membership),
             routing: Arc::clone(routing),
             forwarding: Arc::clone(forwarding),
-            features: Features::new(features, context.credentials.hello.features),
+            features: Features::new(features, context.endpoint.hello.features),
+            proofs: AcceptedProofs::default(),
         })
     }
 

@@ -3,6 +3,7 @@
 //! are therefore independent, and simultaneous dials need no tie-break.
 
 mod channel;
+pub(super) mod endpoint;
 pub(super) mod handshake;
 pub(super) mod probe;
 pub(super) mod release;
@@ -61,6 +62,10 @@ pub(super) enum LinkError {
     Cut,
     #[error("the disk has room again for messages that had to wait at the peer")]
     Refused,
+    #[error(
+        "the peer has proven only a secret that this node no longer accepts: give it the secret in force"
+    )]
+    Retired,
 }
 
 impl LinkError {
@@ -71,6 +76,7 @@ impl LinkError {
             Self::Stream(_) | Self::Silent | Self::Cut | Self::Refused => None,
             Self::Frame(_) | Self::Misplaced(_) => Some("mesh_frame"),
             Self::Snapshot(_) => Some("mesh_snapshot"),
+            Self::Retired => Some("mesh_retired"),
             Self::Ack(_) => Some("mesh_ack"),
         }
     }

@@ -13,8 +13,8 @@ use crate::cluster::link::release::Release;
 use crate::cluster::retained::tests::map::{Map, retained};
 use crate::cluster::retained::{Lookup, Replica};
 use crate::cluster::{
-    Arrival, Cluster, Entrance, Identity, Inbound, InboundBurst, NodeId, PeerState, Reach, RetainedStore,
-    RouteKey, Secret, Settings, Stamp, Touched,
+    Arrival, Cluster, Entrance, Identity, Inbound, InboundBurst, Keyring, NodeId, PeerState, Reach,
+    RetainedStore, RouteKey, Secret, Settings, Stamp, Touched,
 };
 use crate::message::{MessageId, Publication, Qos, Reading, Receipt, Room, StoredMessage, Wanted};
 use crate::metrics::{DROP_REASONS, DropReason, Metrics};
@@ -276,7 +276,7 @@ async fn bind(
         let listener = TcpListener::bind(settings.listen).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let membership = registry.join(identity.id, identity.incarnation, &address);
-        let entrance = Entrance { listener, address, membership };
+        let entrance = Entrance { listener, address, membership, keyring: Keyring::new(&settings) };
         return Cluster::with_entrance(settings, identity, release, tasks, metrics, entrance).unwrap();
     }
     loop {

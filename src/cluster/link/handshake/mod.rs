@@ -42,6 +42,24 @@ pub(in crate::cluster) enum StreamKind {
     Data = 2,
 }
 
+/// The purpose of a connection, as its preamble names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum ConnectionKind {
+    /// One of the two streams of a link.
+    Stream(StreamKind),
+    /// Proves new credentials for a connection that is open.
+    Renewal,
+}
+
+impl From<StreamKind> for ConnectionKind {
+    fn from(kind: StreamKind) -> Self {
+        Self::Stream(kind)
+    }
+}
+
+/// The hash of a handshake. Only the two ends of one connection have the same.
+pub(in crate::cluster) type Transcript = [u8; 32];
+
 /// The identity and features of one end of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct Hello {
@@ -72,6 +90,8 @@ struct WireHello<'a> {
 pub(in crate::cluster) struct Credentials {
     pub(in crate::cluster) cluster_hash: [u8; 8],
     pub(in crate::cluster) key: [u8; 32],
+    /// A second key, which the acceptor tries if `key` does not open the first message.
+    pub(in crate::cluster) accepted_key: Option<[u8; 32]>,
     pub(in crate::cluster) versions: Versions,
     pub(in crate::cluster) hello: Hello,
     /// Whether the cluster has a secret.
@@ -94,7 +114,10 @@ impl Credentials {
 
 /// A mutually authenticated connection.
 pub(in crate::cluster) struct Opened {
-    pub(in crate::cluster) kind: StreamKind,
+    pub(in crate::cluster) kind: ConnectionKind,
+    /// The key that the other end has proven.
+    pub(super) key: [u8; 32],
+    pub(in crate::cluster) transcript: Transcript,
     /// The protocol version that both ends speak on it.
     pub(in crate::cluster) version: u8,
     pub(in crate::cluster) peer: Hello,
@@ -179,12 +202,13 @@ pub(in crate::cluster) fn cluster_hash(name: &str) -> [u8; 8] {
 /// The handshake failed. The caller sets the deadline.
 pub(in crate::cluster) async fn dial(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    kind: StreamKind,
+    kind: impl Into<ConnectionKind>,
     own: &Credentials,
     peer: NodeId,
     opening: &[u8],
 ) -> Result<Opened, HandshakeError> {
     assert!(opening.len() <= OPENING_BYTES_MAX, "an opening of {} bytes", opening.len());
+    let kind = kind.into();
     let (hello, version, mut noise) = meet(io, kind, own).await?;
     if hello.node == own.hello.node {
         return Err(HandshakeError::OwnNode);
@@ -200,7 +224,8 @@ pub(in crate::cluster) async fn dial(
         sealer.go_plain();
         opener.go_plain();
     }
-    Ok(Opened { kind, version, peer: hello, opening: opening.to_vec(), sealer, opener })
+    let (key, transcript) = (own.key, transcript(&noise)?);
+    Ok(Opened { kind, key, transcript, version, peer: hello, opening: opening.to_vec(), sealer, opener })
 }
 
 /// Identifies and authenticates the other end without sending the proof record, so the other end ignores the
@@ -212,13 +237,13 @@ pub(in crate::cluster) async fn probe(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
 ) -> Result<Hello, HandshakeError> {
-    meet(io, StreamKind::Control, own).await.map(|(peer, ..)| peer)
+    meet(io, StreamKind::Control.into(), own).await.map(|(peer, ..)| peer)
 }
 
 /// The dialer's part until the other end has proven itself.
 async fn meet(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    kind: StreamKind,
+    kind: ConnectionKind,
     own: &Credentials,
 ) -> Result<(Hello, u8, HandshakeState), HandshakeError> {
     let sent = preamble(kind, own);
@@ -232,9 +257,9 @@ async fn meet(
 
     let mut noise = noise(Side::Dialer, &own.key, &sent, &received)?;
     write_message(io, &mut noise, &own.hello).await?;
-    let peer = match read_message(io, &mut noise).await {
+    let peer = match read_message(io).await {
         Err(HandshakeError::Io(error)) => return Err(closed_as(error, HandshakeError::ProofRefused)),
-        other => other?,
+        message => open_message(&mut noise, &message?)?,
     };
     Ok((peer, version, noise))
 }
@@ -273,8 +298,15 @@ pub(in crate::cluster) async fn accept(
     let sent = preamble(kind, own);
     io.write_all(&sent).await?;
 
-    let mut noise = noise(Side::Acceptor, &own.key, &received, &sent)?;
-    let peer = read_message(io, &mut noise).await?;
+    let message = read_message(io).await?;
+    let open_with = |key: [u8; 32]| {
+        let mut noise = noise(Side::Acceptor, &key, &received, &sent)?;
+        open_message(&mut noise, &message).map(|peer| (key, noise, peer))
+    };
+    let (key, mut noise, peer) = match (open_with(own.key), own.accepted_key) {
+        (Err(HandshakeError::Proof), Some(accepted)) => open_with(accepted)?,
+        (opened, _) => opened?,
+    };
     write_message(io, &mut noise, &own.hello).await?;
     let (mut sealer, mut opener) = acceptor_channel(&Secrets::of(&mut noise), cipher(&own.hello, &peer));
     if peer.node == own.hello.node {
@@ -286,7 +318,11 @@ pub(in crate::cluster) async fn accept(
         sealer.go_plain();
         opener.go_plain();
     }
-    Ok(Opened { kind, version, peer, opening, sealer, opener })
+    Ok(Opened { kind, key, transcript: transcript(&noise)?, version, peer, opening, sealer, opener })
+}
+
+fn transcript(noise: &HandshakeState) -> Result<Transcript, HandshakeError> {
+    noise.get_handshake_hash().try_into().map_err(|_| HandshakeError::Proof)
 }
 
 /// Reads the dialer's first record. Successful decryption authenticates the dialer.
@@ -305,21 +341,24 @@ async fn read_proof(
     if taken == record.len() { Ok(opening) } else { Err(HandshakeError::Proof) }
 }
 
-fn preamble(kind: StreamKind, own: &Credentials) -> [u8; PREAMBLE_BYTES] {
+fn preamble(kind: impl Into<ConnectionKind>, own: &Credentials) -> [u8; PREAMBLE_BYTES] {
     let mut bytes = [0; PREAMBLE_BYTES];
     bytes[..4].copy_from_slice(&MAGIC);
     bytes[4] = own.versions.min;
     bytes[5] = own.versions.max;
-    bytes[6] = kind as u8;
+    bytes[6] = match kind.into() {
+        ConnectionKind::Stream(kind) => kind as u8,
+        ConnectionKind::Renewal => 3,
+    };
     bytes[8..].copy_from_slice(&own.cluster_hash);
     bytes
 }
 
-/// The kind of stream and the version to speak on it, when the other end is of this cluster and shares one.
+/// The kind of connection and the version to speak on it, when the other end is of this cluster and shares one.
 fn check_preamble(
     bytes: &[u8; PREAMBLE_BYTES],
     own: &Credentials,
-) -> Result<(StreamKind, u8), HandshakeError> {
+) -> Result<(ConnectionKind, u8), HandshakeError> {
     if bytes[..4] != MAGIC {
         return Err(HandshakeError::Preamble);
     }
@@ -331,8 +370,9 @@ fn check_preamble(
         return Err(HandshakeError::Version { ours: own.versions, theirs });
     };
     match bytes[6] {
-        1 => Ok((StreamKind::Control, version)),
-        2 => Ok((StreamKind::Data, version)),
+        1 => Ok((StreamKind::Control.into(), version)),
+        2 => Ok((StreamKind::Data.into(), version)),
+        3 => Ok((ConnectionKind::Renewal, version)),
         _ => Err(HandshakeError::Preamble),
     }
 }
@@ -422,14 +462,17 @@ async fn write_message(
     Ok(())
 }
 
-async fn read_message(
-    io: &mut (impl AsyncRead + Unpin),
-    noise: &mut HandshakeState,
-) -> Result<Hello, HandshakeError> {
-    let mut message = [0; MESSAGE_BYTES_MAX];
+async fn read_message(io: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, HandshakeError> {
     let len = usize::from(io.read_u16().await?);
-    let message = message.get_mut(..len).ok_or(HandshakeError::Proof)?;
-    io.read_exact(message).await?;
+    if MESSAGE_BYTES_MAX < len {
+        return Err(HandshakeError::Proof);
+    }
+    let mut message = vec![0; len];
+    io.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+fn open_message(noise: &mut HandshakeState, message: &[u8]) -> Result<Hello, HandshakeError> {
     let mut payload = [0; MESSAGE_BYTES_MAX];
     let len = noise.read_message(message, &mut payload).map_err(|_| HandshakeError::Proof)?;
     decode_hello(&payload[..len])

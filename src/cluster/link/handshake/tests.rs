@@ -12,6 +12,7 @@ fn credentials(node: u128) -> Credentials {
     Credentials {
         cluster_hash: cluster_hash("flock"),
         key: [7; 32],
+        accepted_key: None,
         versions: Versions::OURS,
         hello,
         has_secret: true,
@@ -65,7 +66,7 @@ async fn handshake_exchanges_node_identities() {
     assert_eq!(dialed.peer, two.hello);
     assert_eq!(accepted.peer.node, one.hello.node);
     assert_eq!(accepted.peer.name, "ä".repeat(64), "cut between characters");
-    assert_eq!((accepted.kind, &accepted.opening[..]), (StreamKind::Data, &b"opening"[..]));
+    assert_eq!((accepted.kind, &accepted.opening[..]), (StreamKind::Data.into(), &b"opening"[..]));
 }
 
 /// Whether the protocol documentation shows these bytes in a code block, ignoring spaces.
@@ -178,6 +179,36 @@ async fn handshake_errors_distinguish_secret_cluster_and_own_node() {
     let (dialed, accepted) = meet(&credentials(1), &node).await;
     check_error(dialed, "OwnNode");
     check_error(accepted, "OwnNode");
+}
+
+#[tokio::test]
+async fn the_acceptor_takes_either_key_and_the_dialer_uses_its_own() {
+    let with = |node, key, accepted: Option<u8>| Credentials {
+        key: [key; 32],
+        accepted_key: accepted.map(|key| [key; 32]),
+        ..credentials(node)
+    };
+    let mut transcripts = std::collections::BTreeSet::new();
+    for (dialer, acceptor, proven) in [
+        ((7, None), (7, Some(8)), Some(7)),
+        ((7, Some(8)), (7, None), Some(7)),
+        ((8, Some(7)), (7, Some(8)), Some(8)),
+        ((7, Some(8)), (8, Some(7)), Some(7)),
+        ((8, None), (8, Some(7)), Some(8)),
+        ((7, Some(8)), (8, None), None),
+        ((9, None), (7, Some(8)), None),
+    ] {
+        let (dialed, accepted) = meet(&with(1, dialer.0, dialer.1), &with(2, acceptor.0, acceptor.1)).await;
+        let Some(proven) = proven else {
+            check_error(dialed, "ProofRefused");
+            check_error(accepted, "Proof");
+            continue;
+        };
+        let (dialed, accepted) = (dialed.unwrap(), accepted.unwrap());
+        assert_eq!([dialed.key, accepted.key], [[proven; 32]; 2], "{dialer:?} dials {acceptor:?}");
+        assert_eq!(dialed.transcript, accepted.transcript);
+        assert!(transcripts.insert(dialed.transcript), "each connection has its own");
+    }
 }
 
 #[tokio::test]

@@ -131,7 +131,7 @@ impl MembershipDriver {
     /// # Errors
     /// No node of this cluster answers there within about 7 seconds.
     pub async fn join(&self, address: &str) -> Result<NodeName, JoinError> {
-        let probed = probe(&self.context.credentials, address).await;
+        let probed = probe(&self.context.endpoint, address).await;
         let hello = probed.map_err(|error| JoinError::Probe { address: address.to_owned(), error })?;
         info!(address, node = %hello.node, "asked to join");
         if !self.gossip.join(address).await {

@@ -78,7 +78,7 @@ impl TwinWatch {
     }
 
     async fn ask(&self, address: &str) -> Option<Twin> {
-        let hello = timeout(ANSWER_MAX, probe_twin(&self.context.credentials, address)).await.ok()??;
+        let hello = timeout(ANSWER_MAX, probe_twin(&self.context.endpoint, address)).await.ok()??;
         Some(Twin { incarnation: hello.incarnation, address: address.to_owned(), data_of: hello.data_of })
     }
 

@@ -22,15 +22,15 @@ use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState, spawn_chitchat,
 };
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use self::keys::{Parsed, RING_KEYS};
-use self::seal::{Key, Opener, Sealer};
 use self::transport::{Rejection, RejectionCounters, SealedSocket, SealedTransport};
 use self::validate::Inspector;
 use super::forgotten::Floor;
+use crate::cluster::keyring::Keys;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::table::Digest;
 use crate::log_position::LogPosition;
@@ -131,8 +131,8 @@ pub struct GossipSettings {
     pub seeds: Vec<String>,
     /// Time between two rounds.
     pub interval: Duration,
-    /// Seals every datagram; derived for the purpose "gossip".
-    pub key: Key,
+    /// The keys in force, derived for the purpose "gossip".
+    pub keys: watch::Receiver<Keys>,
 }
 
 /// Why gossip did not start.
@@ -240,7 +240,6 @@ impl Gossip {
             return Err(GossipError::Advertise(advertise));
         }
 
-        let boot = rand::random();
         let own_version = Arc::new(AtomicU64::new(0));
         let rejections = Arc::new(RejectionCounters::new(metrics));
         let cluster_name = settings.cluster_name.clone();
@@ -248,8 +247,8 @@ impl Gossip {
             Inspector::new(id, incarnation, cluster_name, Arc::clone(&own_version), PROCESS_MEMORY);
         let transport = SealedTransport::new(SealedSocket::new(
             socket,
-            Sealer::new(&settings.key, id, incarnation, boot),
-            Opener::new(&settings.key, id, boot),
+            settings.keys.clone(),
+            (id, incarnation),
             inspector,
             Arc::clone(&rejections),
         ));

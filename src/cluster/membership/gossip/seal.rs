@@ -19,55 +19,15 @@
 //!
 //! The shared key proves membership, not identity: anyone with the secret can impersonate any node.
 
-use std::fmt;
 use std::time::Instant;
 
 use chacha20poly1305::aead::{AeadInPlace, KeyInit};
 use chacha20poly1305::{Tag, XChaCha20Poly1305, XNonce};
-use hkdf::Hkdf;
-use sha2::Sha256;
 
 use super::fragments::Partials;
 use super::replay_window::{Replays, WINDOW};
+use crate::cluster::keyring::{Key, Keys};
 use crate::cluster::node_id::NodeId;
-
-/// A 256-bit key that only the nodes of one cluster can derive. Shows nothing of itself in `Debug`.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Key([u8; 32]);
-
-impl Key {
-    /// Derives the key for one `purpose` ("gossip", "mesh") from the cluster's shared secret with
-    /// HKDF-SHA256.
-    ///
-    /// The cluster name is an input, so clusters that share a secret get different keys. The secret should be
-    /// long and random: a short one can be guessed offline from a captured datagram.
-    #[must_use]
-    pub fn derive(cluster_name: &str, secret: &[u8], purpose: &str) -> Self {
-        let mut info = Vec::with_capacity(32 + purpose.len() + cluster_name.len());
-        info.extend_from_slice(b"key 1");
-        // The length prefix keeps different pairs of purpose and name from producing the same bytes.
-        info.extend_from_slice(&(purpose.len() as u64).to_be_bytes());
-        info.extend_from_slice(purpose.as_bytes());
-        info.extend_from_slice(cluster_name.as_bytes());
-        let mut key = [0; 32];
-        Hkdf::<Sha256>::new(Some(b"flockmq"), secret)
-            .expand(&info, &mut key)
-            .expect("HKDF-SHA256 gives up to 8,160 bytes");
-        Self(key)
-    }
-
-    /// The key itself, for the cipher that it is meant for.
-    #[must_use]
-    pub fn bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Key(..)")
-    }
-}
 
 const MAGIC: [u8; 3] = *b"FLK";
 const VERSION: u8 = 1;
@@ -155,6 +115,11 @@ impl Sealer {
         Self { cipher: XChaCha20Poly1305::new(key.bytes().into()), header, counter: 0 }
     }
 
+    /// Seals with `key` from now on. The counter goes on, so the peers' replay windows stay valid.
+    pub fn set_key(&mut self, key: &Key) {
+        self.cipher = XChaCha20Poly1305::new(key.bytes().into());
+    }
+
     /// Cuts `message` into sealed datagrams; `None` when it is longer than [`MESSAGE_BYTES_MAX`].
     #[must_use]
     pub fn seal(&mut self, message: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -193,6 +158,8 @@ impl Sealer {
 /// Opens sealed datagrams: authenticates, drops replays, puts fragments together.
 pub struct Opener {
     cipher: XChaCha20Poly1305,
+    /// The cipher of `cluster.accepted_secret`, tried second.
+    accepted: Option<XChaCha20Poly1305>,
     me: NodeId,
     boot: [u8; 16],
     replays: Replays,
@@ -232,11 +199,18 @@ impl Opener {
     pub fn new(key: &Key, me: NodeId, boot: [u8; 16]) -> Self {
         Self {
             cipher: XChaCha20Poly1305::new(key.bytes().into()),
+            accepted: None,
             me,
             boot,
             replays: Replays::default(),
             partials: Partials::default(),
         }
+    }
+
+    /// Opens with `keys` from now on. All keys share one replay window.
+    pub fn set_keys(&mut self, keys: &Keys) {
+        let cipher = |key: &Key| XChaCha20Poly1305::new(key.bytes().into());
+        (self.cipher, self.accepted) = (cipher(&keys.own), keys.accepted.as_ref().map(cipher));
     }
 
     /// Takes one datagram, which is decrypted in place.
@@ -277,9 +251,13 @@ impl Opener {
             return Err(Refused::Version);
         }
         let nonce = XNonce::from_slice(&header[NONCE..FRAGMENT]);
-        self.cipher
-            .decrypt_in_place_detached(nonce, &header[..], body, Tag::from_slice(tag))
-            .map_err(|_| Refused::Unsealed)?;
+        // A cipher checks the tag first, so a failed attempt leaves the body as it is.
+        let is_authentic = std::iter::once(&self.cipher).chain(&self.accepted).any(|cipher| {
+            cipher.decrypt_in_place_detached(nonce, &header[..], body, Tag::from_slice(tag)).is_ok()
+        });
+        if !is_authentic {
+            return Err(Refused::Unsealed);
+        }
         Ok((Header::parse(header), body))
     }
 }
@@ -399,6 +377,30 @@ mod tests {
             }
         }
         assert_eq!(format!("{:?}", key()), "Key(..)");
+    }
+
+    #[test]
+    fn both_keys_of_a_rotation_open_and_share_the_replay_window() {
+        let (old, new) = (key(), Key::derive("flock", b"next", "gossip"));
+        let (mut sealer, mut opener) = (sealer(), opener());
+        let mut seal = |key: &Key| {
+            sealer.set_key(key);
+            sealer.seal(b"x").unwrap().remove(0)
+        };
+        assert_eq!(open(&mut opener, &seal(&new)), Err(Refused::Unsealed));
+        opener.set_keys(&Keys { own: old.clone(), accepted: Some(new.clone()) });
+        let seen = [seal(&old), seal(&new)];
+        for datagram in &seen {
+            assert_eq!(open(&mut opener, datagram), Ok(message(b"x")));
+        }
+        opener.set_keys(&Keys { own: new.clone(), accepted: Some(old.clone()) });
+        for datagram in &seen {
+            assert_eq!(open(&mut opener, datagram), Err(Refused::Replay));
+        }
+        assert_eq!(open(&mut opener, &seal(&old)), Ok(message(b"x")));
+        opener.set_keys(&Keys { own: new.clone(), accepted: None });
+        assert_eq!(open(&mut opener, &seal(&old)), Err(Refused::Unsealed));
+        assert_eq!(open(&mut opener, &seal(&new)), Ok(message(b"x")));
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use std::time::Instant;
 
+use super::seal::Sealer;
 use super::*;
+use crate::cluster::keyring::Key;
 use crate::metrics::ReasonLabel;
 use crate::net::clock;
 
@@ -45,7 +47,7 @@ fn settings(key: Key, seeds: &[String]) -> GossipSettings {
         advertise: SocketAddr::from(([127, 0, 0, 1], 0)),
         seeds: seeds.to_vec(),
         interval: INTERVAL,
-        key,
+        keys: watch::channel(Keys { own: key, accepted: None }).1,
     }
 }
 

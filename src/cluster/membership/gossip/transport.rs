@@ -11,10 +11,13 @@ use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::seal::{DATAGRAM_BYTES_MAX, Opened, Opener, Refused, Sealer};
 use super::validate::Inspector;
+use crate::cluster::keyring::Keys;
+use crate::cluster::node_id::NodeId;
 use crate::metrics::{Metrics, ReasonLabel};
 use crate::net::clock;
 use crate::net::mesh::UdpSocket;
@@ -132,6 +135,7 @@ impl Transport for SealedTransport {
 /// A bound UDP socket that encrypts and authenticates its datagrams.
 pub(super) struct SealedSocket {
     socket: UdpSocket,
+    keys: watch::Receiver<Keys>,
     sealer: Sealer,
     opener: Opener,
     inspector: Inspector,
@@ -145,13 +149,18 @@ pub(super) struct SealedSocket {
 impl SealedSocket {
     pub(super) fn new(
         socket: UdpSocket,
-        sealer: Sealer,
-        opener: Opener,
+        mut keys: watch::Receiver<Keys>,
+        (id, incarnation): (NodeId, u64),
         inspector: Inspector,
         rejections: Arc<RejectionCounters>,
     ) -> Self {
+        let (boot, first) = (rand::random(), keys.borrow_and_update().clone());
+        let sealer = Sealer::new(&first.own, id, incarnation, boot);
+        let mut opener = Opener::new(&first.own, id, boot);
+        opener.set_keys(&first);
         Self {
             socket,
+            keys,
             sealer,
             opener,
             inspector,
@@ -162,8 +171,18 @@ impl SealedSocket {
         }
     }
 
+    /// Takes over the keys of a reload.
+    fn follow_keys(&mut self) {
+        if self.keys.has_changed().unwrap_or(false) {
+            let keys = self.keys.borrow_and_update();
+            self.sealer.set_key(&keys.own);
+            self.opener.set_keys(&keys);
+        }
+    }
+
     /// Processes one received datagram. Returns the message that it completes, if any, and the reply address.
     fn accept(&mut self, len: usize, source: SocketAddr) -> Option<(SocketAddr, ChitchatMessage)> {
+        self.follow_keys();
         let now = clock::now();
         let opened = self.opener.open(now, &mut self.buffer[..len]);
         for _ in 0..self.opener.take_partials_lost() {
@@ -211,6 +230,7 @@ impl SealedSocket {
 impl Socket for SealedSocket {
     /// Never fails: a datagram that cannot be sent is a lost datagram, and gossip repeats itself.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        self.follow_keys();
         let bytes = message.serialize_to_vec();
         let Some(datagrams) = self.sealer.seal(&bytes) else {
             warn!(bytes = bytes.len(), "gossip message too large to send");

@@ -71,11 +71,6 @@ impl Keyring {
         Some(changed)
     }
 
-    /// Writes the secrets in force into `settings`, for a node that starts again within its process.
-    pub fn copy_to(&self, settings: &mut Settings) {
-        SecretPair { own: settings.secret, accepted: settings.accepted_secret } = self.secrets();
-    }
-
     pub(super) fn secrets(&self) -> SecretPair {
         self.0.secrets.lock().clone()
     }
@@ -172,10 +167,6 @@ mod tests {
         check("old", Some("new"), &["cluster.accepted_secret"]);
         check("new", Some("old"), &["cluster.accepted_secret", "cluster.secret"]);
         check("new", None, &["cluster.accepted_secret"]);
-
-        let mut at_start = settings(Some("old"), Some("older"));
-        keyring.copy_to(&mut at_start);
-        assert_eq!((at_start.secret, at_start.accepted_secret), (Secret::new("new").ok(), None));
     }
 
     #[test]

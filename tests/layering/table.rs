@@ -122,6 +122,7 @@ pub(crate) const TABLE: &[Row] = &[
             only("session", &["ClientId", "Snapshot"]),
             all("message"),
             all("topic"),
+            all("tls"),
             all("net"),
             all("log_position"),
             all("seeded_bugs"),

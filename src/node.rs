@@ -94,6 +94,8 @@ impl Node {
             info!(users, "credentials read");
         }
         let http_files = HttpFiles::read(&config)?;
+        let cluster_certificates =
+            cluster_credentials::read(&config)?.map(|loaded| tls::Certificates::new("cluster", loaded));
         let data_dir = match &config.data_dir {
             Some(path) => Some(take_data_dir(path).await.map_err(wrong_data_dir)?),
             None => None,
@@ -119,6 +121,7 @@ impl Node {
                 settings.retained_fetch = config.broker.retained.is_fetched();
                 settings.keeps_sessions = data_dir.is_some();
                 settings.data_of = data_of;
+                settings.certificates.clone_from(&cluster_certificates);
                 settings.data_until_ms = data_dir.as_ref().map_or(0, DataDir::alive_at);
                 let bound = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await;
                 Some(bound.map_err(|error| places.error("cluster.listen", error))?)
@@ -164,7 +167,10 @@ impl Node {
         tasks.spawn_essential("broker", tick(Arc::clone(&broker), tasks.clone()));
         let watcher = tls::Watcher::new(&metrics);
         let http_certificates = http_files.certificates.map(|loaded| tls::Certificates::new("http", loaded));
-        http_certificates.iter().for_each(|certificates| watcher.add(certificates));
+        http_certificates
+            .iter()
+            .chain(&cluster_certificates)
+            .for_each(|certificates| watcher.add(certificates));
         let (accounts, configuration) = (http::Accounts::default(), http::Configuration::default());
         accounts.renew(config.http.token.clone(), http_files.users);
         configuration.renew(http_files::settings(&in_force), Vec::new());

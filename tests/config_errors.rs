@@ -233,7 +233,7 @@ fn a_cluster_that_others_can_reach_needs_a_secret() {
     check(
         "[cluster]\nlisten = \"10.0.0.5:7946\"",
         "node.toml:2: cluster.listen: 10.0.0.5:7946 can be reached from other machines: set cluster.secret or \
-         cluster.secret_file",
+         cluster.secret_file, or [cluster.tls]",
     );
     check(
         "[cluster]\nlisten = \"0.0.0.0:7946\"\nsecret = \"feathers\"",
@@ -281,6 +281,22 @@ fn the_secret_has_one_source_and_is_never_shown() {
     let direct = load_with("[cluster]\nsecret = \"hush-hush\"", &[], &Overrides::default()).unwrap();
     assert_eq!(from_file.cluster.as_ref().unwrap().secret, direct.cluster.unwrap().secret);
     assert!(!format!("{from_file:?}").contains("hush"));
+}
+
+#[test]
+fn tls_between_nodes_needs_three_files_and_no_secret() {
+    let pair = "[cluster.tls]\ncert = \"node.crt\"\nkey = \"node.key\"\n";
+    check(
+        pair,
+        "node.toml:1: cluster.tls.ca: is missing: the file of the authority that issues the nodes' certificates",
+    );
+    let whole = format!("{pair}ca = \"ca.crt\"");
+    check(
+        &format!("[cluster]\nsecret = \"hush\"\n{whole}"),
+        "node.toml:4: cluster.tls.cert: TLS takes the place of the secret: remove cluster.secret and cluster.secret_file",
+    );
+    let exposed = format!("[cluster]\nlisten = \"10.0.0.5:7946\"\n{whole}");
+    assert!(load_with(&exposed, &[], &Overrides::default()).unwrap().cluster.unwrap().tls.is_some());
 }
 
 #[test]

@@ -85,7 +85,8 @@ fn the_described_defaults_are_those_of_the_code() {
 }
 
 /// Optional sections whose keys depend on each other, so they are tested as a whole.
-const WHOLE_SECTIONS: [&str; 4] = ["[http.tls]", "[[rewrite]]", "[[auto_subscribe]]", AUTH_RULE];
+const WHOLE_SECTIONS: [&str; 5] =
+    ["[cluster.tls]", "[http.tls]", "[[rewrite]]", "[[auto_subscribe]]", AUTH_RULE];
 const AUTH_RULE: &str = "[[auth.rule]]";
 
 #[test]
@@ -111,6 +112,7 @@ fn optional_section_examples_load_as_a_whole() {
 /// Whether the key on this line is required in the section.
 fn is_needed(header: &str, line: &str) -> bool {
     let keys: &[&str] = match header {
+        "[cluster.tls]" => &["cert", "key", "ca"],
         "[http.tls]" => &["cert", "key"],
         "[[rewrite]]" => &["source", "pattern", "target"],
         AUTH_RULE => return true, // What is left out fits everything: no value says that.

@@ -1,4 +1,5 @@
-//! The cluster's secrets in force, and the keys derived from them. A reload replaces them while the node runs.
+//! The cluster's credentials in force: secrets and the keys derived from them, or certificates. A reload replaces
+//! them while the node runs.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,8 +10,9 @@ use sha2::Sha256;
 use tokio::sync::watch;
 
 use super::settings::{Secret, Settings};
+use crate::tls::{Certificates, NodeConfig};
 
-/// The secrets of a running node. Clones share them.
+/// The credentials of a running node. Clones share them.
 #[derive(Clone)]
 pub struct Keyring(Arc<Ring>);
 
@@ -19,6 +21,7 @@ struct Ring {
     secrets: Mutex<SecretPair>,
     mesh: watch::Sender<Keys>,
     gossip: watch::Sender<Keys>,
+    certificates: Option<Arc<Certificates>>,
 }
 
 /// `cluster.secret` and `cluster.accepted_secret`.
@@ -39,6 +42,9 @@ pub struct Keys {
 
 impl Keyring {
     pub(super) fn new(settings: &Settings) -> Self {
+        let certificates = settings.certificates.clone();
+        let is_read = certificates.as_ref().is_some_and(|it| it.node_config().is_some());
+        assert_eq!(settings.tls.is_some(), is_read, "the files of [cluster.tls] are read before the start");
         let secrets = SecretPair::of(settings);
         let keys = |purpose| watch::Sender::new(secrets.keys(&settings.name, purpose));
         let (mesh, gossip) = (keys(MESH), keys(GOSSIP));
@@ -47,6 +53,7 @@ impl Keyring {
             secrets: Mutex::new(secrets),
             mesh,
             gossip,
+            certificates,
         }))
     }
 
@@ -69,6 +76,17 @@ impl Keyring {
             *secrets = new;
         }
         Some(changed)
+    }
+
+    /// The certificates of `[cluster.tls]`.
+    #[must_use]
+    pub fn certificates(&self) -> Option<&Arc<Certificates>> {
+        self.0.certificates.as_ref()
+    }
+
+    /// The configuration for a new connection, if the cluster uses TLS.
+    pub(super) fn tls(&self) -> Option<Arc<NodeConfig>> {
+        self.certificates()?.node_config()
     }
 
     pub(super) fn secrets(&self) -> SecretPair {

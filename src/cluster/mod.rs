@@ -56,6 +56,7 @@ use self::membership::driver::MembershipDriver;
 use self::membership::driver::twins::TwinWatch;
 use self::membership::gossip::Membership;
 use self::membership::gossip::task::Rounds;
+use self::membership::gossip::tunnel::Tunnel;
 use self::retained::driver::RetainedDriver;
 use self::routing::driver::RoutingDriver;
 use self::shared::driver::SharedDriver;
@@ -131,14 +132,16 @@ struct Entrance {
     /// `host:port` that peers dial.
     address: String,
     membership: Arc<dyn Membership>,
-    /// The secrets that gossip and links share.
+    /// The credentials that gossip and links share.
     keyring: Keyring,
+    /// Gossip's replacement for UDP in a cluster with TLS.
+    tunnel: Option<Arc<Tunnel>>,
 }
 
 impl Cluster {
     /// Builds the features, each from those that it calls. Calls in the other direction go through `this`.
     fn compose(this: &Weak<Self>, context: Arc<Context>, entrance: Entrance, local_addr: SocketAddr) -> Self {
-        let Entrance { listener, address, membership: gossip, .. } = entrance;
+        let Entrance { listener, address, membership: gossip, tunnel, .. } = entrance;
         let membership = MembershipDriver::new(&context, Arc::clone(&gossip), this.clone());
         let routing = RoutingDriver::new(&context, &membership);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
@@ -186,7 +189,7 @@ impl Cluster {
             queries.clone(),
             takeover.clone(),
         ];
-        let connections = Connections::new(&context, &membership, &routing, &forwarding, features);
+        let connections = Connections::new(&context, &membership, &routing, &forwarding, features, tunnel);
         Self {
             context,
             membership,
@@ -297,7 +300,7 @@ impl Cluster {
         &self.route_inspector
     }
 
-    /// The secrets in force.
+    /// The credentials in force.
     #[must_use]
     pub fn keyring(&self) -> &Keyring {
         &self.context.endpoint.keyring

@@ -3,9 +3,11 @@
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::node_id::NodeId;
+use crate::tls;
 
 /// The `[cluster]` settings. `config` fills them and checks what concerns more than one of them.
 #[derive(Clone, Debug)]
@@ -20,11 +22,15 @@ pub struct Settings {
     pub server_reference: Option<String>,
     /// Seeds, `host:port`; this node's own address may be among them.
     pub node_address: Vec<String>,
-    /// The shared secret at the start; [`Keyring`](super::Keyring) has the one in force. `None` is for a cluster on
-    /// loopback only, and `config` enforces that.
+    /// The shared secret at the start; [`Keyring`](super::Keyring) has the one in force. `None` is for a cluster with
+    /// TLS or on loopback only, and `config` enforces that.
     pub secret: Option<Secret>,
     /// A second secret that peers may prove while the secret is being rotated. This node never sends with it.
     pub accepted_secret: Option<Secret>,
+    /// The files of mutual TLS, which takes the place of the secret.
+    pub tls: Option<tls::Settings>,
+    /// The contents of those files, which the node reads before it binds the cluster.
+    pub certificates: Option<Arc<tls::Certificates>>,
     /// Pause between two gossip rounds, and between two looks at the peers.
     pub gossip_interval: Duration,
     /// A peer without any sign of life for this long is down.
@@ -83,6 +89,8 @@ impl Default for Settings {
             node_address: Vec::new(),
             secret: None,
             accepted_secret: None,
+            tls: None,
+            certificates: None,
             gossip_interval: Duration::from_millis(200),
             dead_after: Duration::from_millis(2_500),
             heartbeat_interval: Duration::from_millis(500),

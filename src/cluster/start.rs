@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use tracing::{info, warn};
 
 use super::connections::accept::run_listener;
+use super::connections::gossip::run_dialers;
 use super::context::Context;
 use super::inbound::Inbound;
 use super::keyring::Keyring;
@@ -60,10 +61,11 @@ impl Cluster {
         tasks: Tasks,
         metrics: Arc<Metrics>,
     ) -> Result<Arc<Self>, StartError> {
-        if settings.secret.is_none() {
+        if settings.secret.is_none() && settings.tls.is_none() {
             warn!("no cluster secret: every process on this machine can join");
         }
         let keyring = Keyring::new(&settings);
+        let tunnel = settings.tls.is_some().then(Arc::default);
         let mut attempts = 1;
         let (listener, gossip, address) = loop {
             let (listener, local_addr) = bind_tcp(settings.listen).await?;
@@ -75,6 +77,7 @@ impl Cluster {
                 seeds: settings.node_address.clone(),
                 interval: settings.gossip_interval,
                 keys: keyring.gossip(),
+                tunnel: tunnel.clone(),
             };
             let (id, incarnation, name) = (identity.id, identity.incarnation, &identity.name);
             let started =
@@ -91,7 +94,7 @@ impl Cluster {
             }
         };
         let release = Release::THIS;
-        let entrance = Entrance { listener, address, membership: Arc::new(gossip), keyring };
+        let entrance = Entrance { listener, address, membership: Arc::new(gossip), keyring, tunnel };
         Self::with_entrance(settings, identity, release, tasks, metrics, entrance)
     }
 
@@ -138,6 +141,9 @@ impl Cluster {
         let Some(listener) = self.listener.lock().take() else { return };
         self.context.start_joining(inbound);
         self.context.tasks.spawn("mesh-listener", run_listener(Arc::clone(&self.connections), listener));
+        if let Some(tunnel) = self.connections.tunnel.clone() {
+            self.context.tasks.spawn("mesh-tunnel", run_dialers(Arc::clone(&self.context), tunnel));
+        }
         self.spawn("mesh-barriers", |this| async move { this.membership.run_barrier_timer().await });
         self.spawn("mesh-sync", |this| async move { this.routing.run_sync().await });
         self.spawn("mesh-sweeps", |this| async move { this.routing.run_sweeps().await });

@@ -10,7 +10,7 @@ use super::kind::{
     boolean, duration, duration_or_never, host_port, integer, list, name, path, socket_address, word,
 };
 use super::section::{Place, Placed, Reader, Section};
-use super::text_file;
+use super::{text_file, tls};
 use crate::cluster::{Secret, Settings, SubackMode};
 
 const MS: Duration = Duration::from_millis(1);
@@ -24,6 +24,8 @@ pub(super) struct Draft {
     dead_after: Place,
     secret: SecretKeys,
     accepted_secret: SecretKeys,
+    /// The place of `cluster.tls.cert`, if the section is there.
+    tls: Option<Place>,
 }
 
 /// The two keys that can give one secret: its text, or its file.
@@ -35,7 +37,10 @@ struct SecretKeys {
 /// Reads the section over the defaults in `settings`. Returns `None` if it is absent.
 pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Draft>, ConfigError> {
     let mut section = reader.section("cluster")?;
-    let draft = read_section(&mut section, settings)?;
+    let mut draft = read_section(&mut section, settings)?;
+    if let Some(Placed { value, place }) = read_tls(reader, &mut section)? {
+        (draft.settings.tls, draft.tls) = (Some(value), Some(place));
+    }
     let is_present = section.is_present();
     reader.close(section);
     Ok(is_present.then_some(draft))
@@ -82,7 +87,23 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.fill("drain_rate", rate, &mut settings.drain_rate)?;
     section.fill("drain_timeout", duration(Duration::ZERO..=24 * HOUR), &mut settings.drain_timeout)?;
     section.fill("join_grace", duration(Duration::ZERO..=HOUR), &mut settings.join_grace)?;
-    Ok(Draft { settings, listen, advertise, dead_after, secret, accepted_secret })
+    Ok(Draft { settings, listen, advertise, dead_after, secret, accepted_secret, tls: None })
+}
+
+/// Reads `[cluster.tls]`. The place is that of `cert`.
+fn read_tls(
+    reader: &mut Reader,
+    cluster: &mut Section,
+) -> Result<Option<Placed<crate::tls::Settings>>, ConfigError> {
+    let mut section = cluster.subsection("tls", "cluster.tls")?;
+    let (key_pair, ca) = (tls::read_key_pair(&mut section)?, section.take("ca", path)?);
+    let missing = section.place("ca");
+    reader.close(section);
+    let Some(Placed { value: key_pair, place }) = key_pair else { return Ok(None) };
+    let ca = ca.ok_or_else(|| {
+        missing.error("is missing: the file of the authority that issues the nodes' certificates")
+    })?;
+    Ok(Some(Placed { value: crate::tls::Settings::of_node(key_pair, ca.value), place }))
 }
 
 impl Draft {
@@ -91,9 +112,14 @@ impl Draft {
         (&self.listen, self.settings.listen)
     }
 
+    /// The source location of the certificate, whose faults appear when it is read.
+    pub(super) fn tls(&self) -> Option<&Place> {
+        self.tls.as_ref()
+    }
+
     /// Checks the values against each other and reads the secret.
     pub(super) fn settle(self) -> Result<Settings, ConfigError> {
-        let Self { mut settings, listen, advertise, dead_after, secret, accepted_secret } = self;
+        let Self { mut settings, listen, advertise, dead_after, secret, accepted_secret, tls } = self;
         settings.secret = read_secret(secret)?.map(|placed| placed.value);
         if let Some(Placed { value, place }) = read_secret(accepted_secret)? {
             if settings.secret.is_none() {
@@ -101,9 +127,14 @@ impl Draft {
             }
             settings.accepted_secret = Some(value);
         }
-        if !settings.listen.ip().is_loopback() && settings.secret.is_none() {
+        if let Some(tls) = tls.filter(|_| settings.secret.is_some()) {
+            return Err(
+                tls.error("TLS takes the place of the secret: remove cluster.secret and cluster.secret_file")
+            );
+        }
+        if !settings.listen.ip().is_loopback() && settings.secret.is_none() && settings.tls.is_none() {
             let problem = format!(
-                "{} can be reached from other machines: set cluster.secret or cluster.secret_file",
+                "{} can be reached from other machines: set cluster.secret or cluster.secret_file, or [cluster.tls]",
                 settings.listen
             );
             return Err(listen.error(problem));

@@ -367,6 +367,7 @@ impl Draft {
         places.extend(self.data_dir.as_ref().map(|data_dir| &data_dir.place));
         places.extend(self.auth.password_file.as_ref().map(|file| &file.place));
         places.extend(self.cluster.as_ref().map(|cluster| cluster.listen().0));
+        places.extend(self.cluster.as_ref().and_then(cluster::Draft::tls));
         places.extend(self.listeners.places());
         let places = Places::new(places);
         let auth = self.listeners.settle_auth(self.auth)?;

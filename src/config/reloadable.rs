@@ -78,6 +78,10 @@ fn adopt_credentials(
                 "cluster.accepted_secret_file",
             ]
         }
+        Some((own, new)) if own.tls.is_some() && new.tls.is_some() => {
+            own.tls.clone_from(&new.tls);
+            &["cluster.tls.cert", "cluster.tls.key", "cluster.tls.ca"]
+        }
         Some(_) | None => &[],
     }
 }

@@ -4,9 +4,10 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use super::authenticator;
 use super::http_files::HttpFiles;
+use super::{authenticator, cluster_credentials};
 use crate::config::{Config, ConfigError};
+use crate::net::clock;
 
 /// Checks everything that startup would open, without side effects. Returns notes on conditions that may have
 /// changed by the time the node starts.
@@ -25,6 +26,13 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     binds.push(("http.bind".to_owned(), config.http.bind));
     binds.extend(config.cluster.as_ref().map(|cluster| ("cluster.listen".to_owned(), cluster.listen)));
     let mut notes = access_notes(config, users);
+    if let Some(files) = cluster_credentials::read(config)? {
+        notes.extend(
+            files
+                .expired(clock::unix_ms())
+                .map(|path| format!("cluster.tls: {} has expired", path.display())),
+        );
+    }
     if http.users.is_some_and(|users| users.is_empty()) {
         notes.push(
             "http.users_file has no user; `flockmq passwd FILE USER --role operator` adds one".to_owned(),

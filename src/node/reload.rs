@@ -25,7 +25,7 @@ use crate::http::{Accounts, Configuration, Reload, Reloaded};
 use crate::metrics::Metrics;
 use crate::net::clock;
 use crate::tasks::Tasks;
-use crate::tls::Certificates;
+use crate::tls::{Certificates, Loaded};
 
 /// Number of clients rechecked before yielding.
 const CLIENTS_AT_ONCE: usize = 200;
@@ -51,6 +51,7 @@ struct Prepared {
     warnings: Vec<String>,
     authenticator: Authenticator,
     http: HttpFiles,
+    cluster: Option<Loaded>,
 }
 
 impl Prepared {
@@ -62,6 +63,7 @@ impl Prepared {
         Ok(Self {
             authenticator: authenticator(&config)?,
             http: HttpFiles::read(&config)?,
+            cluster: cluster_credentials::read(&config)?,
             config,
             changed,
             warnings: new.warnings,
@@ -84,7 +86,7 @@ pub(super) struct Parts {
 impl Parts {
     /// Puts everything in force. Also returns the MQTT users whose credentials have changed.
     fn apply(&self, prepared: Prepared) -> (Reloaded, BTreeSet<String>) {
-        let Prepared { config, changed, warnings, authenticator, http } = prepared;
+        let Prepared { config, changed, warnings, authenticator, http, cluster } = prepared;
         let Changed { mut applied, needs_restart } = changed;
         let (users, http_users) = (authenticator.users(), http.users.as_ref().map(|users| users.len()));
 
@@ -97,7 +99,7 @@ impl Parts {
         if let Some((certificates, loaded)) = self.http_certificates.as_ref().zip(http.certificates) {
             certificates.replace(loaded);
         }
-        cluster_credentials::apply(self.keyring.as_ref(), &config, &mut applied);
+        cluster_credentials::apply(self.keyring.as_ref(), &config, cluster, &mut applied);
 
         self.configuration.renew(http_files::settings(&config), needs_restart.clone());
         *self.in_force.lock() = config;

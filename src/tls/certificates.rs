@@ -11,6 +11,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
 
 use super::files::{self, FileError, Fingerprint};
+use super::nodes::NodeConfig;
 use super::settings::{ClientCertSettings, MinVersion, Settings};
 use super::sni::Resolver;
 
@@ -26,8 +27,10 @@ pub struct Certificates {
 #[derive(Debug)]
 pub struct Loaded {
     pub(super) settings: Settings,
-    pub(super) alpn: &'static [&'static str],
+    alpn: &'static [&'static str],
     config: Arc<ServerConfig>,
+    /// Both ends' configuration, if the files are those of `[cluster.tls]`.
+    node: Option<Arc<NodeConfig>>,
     /// The state of the files just before they were read.
     pub(super) fingerprints: Vec<Option<Fingerprint>>,
     /// The end of each certificate file's validity, in seconds since 1970.
@@ -51,6 +54,12 @@ impl Certificates {
     #[must_use]
     pub fn server_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.loaded.load().config)
+    }
+
+    /// The configuration for a new connection between nodes; `None` for any other server.
+    #[must_use]
+    pub fn node_config(&self) -> Option<Arc<NodeConfig>> {
+        self.loaded.load().node.clone()
     }
 
     /// The files in force.
@@ -105,7 +114,32 @@ impl Loaded {
         if resumes {
             config.ticketer = Ticketer::new().map_err(failed)?;
         }
-        Ok(Self { settings: settings.clone(), alpn, config: Arc::new(config), fingerprints, expiries })
+        Ok(Self {
+            settings: settings.clone(),
+            alpn,
+            config: Arc::new(config),
+            node: None,
+            fingerprints,
+            expiries,
+        })
+    }
+
+    /// Reads and checks the files with which a node links to its peers.
+    ///
+    /// # Errors
+    /// The first file that cannot be used, or a certificate that the node's own authorities refuse.
+    pub fn read_for_node(settings: &Settings) -> Result<Self, FileError> {
+        let loaded = Self::read(settings, &[])?;
+        let node = Arc::new(NodeConfig::read(settings)?);
+        Ok(Self { config: Arc::clone(&node.server), node: Some(node), ..loaded })
+    }
+
+    /// Reads the same files for the same purpose.
+    pub(super) fn read_again(&self) -> Result<Self, FileError> {
+        match self.node {
+            Some(_) => Self::read_for_node(&self.settings),
+            None => Self::read(&self.settings, self.alpn),
+        }
     }
 
     /// The settings that name the files.

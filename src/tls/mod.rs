@@ -1,4 +1,4 @@
-//! Certificates and TLS configurations for listeners, HTTP and commands. Connections are not handled here.
+//! Certificates and TLS configurations for listeners, HTTP, links and commands. Connections are not handled here.
 //!
 //! All configurations use rustls with aws-lc: TLS 1.2 and 1.3, forward secrecy and AEAD ciphers only.
 
@@ -7,6 +7,7 @@ mod client;
 pub mod demo;
 mod files;
 mod names;
+mod nodes;
 mod settings;
 mod sni;
 #[cfg(test)]
@@ -19,6 +20,7 @@ pub use certificates::{Certificates, Loaded};
 pub use client::client_config;
 pub use files::FileError;
 pub use names::user_name;
+pub use nodes::{NodeConfig, explain_to_node};
 use rustls::crypto::CryptoProvider;
 pub use settings::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
 pub use watcher::Watcher;

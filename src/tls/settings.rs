@@ -77,6 +77,13 @@ impl Settings {
         Self { key_pair, sni: Vec::new(), client_cert: None, min_version: MinVersion::default() }
     }
 
+    /// A node that links with the holders of certificates of `ca`.
+    #[must_use]
+    pub fn of_node(key_pair: KeyPairSettings, ca: PathBuf) -> Self {
+        let client_cert = Some(ClientCertSettings { ca, is_required: true, crl: None, user_name: None });
+        Self { client_cert, min_version: MinVersion::Tls13, ..Self::new(key_pair.cert, key_pair.key) }
+    }
+
     /// The field of a client's certificate that proves its user name, if one does.
     #[must_use]
     pub fn user_name(&self) -> Option<UserNameField> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
-use super::certificates::{Certificates, Loaded};
+use super::certificates::Certificates;
 use super::files::{FileError, Fingerprint};
 use crate::metrics::{CertificateLabels, Metrics, ServerLabel};
 use crate::net::clock;
@@ -108,7 +108,7 @@ impl Watched {
         if self.broken.is_some() {
             return;
         }
-        match Loaded::read(&current.settings, current.alpn) {
+        match current.read_again() {
             Ok(loaded) => {
                 self.certificates.replace_if(&current, loaded);
                 info!(server, "TLS files read again");

@@ -37,6 +37,7 @@ mod lifecycle;
 mod listings;
 mod live_config;
 mod matrix;
+mod mutual_tls;
 mod network;
 mod node_loss;
 mod odd_clients;

@@ -1,18 +1,21 @@
 //! The mesh listener: accepts, authenticates and runs the connections that peers dial.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::renewal::Lease;
-use super::{Connections, control, data, dial};
+use super::{Connections, control, data, dial, gossip};
 use crate::cluster::link::endpoint::Connection;
-use crate::cluster::link::handshake::{ConnectionKind, HandshakeError, Opened, StreamKind};
+use crate::cluster::link::handshake::{ConnectionKind, Opened, StreamKind};
+use crate::cluster::link::socket::Socket;
 use crate::cluster::link::stream::{Reader, Writer};
 use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
 use crate::net::clock::now;
@@ -59,7 +62,7 @@ pub(in crate::cluster) async fn run_listener(connections: Arc<Connections>, list
         connections.context.tasks.clone().spawn("mesh-accepted", async move {
             let stop = connections.context.stop.clone();
             tokio::select! {
-                () = run(&connections, stream, stranger) => {}
+                () = run(&connections, stream, from, stranger) => {}
                 () = stop.cancelled() => {}
             }
         });
@@ -93,9 +96,9 @@ struct Stranger {
     proven: Arc<Proven>,
 }
 
-async fn run(connections: &Connections, stream: TcpStream, stranger: Stranger) {
+async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, stranger: Stranger) {
     let proven = tokio::select! {
-        proven = prove(connections, stream) => proven,
+        proven = prove(connections, stream, from) => proven,
         () = stranger.put_out.cancelled() => None,
     };
     let Some(connection) = proven else { return };
@@ -104,16 +107,17 @@ async fn run(connections: &Connections, stream: TcpStream, stranger: Stranger) {
     match connection.opened.kind {
         ConnectionKind::Stream(kind) => run_stream(connections, kind, connection).await,
         ConnectionKind::Renewal => connections.proofs.renew(connection).await,
+        ConnectionKind::Gossip => gossip::run_accepted(connections, from, connection).await,
     }
 }
 
 async fn run_stream(connections: &Connections, kind: StreamKind, connection: Connection) {
-    let Connection { opened, stream, proof } = connection;
+    let Connection { opened, socket, proof } = connection;
     if !connections.on_hello(&opened.peer) {
         if connections.membership.refuses(opened.peer.node, opened.peer.incarnation) {
             connections.context.count_rejected("mesh_forgotten");
             if kind == StreamKind::Control {
-                let (read_half, write_half) = stream.into_split();
+                let (read_half, write_half) = tokio::io::split(socket);
                 let mut reader = Reader::new(read_half, opened.opener);
                 let mut writer = Writer::new(write_half, opened.sealer);
                 control::send_away(&opened.peer, &mut reader, &mut writer).await;
@@ -126,8 +130,14 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
     let link = connections.context.links.get_or_create(opened.peer.node);
     link.agreed_on(opened.version);
     let (place, lease) = (link.take_place(kind), Lease::new(&opened, proof));
+    let ended = async {
+        match socket {
+            Socket::Tcp(stream) => run_proven(connections, &link, kind, opened, stream.into_split()).await,
+            tls => Box::pin(run_proven(connections, &link, kind, opened, tokio::io::split(tls))).await,
+        }
+    };
     let error = tokio::select! {
-        error = run_proven(connections, &link, kind, opened, stream) => error,
+        error = ended => error,
         error = lease.hold_accepted(&connections.context, &connections.proofs) => error,
         () = place.cancelled() => return,
     };
@@ -137,20 +147,15 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
 
 /// Runs the handshake. On failure returns `None`; the reason is counted and logged, but not sent to the other
 /// end.
-async fn prove(connections: &Connections, stream: TcpStream) -> Option<Connection> {
-    let from = stream.peer_addr().ok();
+async fn prove(connections: &Connections, stream: TcpStream, from: SocketAddr) -> Option<Connection> {
     match timeout(HANDSHAKE_MAX, connections.context.endpoint.accept(stream)).await {
         Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
             // Errors that an operator can fix get a rate-limited warning.
-            let is_mendable = matches!(
-                error,
-                HandshakeError::Cluster | HandshakeError::Proof | HandshakeError::Version { .. }
-            );
-            if is_mendable && connections.context.may_warn() {
-                warn!(?from, %error, "mesh connection refused");
+            if error.is_mendable() && connections.context.may_warn() {
+                warn!(%from, %error, "mesh connection refused");
             } else {
-                debug!(?from, %error, "mesh connection refused");
+                debug!(%from, %error, "mesh connection refused");
             }
             if let Some(reason) = error.reason() {
                 connections.context.count_rejected(reason);
@@ -158,7 +163,7 @@ async fn prove(connections: &Connections, stream: TcpStream) -> Option<Connectio
             None
         }
         Err(_) => {
-            debug!(?from, "mesh connection too slow");
+            debug!(%from, "mesh connection too slow");
             connections.context.count_rejected("mesh_timeout");
             None
         }
@@ -170,9 +175,8 @@ async fn run_proven(
     link: &Arc<Link>,
     kind: StreamKind,
     opened: Opened,
-    stream: TcpStream,
+    (read_half, write_half): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
 ) -> LinkError {
-    let (read_half, write_half) = stream.into_split();
     let Opened { peer, opening, sealer, opener, .. } = opened;
     let mut reader = Reader::new(read_half, opener);
     let mut writer = Writer::new(write_half, sealer);

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tracing::{debug, info};
 
 use super::renewal::Lease;
 use super::{Connections, control, data};
 use crate::cluster::link::endpoint::{Connection, DialError};
-use crate::cluster::link::handshake::StreamKind;
+use crate::cluster::link::handshake::{Opened, StreamKind};
+use crate::cluster::link::socket::Socket;
 use crate::cluster::link::stream::{Reader, Writer};
 use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
 use crate::net::backoff::Backoff;
@@ -99,7 +101,7 @@ async fn connect(
         StreamKind::Control => Vec::new(),
         StreamKind::Data => data::opening(link),
     };
-    let dialed = connections.context.endpoint.dial(address, kind.into(), link.peer, opening);
+    let dialed = connections.context.endpoint.dial(address, kind.into(), Some(link.peer), opening);
     let connection =
         timeout(HANDSHAKE_MAX, dialed).await.unwrap_or(Err(DialError::Timeout)).inspect_err(|error| {
             if let DialError::Handshake(error) = error
@@ -120,18 +122,13 @@ async fn run_connection(
     link: &Arc<Link>,
     kind: StreamKind,
     address: &str,
-    Connection { opened, stream, proof }: Connection,
+    Connection { opened, socket, proof }: Connection,
 ) -> String {
     let (life, lease) = (link.life(), Lease::new(&opened, proof));
-    let (read_half, write_half) = stream.into_split();
-    let mut reader = Reader::new(read_half, opened.opener);
-    let mut writer = Writer::new(write_half, opened.sealer);
     let ended = async {
-        match kind {
-            StreamKind::Control => {
-                control::run_dialed(connections, link, &opened.peer, &mut reader, &mut writer).await
-            }
-            StreamKind::Data => data::run_dialed(connections, link, &mut reader, &mut writer).await,
+        match socket {
+            Socket::Tcp(stream) => run_halves(connections, link, kind, opened, stream.into_split()).await,
+            tls => Box::pin(run_halves(connections, link, kind, opened, tokio::io::split(tls))).await,
         }
     };
     let error = tokio::select! {
@@ -140,6 +137,23 @@ async fn run_connection(
         () = life.cancelled() => return "the peer's incarnation ended".to_owned(),
     };
     report(connections, &error)
+}
+
+async fn run_halves(
+    connections: &Connections,
+    link: &Arc<Link>,
+    kind: StreamKind,
+    opened: Opened,
+    (read_half, write_half): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+) -> LinkError {
+    let mut reader = Reader::new(read_half, opened.opener);
+    let mut writer = Writer::new(write_half, opened.sealer);
+    match kind {
+        StreamKind::Control => {
+            control::run_dialed(connections, link, &opened.peer, &mut reader, &mut writer).await
+        }
+        StreamKind::Data => data::run_dialed(connections, link, &mut reader, &mut writer).await,
+    }
 }
 
 /// Counts the error if it is the peer's fault, and returns its text.

@@ -7,6 +7,7 @@ pub(super) mod accept;
 mod control;
 mod data;
 mod dial;
+pub(super) mod gossip;
 mod renewal;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use super::forwarding::driver::ForwardingDriver;
 use super::link::Link;
 use super::link::handshake::{Hello, StreamKind};
 use super::membership::driver::MembershipDriver;
+use super::membership::gossip::tunnel::Tunnel;
 use super::node_id::NodeId;
 use super::routing::driver::RoutingDriver;
 use super::routing::table::Digest;
@@ -34,6 +36,8 @@ pub(super) struct Connections {
     forwarding: Arc<ForwardingDriver>,
     features: Features,
     proofs: AcceptedProofs,
+    /// The way to gossip, in a cluster with TLS.
+    pub(super) tunnel: Option<Arc<Tunnel>>,
 }
 
 impl Connections {
@@ -43,6 +47,7 @@ impl Connections {
         routing: &Arc<RoutingDriver>,
         forwarding: &Arc<ForwardingDriver>,
         features: Vec<Arc<dyn Feature>>,
+        tunnel: Option<Arc<Tunnel>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
@@ -51,6 +56,7 @@ impl Connections {
             forwarding: Arc::clone(forwarding),
             features: Features::new(features, context.endpoint.hello.features),
             proofs: AcceptedProofs::default(),
+            tunnel,
         })
     }
 

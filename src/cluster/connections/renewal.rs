@@ -109,9 +109,9 @@ impl Lease {
     /// Returns the peer's new proof, if it confirms that it is the other end of the connection.
     async fn renew(&self, context: &Context, address: &str) -> Result<Option<Proof>, DialError> {
         let opening = || self.transcript.to_vec();
-        let Connection { opened, stream, proof } =
-            context.endpoint.dial(address, ConnectionKind::Renewal, self.peer, opening).await?;
-        let mut reader = Reader::new(stream, opened.opener);
+        let Connection { opened, socket, proof } =
+            context.endpoint.dial(address, ConnectionKind::Renewal, Some(self.peer), opening).await?;
+        let mut reader = Reader::new(socket, opened.opener);
         while reader.bytes().is_empty() && reader.fill().await.is_ok() {}
         Ok((reader.bytes() == CONFIRMED).then_some(proof))
     }
@@ -122,12 +122,12 @@ const CONFIRMED: &[u8] = &[1];
 
 impl AcceptedProofs {
     /// Answers a renewal: the connection that it names gets the proof of the renewal's own handshake.
-    pub(super) async fn renew(&self, Connection { opened, stream, proof }: Connection) {
+    pub(super) async fn renew(&self, Connection { opened, socket, proof }: Connection) {
         let named = Transcript::try_from(opened.opening.as_slice()).ok();
         let Some(held) = named.and_then(|named| self.0.lock().get(&named).cloned()) else { return };
         *held.lock() = proof;
         // The dialer repeats a renewal whose answer is lost.
-        _ = timeout(HANDSHAKE_MAX, Writer::new(stream, opened.sealer).send(CONFIRMED)).await;
+        _ = timeout(HANDSHAKE_MAX, Writer::new(socket, opened.sealer).send(CONFIRMED)).await;
     }
 }
 

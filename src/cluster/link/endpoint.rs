@@ -2,18 +2,27 @@
 //! the proofs of those that are open.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
+use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::HANDSHAKE_MAX;
 use super::handshake::{
     self, ConnectionKind, Credentials, HandshakeError, Hello, Opened, Versions, cluster_hash,
 };
+use super::socket::{Secured, Socket, explained};
 use crate::cluster::keyring::{Keyring, Keys};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::settings::Settings;
+use crate::net::clock::unix_ms;
 use crate::net::mesh::TcpStream;
 use crate::net::names;
+use crate::tls::NodeConfig;
+
+/// Interval at which a connection looks whether the node's TLS files have been replaced.
+const TLS_POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The identity and the credentials with which this node dials and accepts.
 pub(in crate::cluster) struct Endpoint {
@@ -27,13 +36,24 @@ pub(in crate::cluster) struct Endpoint {
 /// A connection whose other end is authenticated.
 pub(in crate::cluster) struct Connection {
     pub(in crate::cluster) opened: Opened,
-    pub(in crate::cluster) stream: TcpStream,
+    pub(in crate::cluster) socket: Socket,
     pub(in crate::cluster) proof: Proof,
 }
 
 /// The credential by which the other end of a connection last authenticated.
 #[derive(Clone)]
-pub(in crate::cluster) struct Proof([u8; 32]);
+pub(in crate::cluster) enum Proof {
+    /// The key of a secret.
+    Key([u8; 32]),
+    /// A certificate chain.
+    Chain {
+        chain: Arc<[CertificateDer<'static>]>,
+        /// The time of the handshake. Later checks use it too, so an expiry ends no open connection.
+        shown_at_ms: u64,
+        /// This node's files at that time.
+        under: Arc<NodeConfig>,
+    },
+}
 
 /// The worth of a proof under the credentials in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +67,11 @@ pub(in crate::cluster) enum Validity {
 }
 
 /// Reports that the validity of proofs may have changed.
-pub(in crate::cluster) struct Changes(watch::Receiver<Keys>);
+pub(in crate::cluster) struct Changes<'a> {
+    keyring: &'a Keyring,
+    keys: watch::Receiver<Keys>,
+    tls: Option<Arc<NodeConfig>>,
+}
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +86,14 @@ pub(in crate::cluster) enum DialError {
     OlderLife,
 }
 
+/// A connection that is ready for the link handshake.
+struct Prepared {
+    socket: Socket,
+    own: Credentials,
+    /// The proof that TLS has given already.
+    proof: Option<Proof>,
+}
+
 impl Endpoint {
     pub(in crate::cluster) fn new(
         settings: &Settings,
@@ -73,57 +105,74 @@ impl Endpoint {
         Self { hello, keyring, cluster_hash, versions, has_secret }
     }
 
-    /// Opens a connection to `peer`. `opening` is called once the address has answered. The caller sets the deadline.
+    /// Opens a connection to `peer`, or to any node of the cluster. `opening` is called once the address has
+    /// answered. The caller sets the deadline.
     pub(in crate::cluster) async fn dial(
         &self,
         address: &str,
         kind: ConnectionKind,
-        peer: NodeId,
+        peer: Option<NodeId>,
         opening: impl FnOnce() -> Vec<u8>,
     ) -> Result<Connection, DialError> {
-        let (mut stream, own) = self.connect(address).await?;
-        let opened = handshake::dial(&mut stream, kind, &own, peer, &opening()).await?;
-        Ok(Connection { proof: Proof(opened.key), opened, stream })
+        let Prepared { mut socket, own, proof } = self.connect(address).await?;
+        let opened = handshake::dial(&mut socket, kind, &own, peer, &opening()).await.map_err(explained)?;
+        Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
     }
 
     /// Returns the hello of the node at an address, which ignores the connection. The caller sets the deadline.
     pub(super) async fn ask(&self, address: &str) -> Result<Hello, DialError> {
-        let (mut stream, own) = self.connect(address).await?;
-        Ok(handshake::probe(&mut stream, &own).await?)
+        let Prepared { mut socket, own, .. } = self.connect(address).await?;
+        Ok(handshake::probe(&mut socket, &own).await.map_err(explained)?)
     }
 
     /// Authenticates a connection to the cluster port. The caller sets the deadline.
-    pub(in crate::cluster) async fn accept(
-        &self,
-        mut stream: TcpStream,
-    ) -> Result<Connection, HandshakeError> {
+    pub(in crate::cluster) async fn accept(&self, stream: TcpStream) -> Result<Connection, HandshakeError> {
         stream.set_nodelay(true)?;
-        let own = self.credentials().on(stream.peer_addr()?, stream.local_addr()?);
-        let opened = handshake::accept(&mut stream, &own).await?;
-        Ok(Connection { proof: Proof(opened.key), opened, stream })
+        let Prepared { mut socket, own, proof } = match self.keyring.tls() {
+            Some(config) => self.in_tls(Secured::accept(stream, &config).await?, config),
+            None => {
+                let own = self.credentials().on(stream.peer_addr()?, stream.local_addr()?);
+                Prepared { socket: Socket::Tcp(stream), own, proof: None }
+            }
+        };
+        let opened = handshake::accept(&mut socket, &own).await.map_err(explained)?;
+        Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
     }
 
     pub(in crate::cluster) fn validity(&self, proof: &Proof) -> Validity {
-        let Keys { own, accepted } = self.keyring.mesh().borrow().clone();
-        if *own.bytes() == proof.0 {
-            Validity::Current
-        } else if accepted.is_some_and(|key| *key.bytes() == proof.0) {
-            Validity::Superseded
-        } else {
-            Validity::Retired
+        match proof {
+            Proof::Key(proven) => match self.keyring.mesh().borrow().clone() {
+                Keys { own, .. } if own.bytes() == proven => Validity::Current,
+                Keys { accepted: Some(key), .. } if key.bytes() == proven => Validity::Superseded,
+                Keys { .. } => Validity::Retired,
+            },
+            Proof::Chain { chain, shown_at_ms, under } => match self.keyring.tls() {
+                Some(config) if Arc::ptr_eq(&config, under) => Validity::Current,
+                Some(config) if config.accepts(chain, *shown_at_ms) => Validity::Superseded,
+                Some(_) | None => Validity::Retired,
+            },
         }
     }
 
     /// Follows the changes of credentials from now on.
-    pub(in crate::cluster) fn changes(&self) -> Changes {
-        Changes(self.keyring.mesh())
+    pub(in crate::cluster) fn changes(&self) -> Changes<'_> {
+        Changes { keyring: &self.keyring, keys: self.keyring.mesh(), tls: self.keyring.tls() }
     }
 
-    async fn connect(&self, address: &str) -> Result<(TcpStream, Credentials), DialError> {
+    async fn connect(&self, address: &str) -> Result<Prepared, DialError> {
         let stream = names::connect(address, TcpStream::connect).await?;
         stream.set_nodelay(true)?;
+        if let Some(config) = self.keyring.tls() {
+            return Ok(self.in_tls(Secured::dial(stream, &config).await?, config));
+        }
         let own = self.credentials().on(stream.local_addr()?, stream.peer_addr()?);
-        Ok((stream, own))
+        Ok(Prepared { socket: Socket::Tcp(stream), own, proof: None })
+    }
+
+    /// Keys the link handshake with the TLS connection around it, so that nobody can relay it into another.
+    fn in_tls(&self, Secured { socket, key, chain }: Secured, under: Arc<NodeConfig>) -> Prepared {
+        let own = Credentials { key, accepted_key: None, is_in_tls: true, ..self.credentials() };
+        Prepared { socket, own, proof: Some(Proof::Chain { chain, shown_at_ms: unix_ms(), under }) }
     }
 
     fn credentials(&self) -> Credentials {
@@ -135,16 +184,22 @@ impl Endpoint {
             versions: self.versions,
             hello: self.hello.clone(),
             has_secret: self.has_secret,
+            is_in_tls: false,
         }
     }
 }
 
-impl Changes {
+impl Changes<'_> {
     /// Waits for the next change. Cancel safe.
     pub(in crate::cluster) async fn next(&mut self) {
-        if self.0.changed().await.is_err() {
-            // The endpoint is gone, so nothing changes any more.
-            std::future::pending::<()>().await;
+        let Some(seen) = &self.tls else {
+            // Cannot fail: the keyring holds the sender.
+            _ = self.keys.changed().await;
+            return;
+        };
+        while self.keyring.tls().is_some_and(|config| Arc::ptr_eq(&config, seen)) {
+            tokio::time::sleep(TLS_POLL_PAUSE).await;
         }
+        self.tls = self.keyring.tls();
     }
 }

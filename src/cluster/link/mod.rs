@@ -8,6 +8,7 @@ pub(super) mod handshake;
 pub(super) mod probe;
 pub(super) mod release;
 pub(super) mod session_sender;
+pub(super) mod socket;
 mod states;
 pub(super) mod stream;
 pub(super) mod table;
@@ -63,7 +64,7 @@ pub(super) enum LinkError {
     #[error("the disk has room again for messages that had to wait at the peer")]
     Refused,
     #[error(
-        "the peer has proven only a secret that this node no longer accepts: give it the secret in force"
+        "the peer has proven only a secret or certificate that this node no longer accepts: finish its rotation"
     )]
     Retired,
 }

@@ -92,6 +92,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
             self.sealer.seal(piece, &mut self.sealed);
             self.io.write_all(&self.sealed).await?;
         }
+        // TLS may hold back the end of a write. For TCP this does nothing.
+        self.io.flush().await?;
         Ok(())
     }
 }

@@ -276,7 +276,8 @@ async fn bind(
         let listener = TcpListener::bind(settings.listen).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let membership = registry.join(identity.id, identity.incarnation, &address);
-        let entrance = Entrance { listener, address, membership, keyring: Keyring::new(&settings) };
+        let entrance =
+            Entrance { listener, address, membership, keyring: Keyring::new(&settings), tunnel: None };
         return Cluster::with_entrance(settings, identity, release, tasks, metrics, entrance).unwrap();
     }
     loop {

@@ -24,6 +24,8 @@ pub(in crate::cluster) use self::versions::Versions;
 pub(in crate::cluster) const NAME_BYTES_MAX: usize = 128;
 
 const MAGIC: [u8; 4] = *b"FLKM";
+/// The first bytes of a TLS connection: a handshake record, and the major version.
+const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 const PREAMBLE_BYTES: usize = 16;
 const NOISE: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
 /// Room for a Noise handshake message: 32 bytes of key, 16 of tag, and the hello.
@@ -49,6 +51,8 @@ pub(in crate::cluster) enum ConnectionKind {
     Stream(StreamKind),
     /// Proves new credentials for a connection that is open.
     Renewal,
+    /// Carries gossip datagrams, inside TLS only.
+    Gossip,
 }
 
 impl From<StreamKind> for ConnectionKind {
@@ -96,6 +100,8 @@ pub(in crate::cluster) struct Credentials {
     pub(in crate::cluster) hello: Hello,
     /// Whether the cluster has a secret.
     pub(in crate::cluster) has_secret: bool,
+    /// Whether TLS encrypts the connection already. `key` is then exported from it, and records are skipped.
+    pub(in crate::cluster) is_in_tls: bool,
 }
 
 impl Credentials {
@@ -134,7 +140,9 @@ pub(in crate::cluster) enum HandshakeError {
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),
     /// The peer closed instead of answering the preamble.
-    #[error("the peer closed the connection: another cluster name, or it is busy or stopping")]
+    #[error(
+        "the peer closed the connection: another cluster name, only the peer has [cluster.tls], or it is busy or stopping"
+    )]
     Refused,
     /// The peer closed instead of answering the first Noise message.
     #[error("the peer closed the connection on our proof: probably another secret")]
@@ -142,6 +150,17 @@ pub(in crate::cluster) enum HandshakeError {
     /// The received bytes are not the mesh protocol.
     #[error("not a FlockMQ mesh connection")]
     Preamble,
+    /// The TLS handshake failed, with the explanation.
+    #[error("{0}")]
+    Tls(String),
+    /// The peer closed instead of answering the TLS handshake.
+    #[error("the peer closed the connection: it has no [cluster.tls], or it is busy or stopping")]
+    TlsRefused,
+    /// The peer began a TLS handshake with a node that has no certificate.
+    #[error(
+        "the other end speaks TLS, and this node has no [cluster.tls]: all nodes need the same kind of proof"
+    )]
+    TlsUnwanted,
     /// No protocol version is common to both.
     #[error(
         "no common protocol version: this node speaks {ours}, the other end {theirs}; update whichever is older"
@@ -173,7 +192,8 @@ impl HandshakeError {
     /// The metric label of the failure; `None` for an ordinary broken connection.
     pub(in crate::cluster) fn reason(&self) -> Option<&'static str> {
         match self {
-            Self::Io(_) | Self::Refused | Self::ProofRefused | Self::OtherNode => None,
+            Self::Io(_) | Self::Refused | Self::ProofRefused | Self::TlsRefused | Self::OtherNode => None,
+            Self::Tls(_) | Self::TlsUnwanted => Some("mesh_tls"),
             Self::Preamble => Some("mesh_preamble"),
             Self::Version { .. } => Some("mesh_version"),
             Self::Cluster => Some("mesh_cluster"),
@@ -181,6 +201,11 @@ impl HandshakeError {
             Self::Hello => Some("mesh_hello"),
             Self::OwnNode => Some("mesh_self"),
         }
+    }
+
+    /// Whether the failure points at a configuration that an operator can correct.
+    pub(in crate::cluster) fn is_mendable(&self) -> bool {
+        matches!(self, Self::Cluster | Self::Proof | Self::Version { .. } | Self::Tls(_) | Self::TlsUnwanted)
     }
 }
 
@@ -195,7 +220,7 @@ pub(in crate::cluster) fn cluster_hash(name: &str) -> [u8; 8] {
     hash
 }
 
-/// Runs the dialer's handshake with `peer` and sends `opening` in the proof record. If a different node
+/// Runs the dialer's handshake with `peer`, or with any node, and sends `opening` in the proof record. If a different node
 /// answers, no proof is sent, because that node would replace its existing connection with this one.
 ///
 /// # Errors
@@ -204,23 +229,23 @@ pub(in crate::cluster) async fn dial(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     kind: impl Into<ConnectionKind>,
     own: &Credentials,
-    peer: NodeId,
+    peer: impl Into<Option<NodeId>>,
     opening: &[u8],
 ) -> Result<Opened, HandshakeError> {
     assert!(opening.len() <= OPENING_BYTES_MAX, "an opening of {} bytes", opening.len());
-    let kind = kind.into();
+    let (kind, peer) = (kind.into(), peer.into());
     let (hello, version, mut noise) = meet(io, kind, own).await?;
-    if hello.node == own.hello.node {
+    if is_own_link(kind, own, &hello) {
         return Err(HandshakeError::OwnNode);
     }
-    if hello.node != peer {
+    if peer.is_some_and(|peer| peer != hello.node) {
         return Err(HandshakeError::OtherNode);
     }
     let (mut sealer, mut opener) = dialer_channel(&Secrets::of(&mut noise), cipher(&own.hello, &hello));
     let mut proof = Vec::with_capacity(RECORD_OVERHEAD_BYTES + opening.len());
     sealer.seal(opening, &mut proof);
-    io.write_all(&proof).await?;
-    if is_plain(&own.hello, &hello) {
+    write(io, &proof).await?;
+    if own.is_in_tls || is_plain(&own.hello, &hello) {
         sealer.go_plain();
         opener.go_plain();
     }
@@ -247,7 +272,7 @@ async fn meet(
     own: &Credentials,
 ) -> Result<(Hello, u8, HandshakeState), HandshakeError> {
     let sent = preamble(kind, own);
-    io.write_all(&sent).await?;
+    write(io, &sent).await?;
     let mut received = [0; PREAMBLE_BYTES];
     io.read_exact(&mut received).await.map_err(|error| closed_as(error, HandshakeError::Refused))?;
     let (answered, version) = check_preamble(&received, own)?;
@@ -290,13 +315,13 @@ pub(in crate::cluster) async fn accept(
         Err(error) => {
             // Answer only a version mismatch, so a node of another release can report it.
             if matches!(error, HandshakeError::Version { .. }) {
-                io.write_all(&preamble(StreamKind::Control, own)).await?;
+                write(io, &preamble(StreamKind::Control, own)).await?;
             }
             return Err(error);
         }
     };
     let sent = preamble(kind, own);
-    io.write_all(&sent).await?;
+    write(io, &sent).await?;
 
     let message = read_message(io).await?;
     let open_with = |key: [u8; 32]| {
@@ -309,16 +334,26 @@ pub(in crate::cluster) async fn accept(
     };
     write_message(io, &mut noise, &own.hello).await?;
     let (mut sealer, mut opener) = acceptor_channel(&Secrets::of(&mut noise), cipher(&own.hello, &peer));
-    if peer.node == own.hello.node {
+    if is_own_link(kind, own, &peer) {
         // This node dialed itself, or its handshake was replayed.
         return Err(HandshakeError::OwnNode);
     }
     let opening = read_proof(io, &mut opener).await?;
-    if is_plain(&own.hello, &peer) {
+    if own.is_in_tls || is_plain(&own.hello, &peer) {
         sealer.go_plain();
         opener.go_plain();
     }
     Ok(Opened { kind, key, transcript: transcript(&noise)?, version, peer, opening, sealer, opener })
+}
+
+/// Whether a link would lead back to this node. Gossip may: a node is often among its own seeds.
+fn is_own_link(kind: ConnectionKind, own: &Credentials, peer: &Hello) -> bool {
+    matches!(kind, ConnectionKind::Stream(_)) && peer.node == own.hello.node
+}
+
+async fn write(io: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    io.write_all(bytes).await?;
+    io.flush().await
 }
 
 fn transcript(noise: &HandshakeState) -> Result<Transcript, HandshakeError> {
@@ -349,6 +384,7 @@ fn preamble(kind: impl Into<ConnectionKind>, own: &Credentials) -> [u8; PREAMBLE
     bytes[6] = match kind.into() {
         ConnectionKind::Stream(kind) => kind as u8,
         ConnectionKind::Renewal => 3,
+        ConnectionKind::Gossip => 4,
     };
     bytes[8..].copy_from_slice(&own.cluster_hash);
     bytes
@@ -359,6 +395,9 @@ fn check_preamble(
     bytes: &[u8; PREAMBLE_BYTES],
     own: &Credentials,
 ) -> Result<(ConnectionKind, u8), HandshakeError> {
+    if bytes.starts_with(&TLS_HANDSHAKE) {
+        return Err(HandshakeError::TlsUnwanted);
+    }
     if bytes[..4] != MAGIC {
         return Err(HandshakeError::Preamble);
     }
@@ -373,6 +412,7 @@ fn check_preamble(
         1 => Ok((StreamKind::Control.into(), version)),
         2 => Ok((StreamKind::Data.into(), version)),
         3 => Ok((ConnectionKind::Renewal, version)),
+        4 if own.is_in_tls => Ok((ConnectionKind::Gossip, version)),
         _ => Err(HandshakeError::Preamble),
     }
 }
@@ -458,7 +498,7 @@ async fn write_message(
     let mut message = [0; 2 + MESSAGE_BYTES_MAX];
     let len = noise.write_message(&payload, &mut message[2..]).map_err(|_| HandshakeError::Proof)?;
     message[..2].copy_from_slice(&u16::try_from(len).map_err(|_| HandshakeError::Hello)?.to_be_bytes());
-    io.write_all(&message[..2 + len]).await?;
+    write(io, &message[..2 + len]).await?;
     Ok(())
 }
 

@@ -16,6 +16,7 @@ fn credentials(node: u128) -> Credentials {
         versions: Versions::OURS,
         hello,
         has_secret: true,
+        is_in_tls: false,
     }
 }
 
@@ -165,6 +166,12 @@ async fn only_direct_loopback_connections_skip_encryption() {
 }
 
 #[tokio::test]
+async fn records_are_skipped_inside_tls() {
+    let in_tls = |node| Credentials { is_in_tls: true, ..credentials(node) };
+    assert_eq!(said_by_dialer(&in_tls(1), &in_tls(2)).await, b"a frame");
+}
+
+#[tokio::test]
 async fn handshake_errors_distinguish_secret_cluster_and_own_node() {
     let node = credentials(1);
     let (dialed, accepted) = meet(&Credentials { key: [8; 32], ..credentials(2) }, &node).await;
@@ -219,6 +226,8 @@ async fn bad_preamble_is_answered_only_on_version_mismatch() {
     let mut ours = preamble(StreamKind::Control, &node);
     ours[6] = 9;
     check_preamble_answer(&node, ours, "Preamble", 0).await;
+    check_preamble_answer(&node, preamble(ConnectionKind::Gossip, &node), "Preamble", 0).await;
+    check_preamble_answer(&node, *b"\x16\x03\x01 client hello", "TlsUnwanted", 0).await;
     check_preamble_answer(&node, *b"GET / HTTP/1.1\r\n", "Preamble", 0).await;
     let other = Credentials { cluster_hash: cluster_hash("herd"), ..credentials(2) };
     let foreign = preamble(StreamKind::Control, &other);

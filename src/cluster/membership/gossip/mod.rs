@@ -9,6 +9,7 @@ mod replay_window;
 pub mod seal;
 pub(in crate::cluster) mod task;
 mod transport;
+pub mod tunnel;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use tracing::{debug, error, warn};
 
 use self::keys::{Parsed, RING_KEYS};
 use self::transport::{Rejection, RejectionCounters, SealedSocket, SealedTransport};
+use self::tunnel::Tunnel;
 use self::validate::Inspector;
 use super::forgotten::Floor;
 use crate::cluster::keyring::Keys;
@@ -133,6 +135,8 @@ pub struct GossipSettings {
     pub interval: Duration,
     /// The keys in force, derived for the purpose "gossip".
     pub keys: watch::Receiver<Keys>,
+    /// The replacement for UDP in a cluster with TLS.
+    pub tunnel: Option<Arc<Tunnel>>,
 }
 
 /// Why gossip did not start.
@@ -247,6 +251,7 @@ impl Gossip {
             Inspector::new(id, incarnation, cluster_name, Arc::clone(&own_version), PROCESS_MEMORY);
         let transport = SealedTransport::new(SealedSocket::new(
             socket,
+            settings.tunnel.clone(),
             settings.keys.clone(),
             (id, incarnation),
             inspector,

@@ -47,6 +47,7 @@ fn settings(key: Key, seeds: &[String]) -> GossipSettings {
         advertise: SocketAddr::from(([127, 0, 0, 1], 0)),
         seeds: seeds.to_vec(),
         interval: INTERVAL,
+        tunnel: None,
         keys: watch::channel(Keys { own: key, accepted: None }).1,
     }
 }

@@ -1,5 +1,5 @@
-//! Chitchat's transport: encrypted datagrams over one UDP socket. Refused datagrams are counted and never
-//! answered.
+//! Chitchat's transport: encrypted datagrams over one UDP socket, or through the tunnel of a cluster with TLS.
+//! Refused datagrams are counted and never answered.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::seal::{DATAGRAM_BYTES_MAX, Opened, Opener, Refused, Sealer};
+use super::tunnel::Tunnel;
 use super::validate::Inspector;
 use crate::cluster::keyring::Keys;
 use crate::cluster::node_id::NodeId;
@@ -40,10 +41,12 @@ pub(super) enum Rejection {
     Envelope,
     /// A value that a peer advertises does not parse.
     Value,
+    /// A datagram came over UDP although the cluster uses TLS.
+    NoTls,
 }
 
 /// Every rejection, in the order of [`Rejection::place`].
-const REASONS: [&str; 10] = [
+const REASONS: [&str; 11] = [
     "gossip_size",
     "gossip_version",
     "gossip_unsealed",
@@ -54,6 +57,7 @@ const REASONS: [&str; 10] = [
     "gossip_incomplete",
     "gossip_envelope",
     "gossip_value",
+    "gossip_no_tls",
 ];
 
 impl Rejection {
@@ -69,6 +73,7 @@ impl Rejection {
             Self::Incomplete => 7,
             Self::Envelope => 8,
             Self::Value => 9,
+            Self::NoTls => 10,
         }
     }
 }
@@ -135,6 +140,8 @@ impl Transport for SealedTransport {
 /// A bound UDP socket that encrypts and authenticates its datagrams.
 pub(super) struct SealedSocket {
     socket: UdpSocket,
+    /// With a tunnel, the socket only serves to tell the operator about nodes that lack TLS.
+    tunnel: Option<Arc<Tunnel>>,
     keys: watch::Receiver<Keys>,
     sealer: Sealer,
     opener: Opener,
@@ -149,6 +156,7 @@ pub(super) struct SealedSocket {
 impl SealedSocket {
     pub(super) fn new(
         socket: UdpSocket,
+        tunnel: Option<Arc<Tunnel>>,
         mut keys: watch::Receiver<Keys>,
         (id, incarnation): (NodeId, u64),
         inspector: Inspector,
@@ -160,6 +168,7 @@ impl SealedSocket {
         opener.set_keys(&first);
         Self {
             socket,
+            tunnel,
             keys,
             sealer,
             opener,
@@ -168,6 +177,24 @@ impl SealedSocket {
             buffer: Box::new([0; DATAGRAM_BYTES_MAX + 1]),
             errors_in_a_row: 0,
             send_errors: LogGate::default(),
+        }
+    }
+
+    /// Puts the next datagram into the buffer. Cancel safe.
+    async fn receive(&mut self) -> io::Result<(usize, SocketAddr)> {
+        let Some(tunnel) = &self.tunnel else { return self.socket.recv_from(&mut self.buffer[..]).await };
+        loop {
+            tokio::select! {
+                (source, datagram) = tunnel.incoming.pop() => {
+                    let len = datagram.len().min(self.buffer.len());
+                    self.buffer[..len].copy_from_slice(&datagram[..len]);
+                    return Ok((len, source));
+                }
+                stray = self.socket.recv_from(&mut self.buffer[..]) => {
+                    let detail = "the sender does not speak TLS: this node has [cluster.tls], and takes no secret";
+                    self.rejections.count(Rejection::NoTls, stray?.1, detail);
+                }
+            }
         }
     }
 
@@ -236,6 +263,10 @@ impl Socket for SealedSocket {
             warn!(bytes = bytes.len(), "gossip message too large to send");
             return Ok(());
         };
+        if let Some(tunnel) = &self.tunnel {
+            datagrams.into_iter().for_each(|datagram| tunnel.outgoing.push(to, datagram));
+            return Ok(());
+        }
         for datagram in datagrams {
             let Err(error) = self.socket.send_to(&datagram, to).await else { continue };
             if let Some(suppressed) = self.send_errors.pass(clock::now()) {
@@ -249,7 +280,7 @@ impl Socket for SealedSocket {
     /// Cancel safe, because chitchat drops the future at each tick: all progress is kept in `self`.
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
-            match self.socket.recv_from(&mut self.buffer[..]).await {
+            match self.receive().await {
                 Ok((len, source)) => {
                     self.errors_in_a_row = 0;
                     if let Some(accepted) = self.accept(len, source) {

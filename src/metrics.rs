@@ -496,7 +496,7 @@ impl Metrics {
         );
         registry.register(
             "retained_memory_bytes",
-            "Bytes of client queues that are in memory; the rest is in the data directory only",
+            "Bytes of the retained messages that are in memory; the rest is in the data directory only",
             self.retained_memory_bytes.clone(),
         );
         registry.register(

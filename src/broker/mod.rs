@@ -45,12 +45,12 @@ use crate::session::{ClientId, Request};
 use access::Access;
 use admin::SysTopics;
 pub use admin::{
-    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, ClientReport,
-    ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation, GroupNode,
-    GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern, PatternError,
-    PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin, RetainedListing,
-    RetainedQuery, RetainedReport, SessionListing, SessionQuery, SessionReport, SubscriptionListing,
-    SubscriptionQuery,
+    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, ChangedUsers,
+    ClientReport, ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation,
+    GroupNode, GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern,
+    PatternError, PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin,
+    RetainedListing, RetainedQuery, RetainedReport, SessionListing, SessionQuery, SessionReport,
+    SubscriptionListing, SubscriptionQuery,
 };
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
 pub use clients::{

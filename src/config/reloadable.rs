@@ -11,8 +11,10 @@ const RELOADABLE: &[&str] = &[
     "flapping.",
     "http.token_file",
     "http.users_file",
+    "listener.",
     "log.connections",
     "log.level",
+    "mqtt.",
     "retained.max_bytes",
     "retained.max_messages",
     "retained.max_payload",
@@ -39,8 +41,12 @@ impl Config {
         // TLS can get other files, but cannot be turned on or off.
         let keeps_tls = self.http.tls.is_some() && new.http.tls.is_some();
         let of_cluster = adopt_credentials(self.cluster.as_mut(), new.cluster.as_ref());
-        let is_applied = |key: &str| {
-            is_reloadable(key) || of_cluster.contains(&key) || (keeps_tls && key.starts_with("http.tls."))
+        // Keys name a listener by its position, and its limits include those of `[mqtt]`.
+        let keeps_listeners = self.server.can_become(&new.server);
+        let is_applied = |key: &str| match key.split('.').next() {
+            Some("listener" | "mqtt") => keeps_listeners && is_reloadable(key),
+            Some("cluster") => of_cluster.contains(&key),
+            _ => is_reloadable(key) || (keeps_tls && key.starts_with("http.tls.")),
         };
         let changed = new.effective().changed_since(&self.effective());
         let (applied, needs_restart) = changed.into_iter().partition(|key| is_applied(key));
@@ -50,7 +56,16 @@ impl Config {
         self.chosen_limits.retain(|limit| !is_applied_limit(limit));
         self.chosen_limits.extend(new.chosen_limits.iter().filter(|limit| is_applied_limit(limit)).cloned());
 
-        self.auth.clone_from(&new.auth);
+        let old_auth = std::mem::replace(&mut self.auth, new.auth.clone());
+        if keeps_listeners {
+            self.adopt_listeners(new);
+        } else {
+            self.auth.listeners = old_auth.listeners;
+            // The default was safe for the new listeners, and may not be so for the running ones.
+            if !new.values.iter().any(|(key, ..)| key == "auth.allow_anonymous") {
+                self.auth.allow_anonymous &= old_auth.allow_anonymous;
+            }
+        }
         self.http.token.clone_from(&new.http.token);
         self.http.users_file.clone_from(&new.http.users_file);
         if keeps_tls {
@@ -60,6 +75,19 @@ impl Config {
         self.log.connections = new.log.connections;
         adopt_broker(&mut self.broker, &new.broker);
         Changed { applied, needs_restart }
+    }
+
+    /// Keeps the largest packet sizes, from which the buffers of links and queues were sized at the start.
+    fn adopt_listeners(&mut self, new: &Self) {
+        let packet_size_max = self.session.packet_size_max;
+        self.session = crate::session::Settings { packet_size_max, ..new.session.clone() };
+        for (own, new) in self.server.listeners.iter_mut().zip(&new.server.listeners) {
+            let own_size = own.session.as_ref().map_or(packet_size_max, |limits| limits.packet_size_max);
+            own.clone_from(new);
+            if own.session.is_some() || own_size != packet_size_max {
+                own.session.get_or_insert_with(|| self.session.clone()).packet_size_max = own_size;
+            }
+        }
     }
 }
 
@@ -102,6 +130,9 @@ fn adopt_broker(own: &mut crate::broker::Settings, new: &crate::broker::Settings
 }
 
 fn is_reloadable(key: &str) -> bool {
+    if key.ends_with("mqtt.max_packet_size") {
+        return false;
+    }
     RELOADABLE.iter().any(|entry| match entry.strip_suffix('.') {
         // A variable can set a whole array of sections under the section's own name.
         Some(section) => key == section || key.starts_with(entry),

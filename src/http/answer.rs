@@ -107,7 +107,13 @@ fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
 }
 
 async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
-    Json(state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status()))
+    let mut status = state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status());
+    if let Some(own) = status.nodes.iter_mut().find(|node| node.is_self) {
+        let mut alarms = state.certificates.alarms();
+        alarms.extend(Some(own.alarm.to_string()).filter(|alarm| !alarm.is_empty()));
+        own.alarm = alarms.join("; ").into();
+    }
+    Json(status)
 }
 
 /// The status of a standalone node: a cluster of one, always converged.

@@ -44,7 +44,7 @@ use crate::cluster::{Cluster, FORGOTTEN_ADVICE, Identity};
 use crate::metrics::Metrics;
 use crate::net::TcpListener;
 use crate::tasks::Tasks;
-use crate::tls::Certificates;
+use crate::tls::{Certificates, Watcher};
 use gate::Gate;
 use hosts::HostNames;
 use questions::Desk;
@@ -73,6 +73,8 @@ pub struct State {
     /// Limits concurrent explain queries, each of which may block a runtime thread for milliseconds.
     questions: Arc<Semaphore>,
     readers: Readers,
+    /// The source of alarms about TLS files.
+    certificates: Watcher,
 }
 
 impl State {
@@ -101,6 +103,7 @@ impl State {
         let readiness =
             move || storing.storage_obstacle().into_iter().chain(of_cluster()).collect::<Vec<_>>();
         Self {
+            certificates: Watcher::new(&metrics),
             identity,
             broker,
             cluster,
@@ -116,6 +119,12 @@ impl State {
     #[must_use]
     pub fn with_changes(self, changes: Changes) -> Self {
         Self { changes, ..self }
+    }
+
+    /// Shows the alarms of these certificates in the node's status.
+    #[must_use]
+    pub fn with_certificates(self, certificates: Watcher) -> Self {
+        Self { certificates, ..self }
     }
 
     /// Replaces the readiness check.

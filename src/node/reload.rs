@@ -6,7 +6,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,14 +15,15 @@ use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::http_files::{self, HttpFiles};
-use super::{authenticator, cluster_credentials};
+use super::{authenticator, cluster_credentials, offered};
 use crate::auth::Authenticator;
-use crate::broker::{Broker, Burst};
+use crate::broker::{Broker, Burst, ChangedUsers};
 use crate::cluster::Keyring;
 use crate::config::{Basis, Changed, Config, ConfigError};
 use crate::http::{Accounts, Configuration, Reload, Reloaded};
 use crate::metrics::Metrics;
 use crate::net::clock;
+use crate::server::{self, Listeners};
 use crate::tasks::Tasks;
 use crate::tls::{Certificates, Loaded};
 
@@ -50,6 +50,7 @@ struct Prepared {
     changed: Changed,
     warnings: Vec<String>,
     authenticator: Authenticator,
+    listeners: server::Prepared,
     http: HttpFiles,
     cluster: Option<Loaded>,
 }
@@ -60,8 +61,12 @@ impl Prepared {
         let new = process.read_config(config.basis())?;
         let changed = config.adopt(&new);
         config.places = new.places;
+        let (listeners, session) =
+            offered(config.server.clone(), config.session.clone(), config.cluster.is_none());
         Ok(Self {
             authenticator: authenticator(&config)?,
+            listeners: Listeners::prepare(listeners, session)
+                .map_err(|it| config.places.error(&it.key, &it))?,
             http: HttpFiles::read(&config)?,
             cluster: cluster_credentials::read(&config)?,
             config,
@@ -74,6 +79,7 @@ impl Prepared {
 /// The parts of a running node that a reload changes.
 pub(super) struct Parts {
     pub(super) process: Arc<dyn Process>,
+    pub(super) listeners: Listeners,
     pub(super) broker: Arc<Broker>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) http_accounts: Accounts,
@@ -85,8 +91,8 @@ pub(super) struct Parts {
 
 impl Parts {
     /// Puts everything in force. Also returns the MQTT users whose credentials have changed.
-    fn apply(&self, prepared: Prepared) -> (Reloaded, BTreeSet<String>) {
-        let Prepared { config, changed, warnings, authenticator, http, cluster } = prepared;
+    fn apply(&self, prepared: Prepared) -> (Reloaded, ChangedUsers) {
+        let Prepared { config, changed, warnings, authenticator, listeners, http, cluster } = prepared;
         let Changed { mut applied, needs_restart } = changed;
         let (users, http_users) = (authenticator.users(), http.users.as_ref().map(|users| users.len()));
 
@@ -95,6 +101,7 @@ impl Parts {
         self.broker.renew(config.broker.clone());
         let changed_users =
             self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());
+        self.listeners.apply(listeners);
         self.http_accounts.renew(config.http.token.clone(), http.users);
         if let Some((certificates, loaded)) = self.http_certificates.as_ref().zip(http.certificates) {
             certificates.replace(loaded);
@@ -107,12 +114,12 @@ impl Parts {
     }
 
     /// Applies the new users and rules to the connected clients.
-    async fn recheck_clients(&self, changed_users: &BTreeSet<String>) {
+    async fn recheck_clients(&self, mut changed_users: ChangedUsers) {
         let access = &self.broker.admin().access_reload;
         for clients in self.broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
             let mut burst = Burst::default();
             for client in clients {
-                access.hold_to_access(clock::now(), client, changed_users, &mut burst);
+                access.hold_to_access(clock::now(), client, &mut changed_users, &mut burst);
             }
             self.broker.flush(&mut burst);
             tokio::task::yield_now().await;
@@ -168,7 +175,7 @@ impl Reloader {
             error.to_string()
         })?;
         let (reloaded, changed_users) = self.parts.apply(prepared);
-        self.parts.recheck_clients(&changed_users).await;
+        self.parts.recheck_clients(changed_users).await;
         info!(
             users = reloaded.users,
             http_users = reloaded.http_users,

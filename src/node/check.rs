@@ -110,6 +110,16 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
              `openssl rand -hex 16` makes one for all nodes",
         );
     }
+    let authority = |tls: &Option<crate::tls::Settings>| Some(tls.as_ref()?.client_cert.as_ref()?.ca.clone());
+    let of_nodes = config.cluster.as_ref().and_then(|cluster| authority(&cluster.tls));
+    if of_nodes.is_some()
+        && config.server.listeners.iter().any(|listener| authority(&listener.tls) == of_nodes)
+    {
+        notes.push(
+            "cluster.tls.ca is also a listener's client_ca, so a client's certificate may be able to join the \
+             cluster; give the nodes an authority of their own",
+        );
+    }
     notes.into_iter().map(str::to_owned).collect()
 }
 

@@ -61,6 +61,26 @@ fn loopback_only_listeners_get_a_warning() {
 }
 
 #[test]
+fn one_authority_for_nodes_and_clients_gets_a_warning_and_a_client_certificate_is_no_node() {
+    let config = |own: &str| {
+        let pair = "cert = 'certs/server.crt'\nkey = 'certs/server.key'";
+        format!(
+            "[[listener]]\ntype = 'tls'\nbind = '127.0.0.1:0'\n[listener.tls]\n{pair}\nclient_ca = 'certs/ca.crt'\n\
+             [cluster]\nlisten = '127.0.0.1:0'\n[cluster.tls]\n{}\nca = 'certs/ca.crt'",
+            pair.replace("server", own)
+        )
+    };
+    let terminal = with_config(&config("server"));
+    terminal.run("flockmq cert demo");
+    assert_has(&terminal.run(CHECK), "give the nodes an authority of their own");
+    terminal.save("node.toml", &config("client"));
+    assert_has(
+        &terminal.fail(CHECK),
+        "node.toml:11: cluster.tls.cert: certs/client.crt: the certificate is not for a node",
+    );
+}
+
+#[test]
 fn authentication_that_admits_nobody_gets_a_warning() {
     check_warning("[auth]\nallow_anonymous = false", "nobody can connect");
     let terminal = with_config("[auth]\nallow_anonymous = false\npassword_file = 'passwords'");

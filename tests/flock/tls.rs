@@ -46,7 +46,7 @@ fn tls_section_of_the_manual_works_as_printed() {
     terminal.export("FLOCKMQ__HTTP__BIND", "127.0.0.1:0");
     terminal.run(make);
     terminal.save("flockmq.toml", config);
-    let _node = terminal.start(serve.trim_end_matches(" &"));
+    let _node = terminal.start(serve.trim_end_matches(" &"), "node.log");
     wait_for("the node listens", PATIENCE, || std::net::TcpStream::connect(("127.0.0.1", port)).ok());
     assert_eq!(terminal.run(&format!("{publish} -q 1")), "");
 }

@@ -304,7 +304,7 @@ fn a_cluster_that_others_can_reach_needs_a_secret() {
     check(
         "[cluster]\nlisten = \"10.0.0.5:7946\"",
         "node.toml:2: cluster.listen: 10.0.0.5:7946 can be reached from other machines: set cluster.secret or \
-         cluster.secret_file",
+         cluster.secret_file, or [cluster.tls]",
     );
     check(
         "[cluster]\nlisten = \"0.0.0.0:7946\"\nsecret = \"feathers\"",
@@ -352,6 +352,38 @@ fn the_secret_has_one_source_and_is_never_shown() {
     let direct = load_with("[cluster]\nsecret = \"hush-hush\"", &[], &Overrides::default()).unwrap();
     assert_eq!(from_file.cluster.as_ref().unwrap().secret, direct.cluster.unwrap().secret);
     assert!(!format!("{from_file:?}").contains("hush"));
+}
+
+#[test]
+fn tls_between_nodes_needs_three_files_and_no_secret() {
+    let pair = "[cluster.tls]\ncert = \"node.crt\"\nkey = \"node.key\"\n";
+    check(
+        pair,
+        "node.toml:1: cluster.tls.ca: is missing: the file of the authority that issues the nodes' certificates",
+    );
+    let whole = format!("{pair}ca = \"ca.crt\"");
+    check(
+        &format!("[cluster]\nsecret = \"hush\"\n{whole}"),
+        "node.toml:4: cluster.tls.cert: TLS takes the place of the secret: remove cluster.secret and cluster.secret_file",
+    );
+    let exposed = format!("[cluster]\nlisten = \"10.0.0.5:7946\"\n{whole}");
+    assert!(load_with(&exposed, &[], &Overrides::default()).unwrap().cluster.unwrap().tls.is_some());
+}
+
+#[test]
+fn the_accepted_secret_stands_beside_a_secret_and_is_never_shown() {
+    check(
+        "[cluster]\naccepted_secret = \"hush\"",
+        "node.toml:2: cluster.accepted_secret: needs cluster.secret or cluster.secret_file beside it",
+    );
+    let both = "[cluster]\nsecret = \"old\"\naccepted_secret = \"hush\"\n";
+    check(
+        &format!("{both}accepted_secret_file = \"/nowhere\""),
+        "node.toml:4: cluster.accepted_secret_file: cluster.accepted_secret is set too: set one of the two",
+    );
+    let config = load_with(both, &[], &Overrides::default()).unwrap();
+    assert!(config.cluster.as_ref().unwrap().accepted_secret.is_some());
+    assert!(!format!("{config:?} {:?}", config.values.iter().collect::<Vec<_>>()).contains("hush"));
 }
 
 #[test]

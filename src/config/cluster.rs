@@ -10,7 +10,7 @@ use super::kind::{
     boolean, duration, duration_or_never, host_port, integer, list, name, path, socket_address, word,
 };
 use super::section::{Place, Placed, Reader, Section};
-use super::text_file;
+use super::{text_file, tls};
 use crate::cluster::{Secret, Settings, SubackMode};
 
 const MS: Duration = Duration::from_millis(1);
@@ -22,14 +22,25 @@ pub(super) struct Draft {
     listen: Place,
     advertise: Place,
     dead_after: Place,
-    secret: Option<Placed<String>>,
-    secret_file: Option<Placed<PathBuf>>,
+    secret: SecretKeys,
+    accepted_secret: SecretKeys,
+    /// The place of `cluster.tls.cert`, if the section is there.
+    tls: Option<Place>,
+}
+
+/// The two keys that can give one secret: its text, or its file.
+struct SecretKeys {
+    text: Option<Placed<String>>,
+    file: Option<Placed<PathBuf>>,
 }
 
 /// Reads the section over the defaults in `settings`. Returns `None` if it is absent.
 pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Draft>, ConfigError> {
     let mut section = reader.section("cluster")?;
-    let draft = read_section(&mut section, settings)?;
+    let mut draft = read_section(&mut section, settings)?;
+    if let Some(Placed { value, place }) = read_tls(reader, &mut section)? {
+        (draft.settings.tls, draft.tls) = (Some(value), Some(place));
+    }
     let is_present = section.is_present();
     reader.close(section);
     Ok(is_present.then_some(draft))
@@ -44,8 +55,12 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     settings.advertise = advertised.map(|placed| placed.value);
     settings.server_reference = section.take("server_reference", host_port)?.map(|placed| placed.value);
     section.fill("node_address", list(host_port), &mut settings.node_address)?;
-    let secret = section.take_secret("secret")?;
-    let secret_file = section.take("secret_file", path)?;
+    let secret =
+        SecretKeys { text: section.take_secret("secret")?, file: section.take("secret_file", path)? };
+    let accepted_secret = SecretKeys {
+        text: section.take_secret("accepted_secret")?,
+        file: section.take("accepted_secret_file", path)?,
+    };
     section.fill("gossip_interval", duration(10 * MS..=60_000 * MS), &mut settings.gossip_interval)?;
     let dead_after = section.fill("dead_after", duration(100 * MS..=HOUR), &mut settings.dead_after)?;
     section.fill("heartbeat_interval", duration(10 * MS..=60_000 * MS), &mut settings.heartbeat_interval)?;
@@ -72,7 +87,23 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.fill("drain_rate", rate, &mut settings.drain_rate)?;
     section.fill("drain_timeout", duration(Duration::ZERO..=24 * HOUR), &mut settings.drain_timeout)?;
     section.fill("join_grace", duration(Duration::ZERO..=HOUR), &mut settings.join_grace)?;
-    Ok(Draft { settings, listen, advertise, dead_after, secret, secret_file })
+    Ok(Draft { settings, listen, advertise, dead_after, secret, accepted_secret, tls: None })
+}
+
+/// Reads `[cluster.tls]`. The place is that of `cert`.
+fn read_tls(
+    reader: &mut Reader,
+    cluster: &mut Section,
+) -> Result<Option<Placed<crate::tls::Settings>>, ConfigError> {
+    let mut section = cluster.subsection("tls", "cluster.tls")?;
+    let (key_pair, ca) = (tls::read_key_pair(&mut section)?, section.take("ca", path)?);
+    let missing = section.place("ca");
+    reader.close(section);
+    let Some(Placed { value: key_pair, place }) = key_pair else { return Ok(None) };
+    let ca = ca.ok_or_else(|| {
+        missing.error("is missing: the file of the authority that issues the nodes' certificates")
+    })?;
+    Ok(Some(Placed { value: crate::tls::Settings::of_node(key_pair, ca.value), place }))
 }
 
 impl Draft {
@@ -81,13 +112,29 @@ impl Draft {
         (&self.listen, self.settings.listen)
     }
 
+    /// The source location of the certificate, whose faults appear when it is read.
+    pub(super) fn tls(&self) -> Option<&Place> {
+        self.tls.as_ref()
+    }
+
     /// Checks the values against each other and reads the secret.
     pub(super) fn settle(self) -> Result<Settings, ConfigError> {
-        let Self { mut settings, listen, advertise, dead_after, secret, secret_file } = self;
-        settings.secret = read_secret(secret, secret_file)?;
-        if !settings.listen.ip().is_loopback() && settings.secret.is_none() {
+        let Self { mut settings, listen, advertise, dead_after, secret, accepted_secret, tls } = self;
+        settings.secret = read_secret(secret)?.map(|placed| placed.value);
+        if let Some(Placed { value, place }) = read_secret(accepted_secret)? {
+            if settings.secret.is_none() {
+                return Err(place.error("needs cluster.secret or cluster.secret_file beside it"));
+            }
+            settings.accepted_secret = Some(value);
+        }
+        if let Some(tls) = tls.filter(|_| settings.secret.is_some()) {
+            return Err(
+                tls.error("TLS takes the place of the secret: remove cluster.secret and cluster.secret_file")
+            );
+        }
+        if !settings.listen.ip().is_loopback() && settings.secret.is_none() && settings.tls.is_none() {
             let problem = format!(
-                "{} can be reached from other machines: set cluster.secret or cluster.secret_file",
+                "{} can be reached from other machines: set cluster.secret or cluster.secret_file, or [cluster.tls]",
                 settings.listen
             );
             return Err(listen.error(problem));
@@ -120,14 +167,11 @@ pub(super) fn host_names(settings: &Settings) -> impl Iterator<Item = String> {
 
 /// Reads the secret from the key whose source has higher precedence. Setting both keys in one source is an
 /// error.
-fn read_secret(
-    secret: Option<Placed<String>>,
-    secret_file: Option<Placed<PathBuf>>,
-) -> Result<Option<Secret>, ConfigError> {
-    let (text, place) = match (secret, secret_file) {
+fn read_secret(keys: SecretKeys) -> Result<Option<Placed<Secret>>, ConfigError> {
+    let (text, place) = match (keys.text, keys.file) {
         (None, None) => return Ok(None),
         (Some(secret), Some(file)) if secret.place.origin.rank() == file.place.origin.rank() => {
-            return Err(file.place.error("cluster.secret is set too: set one of the two"));
+            return Err(file.place.error(format!("{} is set too: set one of the two", secret.place.key)));
         }
         (Some(secret), Some(file)) if secret.place.origin.rank() > file.place.origin.rank() => {
             (secret.value, secret.place)
@@ -135,7 +179,8 @@ fn read_secret(
         (Some(secret), None) => (secret.value, secret.place),
         (_, Some(file)) => (read_secret_file(&file.value, &file.place)?, file.place),
     };
-    Secret::new(text.into_bytes()).map(Some).map_err(|_| place.error("the secret is empty"))
+    let value = Secret::new(text.into_bytes()).map_err(|_| place.error("the secret is empty"))?;
+    Ok(Some(Placed { value, place }))
 }
 
 fn read_secret_file(file: &Path, place: &Place) -> Result<String, ConfigError> {

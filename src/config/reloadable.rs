@@ -40,10 +40,12 @@ impl Config {
     pub fn adopt(&mut self, new: &Self) -> Changed {
         // TLS can get other files, but cannot be turned on or off.
         let keeps_tls = self.http.tls.is_some() && new.http.tls.is_some();
+        let of_cluster = adopt_credentials(self.cluster.as_mut(), new.cluster.as_ref());
         // Keys name a listener by its position, and its limits include those of `[mqtt]`.
         let keeps_listeners = self.server.can_become(&new.server);
         let is_applied = |key: &str| match key.split('.').next() {
             Some("listener" | "mqtt") => keeps_listeners && is_reloadable(key),
+            Some("cluster") => of_cluster.contains(&key),
             _ => is_reloadable(key) || (keeps_tls && key.starts_with("http.tls.")),
         };
         let changed = new.effective().changed_since(&self.effective());
@@ -89,6 +91,29 @@ impl Config {
     }
 }
 
+/// Takes new credentials of the kind that the cluster has; another kind needs a restart. Returns their keys.
+fn adopt_credentials(
+    own: Option<&mut crate::cluster::Settings>,
+    new: Option<&crate::cluster::Settings>,
+) -> &'static [&'static str] {
+    match own.zip(new) {
+        Some((own, new)) if own.secret.is_some() && new.secret.is_some() => {
+            (own.secret, own.accepted_secret) = (new.secret.clone(), new.accepted_secret.clone());
+            &[
+                "cluster.secret",
+                "cluster.secret_file",
+                "cluster.accepted_secret",
+                "cluster.accepted_secret_file",
+            ]
+        }
+        Some((own, new)) if own.tls.is_some() && new.tls.is_some() => {
+            own.tls.clone_from(&new.tls);
+            &["cluster.tls.cert", "cluster.tls.key", "cluster.tls.ca"]
+        }
+        Some(_) | None => &[],
+    }
+}
+
 fn adopt_broker(own: &mut crate::broker::Settings, new: &crate::broker::Settings) {
     own.auto_subscribe.clone_from(&new.auto_subscribe);
     own.delayed.clone_from(&new.delayed);
@@ -131,7 +156,8 @@ mod tests {
         };
         let mut listed: Vec<String> =
             cells.flat_map(|it| it.split('`').skip(1).step_by(2)).map(name).collect();
-        listed.retain(|key| key != "http.tls.");
+        // These are applied only if the node was started with their kind.
+        listed.retain(|key| key != "http.tls." && !key.starts_with("cluster."));
         listed.sort();
         assert_eq!(listed, RELOADABLE);
     }

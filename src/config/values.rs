@@ -7,7 +7,7 @@ use super::http::CLI;
 use super::tree::{Node, Table, Value};
 
 /// Keys whose values are never displayed.
-const SECRETS: &[&str] = &["cluster.secret"];
+const SECRETS: &[&str] = &["cluster.secret", "cluster.accepted_secret"];
 const HIDDEN: &str = "(not shown)";
 
 /// The source of a value that no source sets.

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
-use super::authenticator;
 use super::http_files::HttpFiles;
+use super::{authenticator, cluster_credentials};
 use crate::config::{Config, ConfigError};
 use crate::net::clock;
 use crate::server::{Carrier, read_certificates};
@@ -21,6 +21,13 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
     let mut notes = access_notes(config, users);
+    if let Some(files) = cluster_credentials::read(config)? {
+        notes.extend(
+            files
+                .expired(clock::unix_ms())
+                .map(|path| format!("cluster.tls: {} has expired", path.display())),
+        );
+    }
     if HttpFiles::read(config)?.users.is_some_and(|users| users.is_empty()) {
         notes.push(
             "http.users_file has no user; `flockmq passwd FILE USER --role operator` adds one".to_owned(),
@@ -101,6 +108,16 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
         notes.push(
             "cluster.secret is short or from the example files, so it can be guessed; \
              `openssl rand -hex 16` makes one for all nodes",
+        );
+    }
+    let authority = |tls: &Option<crate::tls::Settings>| Some(tls.as_ref()?.client_cert.as_ref()?.ca.clone());
+    let of_nodes = config.cluster.as_ref().and_then(|cluster| authority(&cluster.tls));
+    if of_nodes.is_some()
+        && config.server.listeners.iter().any(|listener| authority(&listener.tls) == of_nodes)
+    {
+        notes.push(
+            "cluster.tls.ca is also a listener's client_ca, so a client's certificate may be able to join the \
+             cluster; give the nodes an authority of their own",
         );
     }
     notes.into_iter().map(str::to_owned).collect()

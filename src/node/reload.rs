@@ -15,16 +15,17 @@ use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::http_files::{self, HttpFiles};
-use super::{authenticator, offered};
+use super::{authenticator, cluster_credentials, offered};
 use crate::auth::Authenticator;
 use crate::broker::{Broker, Burst, ChangedUsers};
+use crate::cluster::Keyring;
 use crate::config::{Basis, Changed, Config, ConfigError};
 use crate::http::{Accounts, Configuration, Reload, Reloaded};
 use crate::metrics::Metrics;
 use crate::net::clock;
 use crate::server::{self, Listeners};
 use crate::tasks::Tasks;
-use crate::tls::Certificates;
+use crate::tls::{Certificates, Loaded};
 
 /// Number of clients rechecked before yielding.
 const CLIENTS_AT_ONCE: usize = 200;
@@ -51,6 +52,7 @@ struct Prepared {
     authenticator: Authenticator,
     listeners: server::Prepared,
     http: HttpFiles,
+    cluster: Option<Loaded>,
 }
 
 impl Prepared {
@@ -66,6 +68,7 @@ impl Prepared {
             listeners: Listeners::prepare(listeners, session)
                 .map_err(|it| config.places.error(&it.key, &it))?,
             http: HttpFiles::read(&config)?,
+            cluster: cluster_credentials::read(&config)?,
             config,
             changed,
             warnings: new.warnings,
@@ -81,6 +84,7 @@ pub(super) struct Parts {
     pub(super) metrics: Arc<Metrics>,
     pub(super) http_accounts: Accounts,
     pub(super) http_certificates: Option<Arc<Certificates>>,
+    pub(super) keyring: Option<Keyring>,
     pub(super) configuration: Configuration,
     pub(super) in_force: Mutex<Config>,
 }
@@ -88,8 +92,8 @@ pub(super) struct Parts {
 impl Parts {
     /// Puts everything in force. Also returns the MQTT users whose credentials have changed.
     fn apply(&self, prepared: Prepared) -> (Reloaded, ChangedUsers) {
-        let Prepared { config, changed, warnings, authenticator, listeners, http } = prepared;
-        let Changed { applied, needs_restart } = changed;
+        let Prepared { config, changed, warnings, authenticator, listeners, http, cluster } = prepared;
+        let Changed { mut applied, needs_restart } = changed;
         let (users, http_users) = (authenticator.users(), http.users.as_ref().map(|users| users.len()));
 
         self.process.set_log_level(&config.log.level);
@@ -102,6 +106,7 @@ impl Parts {
         if let Some((certificates, loaded)) = self.http_certificates.as_ref().zip(http.certificates) {
             certificates.replace(loaded);
         }
+        cluster_credentials::apply(self.keyring.as_ref(), &config, cluster, &mut applied);
 
         self.configuration.renew(http_files::settings(&config), needs_restart.clone());
         *self.in_force.lock() = config;

@@ -1,18 +1,23 @@
 //! The mesh listener: accepts, authenticates and runs the connections that peers dial.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::{Connections, control, data, dial};
-use crate::cluster::link::handshake::{HandshakeError, Opened, StreamKind, accept};
+use super::renewal::Lease;
+use super::{Connections, control, data, dial, gossip};
+use crate::cluster::link::endpoint::Connection;
+use crate::cluster::link::handshake::{ConnectionKind, Opened, StreamKind};
+use crate::cluster::link::socket::Socket;
 use crate::cluster::link::stream::{Reader, Writer};
-use crate::cluster::link::{HANDSHAKE_MAX, Link};
+use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
 use crate::net::clock::now;
 use crate::net::mesh::{TcpListener, TcpStream};
 use crate::net::places::{Newcomer, Place, Places, Source};
@@ -57,7 +62,7 @@ pub(in crate::cluster) async fn run_listener(connections: Arc<Connections>, list
         connections.context.tasks.clone().spawn("mesh-accepted", async move {
             let stop = connections.context.stop.clone();
             tokio::select! {
-                () = run(&connections, stream, stranger) => {}
+                () = run(&connections, stream, from, stranger) => {}
                 () = stop.cancelled() => {}
             }
         });
@@ -91,19 +96,28 @@ struct Stranger {
     proven: Arc<Proven>,
 }
 
-async fn run(connections: &Connections, mut stream: TcpStream, stranger: Stranger) {
+async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, stranger: Stranger) {
     let proven = tokio::select! {
-        proven = prove(connections, &mut stream) => proven,
+        proven = prove(connections, stream, from) => proven,
         () = stranger.put_out.cancelled() => None,
     };
-    let Some(opened) = proven else { return };
+    let Some(connection) = proven else { return };
     stranger.proven.note(stranger.source);
     drop(stranger);
+    match connection.opened.kind {
+        ConnectionKind::Stream(kind) => run_stream(connections, kind, connection).await,
+        ConnectionKind::Renewal => connections.proofs.renew(connection).await,
+        ConnectionKind::Gossip => gossip::run_accepted(connections, from, connection).await,
+    }
+}
+
+async fn run_stream(connections: &Connections, kind: StreamKind, connection: Connection) {
+    let Connection { opened, socket, proof } = connection;
     if !connections.on_hello(&opened.peer) {
         if connections.membership.refuses(opened.peer.node, opened.peer.incarnation) {
             connections.context.count_rejected("mesh_forgotten");
-            if opened.kind == StreamKind::Control {
-                let (read_half, write_half) = stream.into_split();
+            if kind == StreamKind::Control {
+                let (read_half, write_half) = tokio::io::split(socket);
                 let mut reader = Reader::new(read_half, opened.opener);
                 let mut writer = Writer::new(write_half, opened.sealer);
                 control::send_away(&opened.peer, &mut reader, &mut writer).await;
@@ -115,36 +129,33 @@ async fn run(connections: &Connections, mut stream: TcpStream, stranger: Strange
     }
     let link = connections.context.links.get_or_create(opened.peer.node);
     link.agreed_on(opened.version);
-    let place = link.take_place(opened.kind);
-    tokio::select! {
-        () = run_proven(connections, &link, opened, stream) => {}
-        () = place.cancelled() => {}
-    }
+    let (place, lease) = (link.take_place(kind), Lease::new(&opened, proof));
+    let ended = async {
+        match socket {
+            Socket::Tcp(stream) => run_proven(connections, &link, kind, opened, stream.into_split()).await,
+            tls => Box::pin(run_proven(connections, &link, kind, opened, tokio::io::split(tls))).await,
+        }
+    };
+    let error = tokio::select! {
+        error = ended => error,
+        error = lease.hold_accepted(&connections.context, &connections.proofs) => error,
+        () = place.cancelled() => return,
+    };
+    let error = dial::report(connections, &error);
+    debug!(peer = %link.peer.short(), ?kind, %error, "accepted link ended");
 }
 
 /// Runs the handshake. On failure returns `None`; the reason is counted and logged, but not sent to the other
 /// end.
-async fn prove(connections: &Connections, stream: &mut TcpStream) -> Option<Opened> {
-    let from = stream.peer_addr().ok();
-    let own = stream
-        .set_nodelay(true)
-        .and_then(|()| Ok(connections.context.credentials.on(stream.peer_addr()?, stream.local_addr()?)));
-    let result = match own {
-        Ok(own) => timeout(HANDSHAKE_MAX, accept(stream, &own)).await,
-        Err(error) => Ok(Err(HandshakeError::Io(error))),
-    };
-    match result {
-        Ok(Ok(opened)) => Some(opened),
+async fn prove(connections: &Connections, stream: TcpStream, from: SocketAddr) -> Option<Connection> {
+    match timeout(HANDSHAKE_MAX, connections.context.endpoint.accept(stream)).await {
+        Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
             // Errors that an operator can fix get a rate-limited warning.
-            let is_mendable = matches!(
-                error,
-                HandshakeError::Cluster | HandshakeError::Proof | HandshakeError::Version { .. }
-            );
-            if is_mendable && connections.context.may_warn() {
-                warn!(?from, %error, "mesh connection refused");
+            if error.is_mendable() && connections.context.may_warn() {
+                warn!(%from, %error, "mesh connection refused");
             } else {
-                debug!(?from, %error, "mesh connection refused");
+                debug!(%from, %error, "mesh connection refused");
             }
             if let Some(reason) = error.reason() {
                 connections.context.count_rejected(reason);
@@ -152,26 +163,29 @@ async fn prove(connections: &Connections, stream: &mut TcpStream) -> Option<Open
             None
         }
         Err(_) => {
-            debug!(?from, "mesh connection too slow");
+            debug!(%from, "mesh connection too slow");
             connections.context.count_rejected("mesh_timeout");
             None
         }
     }
 }
 
-async fn run_proven(connections: &Connections, link: &Arc<Link>, opened: Opened, stream: TcpStream) {
-    let (read_half, write_half) = stream.into_split();
-    let Opened { kind, peer, opening, sealer, opener, version: _ } = opened;
+async fn run_proven(
+    connections: &Connections,
+    link: &Arc<Link>,
+    kind: StreamKind,
+    opened: Opened,
+    (read_half, write_half): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+) -> LinkError {
+    let Opened { peer, opening, sealer, opener, .. } = opened;
     let mut reader = Reader::new(read_half, opener);
     let mut writer = Writer::new(write_half, sealer);
-    let error = match kind {
+    match kind {
         StreamKind::Control => {
             control::run_accepted(connections, link, &peer, &mut reader, &mut writer).await
         }
         StreamKind::Data => {
             data::run_accepted(connections, link, &peer, &opening, &mut reader, &mut writer).await
         }
-    };
-    let error = dial::report(connections, &error);
-    debug!(peer = %link.peer.short(), ?kind, %error, "accepted link ended");
+    }
 }

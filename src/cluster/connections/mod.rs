@@ -7,17 +7,21 @@ pub(super) mod accept;
 mod control;
 mod data;
 mod dial;
+pub(super) mod gossip;
+mod renewal;
 
 use std::sync::Arc;
 
 use tracing::warn;
 
+use self::renewal::AcceptedProofs;
 use super::context::Context;
 use super::feature::{Feature, Features};
 use super::forwarding::driver::ForwardingDriver;
 use super::link::Link;
 use super::link::handshake::{Hello, StreamKind};
 use super::membership::driver::MembershipDriver;
+use super::membership::gossip::tunnel::Tunnel;
 use super::node_id::NodeId;
 use super::routing::driver::RoutingDriver;
 use super::routing::table::Digest;
@@ -31,6 +35,9 @@ pub(super) struct Connections {
     routing: Arc<RoutingDriver>,
     forwarding: Arc<ForwardingDriver>,
     features: Features,
+    proofs: AcceptedProofs,
+    /// The way to gossip, in a cluster with TLS.
+    pub(super) tunnel: Option<Arc<Tunnel>>,
 }
 
 impl Connections {
@@ -40,13 +47,16 @@ impl Connections {
         routing: &Arc<RoutingDriver>,
         forwarding: &Arc<ForwardingDriver>,
         features: Vec<Arc<dyn Feature>>,
+        tunnel: Option<Arc<Tunnel>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
             routing: Arc::clone(routing),
             forwarding: Arc::clone(forwarding),
-            features: Features::new(features, context.credentials.hello.features),
+            features: Features::new(features, context.endpoint.hello.features),
+            proofs: AcceptedProofs::default(),
+            tunnel,
         })
     }
 

@@ -12,9 +12,11 @@ fn credentials(node: u128) -> Credentials {
     Credentials {
         cluster_hash: cluster_hash("flock"),
         key: [7; 32],
+        accepted_key: None,
         versions: Versions::OURS,
         hello,
         has_secret: true,
+        is_in_tls: false,
     }
 }
 
@@ -65,7 +67,7 @@ async fn handshake_exchanges_node_identities() {
     assert_eq!(dialed.peer, two.hello);
     assert_eq!(accepted.peer.node, one.hello.node);
     assert_eq!(accepted.peer.name, "ä".repeat(64), "cut between characters");
-    assert_eq!((accepted.kind, &accepted.opening[..]), (StreamKind::Data, &b"opening"[..]));
+    assert_eq!((accepted.kind, &accepted.opening[..]), (StreamKind::Data.into(), &b"opening"[..]));
 }
 
 /// Whether the protocol documentation shows these bytes in a code block, ignoring spaces.
@@ -164,6 +166,12 @@ async fn only_direct_loopback_connections_skip_encryption() {
 }
 
 #[tokio::test]
+async fn records_are_skipped_inside_tls() {
+    let in_tls = |node| Credentials { is_in_tls: true, ..credentials(node) };
+    assert_eq!(said_by_dialer(&in_tls(1), &in_tls(2)).await, b"a frame");
+}
+
+#[tokio::test]
 async fn handshake_errors_distinguish_secret_cluster_and_own_node() {
     let node = credentials(1);
     let (dialed, accepted) = meet(&Credentials { key: [8; 32], ..credentials(2) }, &node).await;
@@ -181,6 +189,36 @@ async fn handshake_errors_distinguish_secret_cluster_and_own_node() {
 }
 
 #[tokio::test]
+async fn the_acceptor_takes_either_key_and_the_dialer_uses_its_own() {
+    let with = |node, key, accepted: Option<u8>| Credentials {
+        key: [key; 32],
+        accepted_key: accepted.map(|key| [key; 32]),
+        ..credentials(node)
+    };
+    let mut transcripts = std::collections::BTreeSet::new();
+    for (dialer, acceptor, proven) in [
+        ((7, None), (7, Some(8)), Some(7)),
+        ((7, Some(8)), (7, None), Some(7)),
+        ((8, Some(7)), (7, Some(8)), Some(8)),
+        ((7, Some(8)), (8, Some(7)), Some(7)),
+        ((8, None), (8, Some(7)), Some(8)),
+        ((7, Some(8)), (8, None), None),
+        ((9, None), (7, Some(8)), None),
+    ] {
+        let (dialed, accepted) = meet(&with(1, dialer.0, dialer.1), &with(2, acceptor.0, acceptor.1)).await;
+        let Some(proven) = proven else {
+            check_error(dialed, "ProofRefused");
+            check_error(accepted, "Proof");
+            continue;
+        };
+        let (dialed, accepted) = (dialed.unwrap(), accepted.unwrap());
+        assert_eq!([dialed.key, accepted.key], [[proven; 32]; 2], "{dialer:?} dials {acceptor:?}");
+        assert_eq!(dialed.transcript, accepted.transcript);
+        assert!(transcripts.insert(dialed.transcript), "each connection has its own");
+    }
+}
+
+#[tokio::test]
 async fn bad_preamble_is_answered_only_on_version_mismatch() {
     let node = credentials(1);
     let newer = Credentials { versions: Versions { min: 2, max: 3 }, ..credentials(2) };
@@ -188,6 +226,8 @@ async fn bad_preamble_is_answered_only_on_version_mismatch() {
     let mut ours = preamble(StreamKind::Control, &node);
     ours[6] = 9;
     check_preamble_answer(&node, ours, "Preamble", 0).await;
+    check_preamble_answer(&node, preamble(ConnectionKind::Gossip, &node), "Preamble", 0).await;
+    check_preamble_answer(&node, *b"\x16\x03\x01 client hello", "TlsUnwanted", 0).await;
     check_preamble_answer(&node, *b"GET / HTTP/1.1\r\n", "Preamble", 0).await;
     let other = Credentials { cluster_hash: cluster_hash("herd"), ..credentials(2) };
     let foreign = preamble(StreamKind::Control, &other);

@@ -1,5 +1,5 @@
-//! Chitchat's transport: encrypted datagrams over one UDP socket. Refused datagrams are counted and never
-//! answered.
+//! Chitchat's transport: encrypted datagrams over one UDP socket, or through the tunnel of a cluster with TLS.
+//! Refused datagrams are counted and never answered.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,10 +11,14 @@ use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::seal::{DATAGRAM_BYTES_MAX, Opened, Opener, Refused, Sealer};
+use super::tunnel::Tunnel;
 use super::validate::Inspector;
+use crate::cluster::keyring::Keys;
+use crate::cluster::node_id::NodeId;
 use crate::metrics::{Metrics, ReasonLabel};
 use crate::net::clock;
 use crate::net::mesh::UdpSocket;
@@ -37,10 +41,12 @@ pub(super) enum Rejection {
     Invalid,
     /// A value that a peer advertises does not parse.
     Value,
+    /// A datagram came over UDP although the cluster uses TLS.
+    NoTls,
 }
 
 /// Every rejection, in the order of [`Rejection::place`].
-const REASONS: [&str; 10] = [
+const REASONS: [&str; 11] = [
     "gossip_size",
     "gossip_version",
     "gossip_unsealed",
@@ -51,6 +57,7 @@ const REASONS: [&str; 10] = [
     "gossip_incomplete",
     "gossip_envelope",
     "gossip_value",
+    "gossip_no_tls",
 ];
 
 impl Rejection {
@@ -66,6 +73,7 @@ impl Rejection {
             Self::Incomplete => 7,
             Self::Invalid => 8,
             Self::Value => 9,
+            Self::NoTls => 10,
         }
     }
 }
@@ -132,6 +140,9 @@ impl Transport for SealedTransport {
 /// A bound UDP socket that encrypts and authenticates its datagrams.
 pub(super) struct SealedSocket {
     socket: UdpSocket,
+    /// With a tunnel, the socket only serves to tell the operator about nodes that lack TLS.
+    tunnel: Option<Arc<Tunnel>>,
+    keys: watch::Receiver<Keys>,
     sealer: Sealer,
     opener: Opener,
     inspector: Inspector,
@@ -145,13 +156,20 @@ pub(super) struct SealedSocket {
 impl SealedSocket {
     pub(super) fn new(
         socket: UdpSocket,
-        sealer: Sealer,
-        opener: Opener,
+        tunnel: Option<Arc<Tunnel>>,
+        mut keys: watch::Receiver<Keys>,
+        (id, incarnation): (NodeId, u64),
         inspector: Inspector,
         rejections: Arc<RejectionCounters>,
     ) -> Self {
+        let (boot, first) = (rand::random(), keys.borrow_and_update().clone());
+        let sealer = Sealer::new(&first.own, id, incarnation, boot);
+        let mut opener = Opener::new(&first.own, id, boot);
+        opener.set_keys(&first);
         Self {
             socket,
+            tunnel,
+            keys,
             sealer,
             opener,
             inspector,
@@ -162,8 +180,36 @@ impl SealedSocket {
         }
     }
 
+    /// Puts the next datagram into the buffer. Cancel safe.
+    async fn receive(&mut self) -> io::Result<(usize, SocketAddr)> {
+        let Some(tunnel) = &self.tunnel else { return self.socket.recv_from(&mut self.buffer[..]).await };
+        loop {
+            tokio::select! {
+                (source, datagram) = tunnel.incoming.pop() => {
+                    let len = datagram.len().min(self.buffer.len());
+                    self.buffer[..len].copy_from_slice(&datagram[..len]);
+                    return Ok((len, source));
+                }
+                stray = self.socket.recv_from(&mut self.buffer[..]) => {
+                    let detail = "the sender does not speak TLS: this node has [cluster.tls], and takes no secret";
+                    self.rejections.count(Rejection::NoTls, stray?.1, detail);
+                }
+            }
+        }
+    }
+
+    /// Takes over the keys of a reload.
+    fn follow_keys(&mut self) {
+        if self.keys.has_changed().unwrap_or(false) {
+            let keys = self.keys.borrow_and_update();
+            self.sealer.set_key(&keys.own);
+            self.opener.set_keys(&keys);
+        }
+    }
+
     /// Processes one received datagram. Returns the message that it completes, if any, and the reply address.
     fn accept(&mut self, len: usize, source: SocketAddr) -> Option<(SocketAddr, ChitchatMessage)> {
+        self.follow_keys();
         let now = clock::now();
         let opened = self.opener.open(now, &mut self.buffer[..len]);
         for _ in 0..self.opener.take_partials_lost() {
@@ -211,11 +257,16 @@ impl SealedSocket {
 impl Socket for SealedSocket {
     /// Never fails: a datagram that cannot be sent is a lost datagram, and gossip repeats itself.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        self.follow_keys();
         let bytes = message.serialize_to_vec();
         let Some(datagrams) = self.sealer.seal(&bytes) else {
             warn!(bytes = bytes.len(), "gossip message too large to send");
             return Ok(());
         };
+        if let Some(tunnel) = &self.tunnel {
+            datagrams.into_iter().for_each(|datagram| tunnel.outgoing.push(to, datagram));
+            return Ok(());
+        }
         for datagram in datagrams {
             let Err(error) = self.socket.send_to(&datagram, to).await else { continue };
             if let Some(suppressed) = self.send_errors.pass(clock::now()) {
@@ -229,7 +280,7 @@ impl Socket for SealedSocket {
     /// Cancel safe, because chitchat drops the future at each tick: all progress is kept in `self`.
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
-            match self.socket.recv_from(&mut self.buffer[..]).await {
+            match self.receive().await {
                 Ok((len, source)) => {
                     self.errors_in_a_row = 0;
                     if let Some(accepted) = self.accept(len, source) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::message::Received;
 use crate::codec::{
@@ -12,6 +12,7 @@ use crate::codec::{
 };
 use crate::net::clock::now;
 use crate::net::{TcpStream, names};
+use crate::tls::FileError;
 
 /// Messages that may arrive while we wait for something else.
 const WAITING_MAX: usize = 10_000;
@@ -37,6 +38,12 @@ pub(super) enum ClientError {
         "cannot connect to {address}: {error}; is a broker running there? --broker HOST:PORT names another (--nodes for a bench)"
     )]
     Unreachable { address: String, error: std::io::Error },
+    #[error("{0}")]
+    Certificate(#[from] FileError),
+    #[error(
+        "the TLS handshake failed: {0}; is this a TLS port, and --cafile the authority of its certificate?"
+    )]
+    Tls(std::io::Error),
     #[error("the connection broke: {0}")]
     Broken(#[from] std::io::Error),
     #[error("the broker closed the connection while we waited for {0}")]
@@ -68,8 +75,8 @@ impl std::fmt::Display for Reason<'_> {
 }
 
 /// A connection whose CONNECT was accepted.
-pub(super) struct Client {
-    stream: TcpStream,
+pub(super) struct Client<S = TcpStream> {
+    stream: S,
     version: ProtocolVersion,
     session_present: bool,
     receive_maximum: u16,
@@ -113,15 +120,34 @@ enum Stage {
     Completed,
 }
 
-impl Client {
-    /// Connects and waits for the CONNACK.
-    pub(super) async fn connect(session: &Session<'_>) -> Result<Self, ClientError> {
-        let Session { address, connect, patience } = session;
-        let opened = tokio::time::timeout(*patience, names::connect(address, TcpStream::connect)).await;
+impl Session<'_> {
+    /// Opens the TCP connection to the broker.
+    pub(super) async fn dial(&self) -> Result<TcpStream, ClientError> {
+        let opened =
+            tokio::time::timeout(self.patience, names::connect(self.address, TcpStream::connect)).await;
         let opened = opened.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-        let stream = opened
+        opened
             .and_then(|stream| stream.set_nodelay(true).map(|()| stream))
-            .map_err(|error| ClientError::Unreachable { address: (*address).to_owned(), error })?;
+            .map_err(|error| ClientError::Unreachable { address: self.address.to_owned(), error })
+    }
+}
+
+impl Client {
+    /// Connects over plain TCP and waits for the CONNACK.
+    pub(super) async fn connect(session: &Session<'_>) -> Result<Self, ClientError> {
+        Self::connect_over(session.dial().await?, session).await
+    }
+
+    /// Gives up the raw connection, with any bytes read but not yet decoded.
+    pub(super) fn into_parts(self) -> (TcpStream, ProtocolVersion, Vec<u8>) {
+        (self.stream, self.version, self.inbox)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
+    /// Sends the CONNECT on an open stream and waits for the CONNACK.
+    pub(super) async fn connect_over(stream: S, session: &Session<'_>) -> Result<Self, ClientError> {
+        let Session { connect, patience, .. } = session;
         let mut client = Self {
             stream,
             version: connect.version,
@@ -162,11 +188,6 @@ impl Client {
     /// The broker's Receive Maximum: the most QoS 1 and 2 messages in flight.
     pub(super) fn receive_maximum(&self) -> u16 {
         self.receive_maximum
-    }
-
-    /// Gives up the raw connection, with any bytes read but not yet decoded.
-    pub(super) fn into_parts(self) -> (TcpStream, ProtocolVersion, Vec<u8>) {
-        (self.stream, self.version, self.inbox)
     }
 
     /// Publishes and, above QoS 0, waits for the final acknowledgement. Assigns the Packet Identifier.
@@ -425,6 +446,6 @@ impl Client {
             self.outbox.drain(..written);
             self.last_sent = now();
         }
-        Ok(())
+        Ok(self.stream.flush().await?)
     }
 }

@@ -4,11 +4,15 @@ use std::io::{BufRead, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tokio_util::either::Either;
+
 use super::client::{Client, ClientError, Session};
 use super::cluster::parse_seconds;
 use super::console::Failure;
 use super::serve::runtime;
 use crate::codec::{Connect, ProtocolVersion, Publish, Qos};
+use crate::net::{TcpStream, TlsStream, dial_tls};
+use crate::tls::{KeyPairSettings, client_config};
 use crate::topic::TopicRef;
 
 /// The protocol's largest message size; a larger file is rejected.
@@ -17,13 +21,13 @@ const PAYLOAD_BYTES_MAX: u64 = 256 << 20;
 /// Connection options shared by `pub` and `sub`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Connection {
-    /// The broker
+    /// The broker; the port is 1883, or 8883 with TLS
     #[arg(
         short = 'h',
         long,
         visible_alias = "host",
         value_name = "HOST[:PORT]",
-        default_value = "127.0.0.1:1883"
+        default_value = "127.0.0.1"
     )]
     broker: String,
     /// The broker's port; overrides a port given with HOST
@@ -41,6 +45,18 @@ pub(super) struct Connection {
     /// Password; the environment variable keeps it hidden from other users of the machine
     #[arg(short = 'P', long, value_name = "PASSWORD", env = "FLOCKMQ_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+    /// Use TLS, and trust the authorities of the system
+    #[arg(long)]
+    tls: bool,
+    /// Use TLS, and trust only the authorities in this file
+    #[arg(long, value_name = "FILE")]
+    cafile: Option<PathBuf>,
+    /// Use TLS, and show this client certificate
+    #[arg(long, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// The private key of --cert
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
     /// Keep Alive in seconds; 0 turns it off
     #[arg(short = 'k', long, value_name = "S", default_value_t = 60)]
     keep_alive: u16,
@@ -52,7 +68,27 @@ pub(super) struct Connection {
     help: Option<bool>,
 }
 
+/// A client over plain TCP or over TLS.
+pub(super) type AnyClient = Client<Either<TcpStream, Box<TlsStream<TcpStream>>>>;
+
 impl Connection {
+    /// Connects, over TLS if an option asks for it, and waits for the CONNACK.
+    pub(super) async fn connect(&self, session: &Session<'_>) -> Result<AnyClient, ClientError> {
+        if !self.uses_tls() {
+            return Client::connect_over(Either::Left(session.dial().await?), session).await;
+        }
+        let own = self.cert.clone().zip(self.key.clone()).map(|(cert, key)| KeyPairSettings { cert, key });
+        let config = client_config(self.cafile.as_deref(), own.as_ref())?;
+        let handshake = dial_tls(config, session.address, session.dial().await?);
+        let stream = tokio::time::timeout(session.patience, handshake).await;
+        let stream = stream.map_err(|_| ClientError::Silent("TLS handshake", session.patience))?;
+        Client::connect_over(Either::Right(Box::new(stream.map_err(ClientError::Tls)?)), session).await
+    }
+
+    fn uses_tls(&self) -> bool {
+        self.tls || self.cafile.is_some() || self.cert.is_some()
+    }
+
     /// `host:port`.
     pub(super) fn address(&self) -> String {
         let has_port = match self.broker.rsplit_once(':') {
@@ -61,7 +97,7 @@ impl Connection {
         };
         let (host, port) = match self.broker.rsplit_once(':').filter(|_| has_port) {
             Some((host, port)) => (host, port),
-            None => (self.broker.as_str(), "1883"),
+            None => (self.broker.as_str(), if self.uses_tls() { "8883" } else { "1883" }),
         };
         let port = self.port.map_or_else(|| port.to_owned(), |port| port.to_string());
         if host.contains(':') && !host.starts_with('[') {
@@ -183,7 +219,8 @@ async fn publish(arguments: &Arguments) -> Result<(), Stop> {
         None if arguments.lines => None,
         None => Some(arguments.message.clone().unwrap_or_default().into_bytes()),
     };
-    let mut client = Client::connect(&arguments.connection.session(&address, &client_id)).await?;
+    let mut client =
+        arguments.connection.connect(&arguments.connection.session(&address, &client_id)).await?;
     match single {
         Some(payload) => client.publish(arguments.packet(&payload, &user)).await?,
         None => {
@@ -282,6 +319,7 @@ mod tests {
         assert_eq!(parse("-t a -m x --host b:1").connection.address(), "b:1");
         for (line, expected) in [
             ("-p 1885", "127.0.0.1:1885"),
+            ("--cafile ca.crt", "127.0.0.1:8883"),
             ("-h b -p 2", "b:2"),
             ("-h b:1 -p 2", "b:2"),
             ("-h ::1 -p 2", "[::1]:2"),

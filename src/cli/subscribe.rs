@@ -3,11 +3,10 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-use super::client::Client;
 use super::cluster::parse_seconds;
 use super::console::{Failure, visible};
 use super::message::Received;
-use super::publish::{Connection, parse_qos};
+use super::publish::{AnyClient, Connection, parse_qos};
 use super::serve::runtime;
 use super::signal;
 use crate::codec::{Qos, RetainHandling, SubscribeFilter, SubscribeOptions};
@@ -96,7 +95,7 @@ async fn listen(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.keep_session && arguments.connection.mqtt_version.has_properties() {
         session.connect.properties.session_expiry = Some(arguments.session_expiry);
     }
-    let mut client = Client::connect(&session).await.map_err(refused)?;
+    let mut client = arguments.connection.connect(&session).await.map_err(refused)?;
     let options = SubscribeOptions {
         no_local: arguments.no_local,
         retain_as_published: arguments.retain_as_published,
@@ -130,7 +129,7 @@ async fn listen(arguments: &Arguments) -> Result<(), Failure> {
     }
 }
 
-async fn receive(arguments: &Arguments, client: &mut Client, seen: &mut u64) -> Result<(), Failure> {
+async fn receive(arguments: &Arguments, client: &mut AnyClient, seen: &mut u64) -> Result<(), Failure> {
     while arguments.count.is_none_or(|count| *seen < count) {
         let received = client.next_message().await.map_err(|error| Failure::new(error.to_string()))?;
         print(arguments, &received)?;

@@ -9,11 +9,9 @@ pub use hyper::{Method, StatusCode};
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
 
-use super::{TcpStream, names};
+use super::{TcpStream, dial_tls, names};
 
 /// The credentials and the transport of a request. The default is anonymous, in plain text.
 #[derive(Default)]
@@ -94,10 +92,7 @@ pub async fn ask_with(
         .body(Full::new(Bytes::from(body)))
         .map_err(AskError::Request)?;
     let Some(tls) = &access.tls else { return exchange(stream, request, answer_bytes_max).await };
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    let name =
-        ServerName::try_from(host.to_owned()).map_err(|error| AskError::Tls(io::Error::other(error)))?;
-    let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await.map_err(AskError::Tls)?;
+    let stream = dial_tls(Arc::clone(tls), address, stream).await.map_err(AskError::Tls)?;
     exchange(stream, request, answer_bytes_max).await
 }
 

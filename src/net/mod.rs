@@ -12,10 +12,15 @@ pub mod turns;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use socket2::SockRef;
 use tokio::net::TcpSocket;
 pub use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio_rustls::TlsConnector;
+pub use tokio_rustls::client::TlsStream;
 
 /// The listen backlog. When all clients of a failed node reconnect at once, any beyond it wait a second or
 /// more for a SYN retransmission. `net.core.somaxconn` may cap it.
@@ -44,4 +49,18 @@ pub fn listen_in(address: SocketAddr, is_split: bool) -> io::Result<TcpListener>
     }
     socket.bind(address)?;
     socket.listen(BACKLOG)
+}
+
+/// Runs a client's TLS handshake on a connection to `address`, which is `host:port`.
+///
+/// # Errors
+/// The handshake fails, for example because the certificate is not valid for the host.
+pub async fn dial_tls(
+    config: Arc<ClientConfig>,
+    address: &str,
+    stream: TcpStream,
+) -> io::Result<TlsStream<TcpStream>> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    TlsConnector::from(config).connect(name, stream).await
 }

@@ -15,6 +15,7 @@ use super::settings::{Carrier, Listener};
 use super::socket::Socket;
 use super::unfinished::Unfinished;
 use super::{Shared, transport};
+use crate::metrics::Metrics;
 use crate::net::clock;
 use crate::net::places::{self, Places};
 use crate::session;
@@ -26,8 +27,7 @@ pub struct Acceptor {
     shared: Arc<Shared>,
     in_force: Arc<ArcSwap<InForce>>,
     certificates: Option<Arc<Certificates>>,
-    /// Connections that are open.
-    open: Arc<AtomicUsize>,
+    counters: Arc<Counters>,
     handshakes: Arc<Places<Weak<Connection>>>,
 }
 
@@ -61,7 +61,9 @@ impl Acceptor {
     pub fn new(shared: Arc<Shared>, settings: Listener, session: &Arc<session::Settings>) -> Self {
         let handshakes = Places::new(settings.handshakes_max);
         let in_force = Arc::new(ArcSwap::from_pointee(InForce::new(&shared, settings, session)));
-        Self { shared, in_force, certificates: None, open: Arc::default(), handshakes }
+        let (all, metrics) = (Arc::clone(&shared.open), Arc::clone(&shared.metrics));
+        let counters = Arc::new(Counters { own: AtomicUsize::new(0), all, metrics });
+        Self { shared, in_force, certificates: None, counters, handshakes }
     }
 
     /// Sets the certificates of a listener with TLS.
@@ -114,7 +116,7 @@ impl Acceptor {
 
     /// Starts the handshake. If `busy` is set, the client will be refused with that retry delay.
     fn enter(&self, socket: Box<dyn Socket>, address: SocketAddr, came: Instant, busy: Option<Duration>) {
-        let Self { shared, open, handshakes, .. } = self;
+        let Self { shared, counters, handshakes, .. } = self;
         // Read before the settings, so that a reload in between is noticed later.
         let reloads = shared.reloads.load(Ordering::Acquire);
         let in_force = self.in_force.load();
@@ -122,11 +124,10 @@ impl Acceptor {
         let now = clock::now();
         let silence_max = u32::try_from(settings.connect_timeout.as_millis()).unwrap_or(u32::MAX);
         // At the connection limit, too, a new connection may evict a silent handshake.
-        let is_full = settings.connections_max <= open.load(Ordering::Relaxed)
+        let is_full = settings.connections_max <= counters.own.load(Ordering::Relaxed)
             || shared.open_max <= shared.open.load(Ordering::Relaxed);
-        let places = [open, &shared.open].map(Place::take);
-        let metrics = Arc::clone(&shared.metrics);
-        let connection = Arc::new(Connection::new(socket, places, metrics, shared.ms(now), silence_max));
+        let connection =
+            Arc::new(Connection::new(socket, Place::take(counters), shared.ms(now), silence_max));
         let newcomer = places::Newcomer { must_replace: is_full, ..places::Newcomer::from(address.ip()) };
         let Some((handshake, displaced)) = handshakes.take(now, newcomer, Arc::downgrade(&connection)) else {
             shared.refuse_unknown(address, if is_full { "connections_max" } else { "handshakes_max" });
@@ -156,6 +157,7 @@ impl Acceptor {
                 has_end: None,
                 names: None,
                 security: None,
+                packet_size_max: u32::MAX,
                 unfinished: Unfinished::of(&shared.unfinished),
                 place: None,
             },
@@ -164,18 +166,32 @@ impl Acceptor {
     }
 }
 
-/// A slot in a connection count, released on drop.
-pub(super) struct Place(Arc<AtomicUsize>);
+/// The counters that all connections of a listener share, behind one pointer to keep each connection small.
+struct Counters {
+    /// Open connections of the listener, and of all listeners.
+    own: AtomicUsize,
+    all: Arc<AtomicUsize>,
+    metrics: Arc<Metrics>,
+}
+
+/// A slot in the listener's and the node's connection limits, released on drop.
+pub(super) struct Place(Arc<Counters>);
 
 impl Place {
-    fn take(open: &Arc<AtomicUsize>) -> Self {
-        open.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(open))
+    fn take(counters: &Arc<Counters>) -> Self {
+        counters.own.fetch_add(1, Ordering::Relaxed);
+        counters.all.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(counters))
+    }
+
+    pub(super) fn metrics(&self) -> &Metrics {
+        &self.0.metrics
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.own.fetch_sub(1, Ordering::Relaxed);
+        self.0.all.fetch_sub(1, Ordering::Relaxed);
     }
 }

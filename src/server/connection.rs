@@ -2,8 +2,8 @@
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use atomic_waker::AtomicWaker;
@@ -11,15 +11,12 @@ use atomic_waker::AtomicWaker;
 use super::acceptor::Place;
 use super::socket::Socket;
 use crate::broker::{Arrival, Duty, Wire};
-use crate::metrics::Metrics;
 use crate::session::Contents;
 
 /// A socket, with the state that other tasks need to signal its owning task.
 pub(super) struct Connection {
     socket: Box<dyn Socket>,
-    /// Slots in the listener's and the node's connection limits, released on drop.
-    _places: [Place; 2],
-    metrics: Arc<Metrics>,
+    place: Place,
     owner: AtomicWaker,
     woken: AtomicBool,
     /// Time of the client's last activity, in milliseconds of the server's clock.
@@ -75,17 +72,10 @@ impl Wants {
 }
 
 impl Connection {
-    pub(super) fn new(
-        socket: Box<dyn Socket>,
-        places: [Place; 2],
-        metrics: Arc<Metrics>,
-        now_ms: u64,
-        silence_max_ms: u32,
-    ) -> Self {
+    pub(super) fn new(socket: Box<dyn Socket>, place: Place, now_ms: u64, silence_max_ms: u32) -> Self {
         Self {
             socket,
-            _places: places,
-            metrics,
+            place,
             owner: AtomicWaker::new(),
             woken: AtomicBool::new(false),
             heard_ms: AtomicU64::new(now_ms),
@@ -153,14 +143,14 @@ impl Connection {
     /// Reads without waiting.
     pub(super) fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.socket.try_read(into)?;
-        self.metrics.bytes_received.inc_by(read as u64);
+        self.place.metrics().bytes_received.inc_by(read as u64);
         Ok(read)
     }
 
     /// Reads without waiting, even if the runtime has not yet seen the socket become readable.
     pub(super) fn read_arrived(&self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.socket.read_arrived(into)?;
-        self.metrics.bytes_received.inc_by(read as u64);
+        self.place.metrics().bytes_received.inc_by(read as u64);
         Ok(read)
     }
 
@@ -171,7 +161,7 @@ impl Connection {
 
     /// Any task may write, but only the owner waits for room for the bytes that a transport holds.
     fn on_written(&self, written: usize) {
-        self.metrics.bytes_sent.inc_by(written as u64);
+        self.place.metrics().bytes_sent.inc_by(written as u64);
         if self.socket.has_unsent() {
             self.owner.wake();
         }
@@ -262,8 +252,8 @@ impl Wire for Connection {
     }
 
     fn count(&self, contents: Contents) {
-        self.metrics.packets_sent.inc_by(contents.packets.into());
-        self.metrics.payload_bytes_sent.inc_by(contents.payload_bytes.into());
+        self.place.metrics().packets_sent.inc_by(contents.packets.into());
+        self.place.metrics().payload_bytes_sent.inc_by(contents.payload_bytes.into());
     }
 
     fn wake(&self) {

@@ -99,8 +99,6 @@ pub(super) struct Conversation {
     entrance: Option<Box<Entrance>>,
     stage: Stage,
     version: ProtocolVersion,
-    /// The client's Maximum Packet Size, once known from its CONNECT.
-    client_packet_size_max: u32,
     /// Bytes read but not yet handled: an incomplete packet, or packets that have to wait.
     tail: Vec<u8>,
     /// Whether `tail` holds complete packets that are ready for the task's next turn.
@@ -131,7 +129,6 @@ impl Conversation {
             stage: Stage::New,
             reloads,
             version: ProtocolVersion::V5,
-            client_packet_size_max: u32::MAX,
             tail: Vec::new(),
             has_backlog: false,
             takes_all: false,
@@ -608,8 +605,8 @@ impl Conversation {
 
     fn on_connect(&mut self, now: Instant, connect: &Connect<'_>, burst: &mut Burst) -> Result<(), End> {
         self.version = connect.version;
-        self.client_packet_size_max = connect.properties.packet_size_max.map_or(u32::MAX, |size| size.get());
         if let Some(entrance) = &mut self.entrance {
+            entrance.packet_size_max = connect.properties.packet_size_max.map_or(u32::MAX, |size| size.get());
             let user = connect.user_name.filter(|name| !name.is_empty()).map(str::to_owned);
             entrance.names = Some(Box::new((connect.client_id.to_owned(), user)));
         }

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use crate::door::{Door, Peer, TLS, connect_packet, publish_packet, tcp, tls};
 use crate::reloading::set_password;
 use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::PROGRAM;
 use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_for, wait_until};
 use crate::terminal::{Terminal, repository_file};
@@ -81,6 +82,25 @@ fn mosquitto_clients_use_mutual_tls_and_get_the_rights_of_their_certificate() {
     let _lamp = Peer::connect(door.tls("a", Some("a/lamp")), "mine").expect("a known client");
     assert!(Peer::connect(door.tls("a", Some("a/pump")), "mine").is_err());
     assert_eq!(Client::refusal(door.node().mqtt(), &Options::new(Version::V5, "mine")), Some(0x87));
+}
+
+#[test]
+fn pub_and_sub_speak_tls() {
+    let door = Door::new().start(&format!("{LISTENER}{TLS}{MUTUAL}"));
+    let run = |command: &str, ca: &str| {
+        shell(
+            &door,
+            &format!(
+                "{PROGRAM} {command} -h localhost -p PORT --cafile {ca} --cert a/lamp.crt --key a/lamp.key"
+            ),
+        )
+    };
+    assert_eq!(run("pub -t lamp -m on -r -q 1", "a/ca.crt"), (true, String::new()));
+    assert_eq!(run("sub -t lamp -C 1", "a/ca.crt"), (true, "on\n".to_owned()));
+    for (ca, error) in [("b/ca.crt", "the TLS handshake failed"), ("nowhere", "nowhere: cannot read")] {
+        let (is_done, said) = run("pub -t lamp -m on", ca);
+        assert!(!is_done && said.contains(error), "{said}");
+    }
 }
 
 #[test]

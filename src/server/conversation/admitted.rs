@@ -37,6 +37,8 @@ pub(in crate::server) struct Entrance {
     pub(in crate::server) is_behind: bool,
     /// The Client Identifier and User Name, once the CONNECT has arrived.
     pub(in crate::server) names: Option<Box<(String, Option<String>)>>,
+    /// The client's Maximum Packet Size, once known from its CONNECT.
+    pub(in crate::server) packet_size_max: u32,
     /// The facts of the transport, once the CONNECT has arrived and if there are any.
     pub(in crate::server) security: Option<Box<Security>>,
     /// When the connection was accepted.

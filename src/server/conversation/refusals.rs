@@ -136,12 +136,13 @@ impl Conversation {
             user: hint.as_ref().map_or_else(UserProperties::default, |hint| hint[..].into()),
             ..ConnAckProperties::default()
         };
+        let size_max = self.entrance.as_ref().map_or(u32::MAX, |entrance| entrance.packet_size_max);
         // Omit the properties if they make the packet too large for the client [MQTT5-3.2.2-20].
         for properties in [properties, ConnAckProperties::default()] {
             let connack = ConnAck { session_present: false, reason, properties };
             let mut bytes = Vec::new();
             let encoded = connack.encode(self.version, &mut bytes);
-            if encoded.is_ok() && bytes.len() <= self.client_packet_size_max as usize {
+            if encoded.is_ok() && bytes.len() <= size_max as usize {
                 self.shared.metrics.packets_sent.inc();
                 // The socket is empty, so a packet of a few bytes fits or the connection is broken.
                 _ = self.connection.try_write(&bytes);

@@ -16,6 +16,8 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::ports::free_port;
 
+type Flow = fn(&mut Clients<'_>);
+
 /// Starts a node with one more listener of this type, and with its certificates in the directory.
 fn start(kind: &str, directory: &TempDir) -> (Node, SocketAddr) {
     let certs = directory.path().display().to_string();
@@ -33,7 +35,7 @@ fn start(kind: &str, directory: &TempDir) -> (Node, SocketAddr) {
 }
 
 fn check(mut driver: Driver) {
-    let flows: [(Version, fn(&mut Clients<'_>)); 3] = [
+    let flows: [(Version, Flow); 3] = [
         (Version::V311, flows::every_qos_passes_in_both_directions),
         (Version::V5, flows::half_a_mebibyte_passes_unaltered),
         (Version::V5, flows::a_will_is_published_when_the_connection_breaks),

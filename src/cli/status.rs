@@ -73,7 +73,8 @@ pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
     let ready = if status.ready { "ready" } else { "not ready" };
     let name = visible(&status.name);
     if status.cluster.is_empty() {
-        return say(format_args!("{name} stands alone, {ready}"));
+        say(format_args!("{name} stands alone, {ready}"))?;
+        return warnings(&status).iter().try_for_each(|line| say(visible(line)));
     }
     let live = status.nodes.iter().filter(|node| node.is_live()).count();
     say(format_args!(

@@ -43,7 +43,12 @@ impl Config {
         let of_cluster = adopt_credentials(self.cluster.as_mut(), new.cluster.as_ref());
         // Keys name a listener by its position, and its limits include those of `[mqtt]`.
         let keeps_listeners = self.server.can_become(&new.server);
+        // A login that the new file drops may be needless only for ports that wait for the restart.
+        let keeps_http_users = new.http.users_file.is_none()
+            && (self.http.bind, self.http.allow_changes) != (new.http.bind, new.http.allow_changes);
         let is_applied = |key: &str| match key.split('.').next() {
+            _ if matches!(key, "auth.allow_anonymous" | "auth.password_file") => keeps_listeners,
+            _ if key == "http.users_file" => !keeps_http_users,
             Some("listener" | "mqtt") => keeps_listeners && is_reloadable(key),
             Some("cluster") => of_cluster.contains(&key),
             _ => is_reloadable(key) || (keeps_tls && key.starts_with("http.tls.")),
@@ -61,13 +66,13 @@ impl Config {
             self.adopt_listeners(new);
         } else {
             self.auth.listeners = old_auth.listeners;
-            // The default was safe for the new listeners, and may not be so for the running ones.
-            if !new.values.iter().any(|(key, ..)| key == "auth.allow_anonymous") {
-                self.auth.allow_anonymous &= old_auth.allow_anonymous;
-            }
+            self.auth.allow_anonymous = old_auth.allow_anonymous;
+            self.auth.password_file = old_auth.password_file;
         }
         self.http.token.clone_from(&new.http.token);
-        self.http.users_file.clone_from(&new.http.users_file);
+        if !keeps_http_users {
+            self.http.users_file.clone_from(&new.http.users_file);
+        }
         if keeps_tls {
             self.http.tls.clone_from(&new.http.tls);
         }
@@ -160,6 +165,30 @@ mod tests {
         listed.retain(|key| key != "http.tls." && !key.starts_with("cluster."));
         listed.sort();
         assert_eq!(listed, RELOADABLE);
+    }
+
+    /// Both files protect each port, but half of the one and half of the other would not.
+    #[test]
+    fn login_stays_while_its_port_waits_for_the_restart() {
+        let config = |text: &str| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), text).unwrap();
+            load(Some(file.path()), [], &Overrides::default()).unwrap()
+        };
+        let login = "allow_anonymous = false\npassword_file = 'passwords'\n";
+        let old = config(&format!("[auth]\n{login}[http]\nusers_file = 'users'"));
+        for http in ["allow_changes = false", "bind = '127.0.0.1:9'"] {
+            let listeners =
+                format!("[[listener]]\n[listener.auth]\n{login}[[listener]]\nbind = '127.0.0.1:1'");
+            let new = config(&format!("[auth]\nallow_anonymous = true\n{listeners}\n[http]\n{http}"));
+            let mut in_force = old.clone();
+            let Changed { applied, needs_restart } = in_force.adopt(&new);
+            assert_eq!((&in_force.auth, &in_force.http.users_file), (&old.auth, &old.http.users_file));
+            assert!(applied.is_empty(), "{applied:?}");
+            for key in ["auth.allow_anonymous", "auth.password_file", "http.users_file"] {
+                assert!(needs_restart.iter().any(|it| it == key), "{key}");
+            }
+        }
     }
 
     /// Changes each key that has a default, one at a time. A key that is reported as applied must leave the

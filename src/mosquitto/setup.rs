@@ -283,6 +283,9 @@ impl Setup {
             "bind_interface" => {
                 self.leave_out_listener(line, "a listener needs the interface's address instead")
             }
+            "mount_point" if line.text().is_ok_and(|text| !text.ends_with('/') || text.starts_with('$')) => {
+                self.leave_out_listener(line, "a mountpoint ends with / and does not begin with $")
+            }
             "mount_point" => _ = self.listener(line).keys.insert("mountpoint", quoted(line.text()?)),
             "websockets_origin" => self.listener(line).origins.push(quoted(line.text()?)),
             "enable_proxy_protocol" => {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use x509_parser::asn1_rs::Tag;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509Certificate};
 
 use super::settings::UserNameField;
@@ -18,7 +19,17 @@ const ATTRIBUTES: &[(&str, &str)] = &[
     ("2.5.4.10", "O"),
     ("2.5.4.11", "OU"),
     ("2.5.4.12", "title"),
+    ("2.5.4.13", "description"),
+    ("2.5.4.15", "businessCategory"),
+    ("2.5.4.17", "postalCode"),
+    ("2.5.4.41", "name"),
     ("2.5.4.42", "GN"),
+    ("2.5.4.43", "initials"),
+    ("2.5.4.44", "generationQualifier"),
+    ("2.5.4.46", "dnQualifier"),
+    ("2.5.4.65", "pseudonym"),
+    ("2.5.4.97", "organizationIdentifier"),
+    ("1.2.840.113549.1.9.2", "unstructuredName"),
     ("1.2.840.113549.1.9.1", "emailAddress"),
     ("0.9.2342.19200300.100.1.1", "UID"),
     ("0.9.2342.19200300.100.1.25", "DC"),
@@ -59,14 +70,17 @@ fn alternative_names<'a>(certificate: &X509Certificate<'a>) -> Vec<GeneralName<'
 /// A subject with several Common Names has none: the authority may have checked another one than the first.
 fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let mut names = certificate.subject().iter_common_name();
-    names.next().filter(|_| names.next().is_none())?.as_str().ok().map(str::to_owned)
+    text_of(names.next().filter(|_| names.next().is_none())?)
 }
 
-/// Formats the subject as RFC 4514 does, so that different subjects never give the same name.
+/// Formats the subject as `openssl x509 -subject -nameopt RFC2253` and mosquitto do. Different subjects never
+/// give the same name.
 fn distinguished_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for part in certificate.subject().iter() {
-        parts.push(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+        let mut attributes = part.iter().map(attribute).collect::<Option<Vec<_>>>()?;
+        attributes.reverse();
+        parts.push(attributes.join("+"));
     }
     parts.reverse();
     Some(parts.join(","))
@@ -75,13 +89,28 @@ fn distinguished_name(certificate: &X509Certificate<'_>) -> Option<String> {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let oid = attribute.attr_type().to_id_string();
     let name = ATTRIBUTES.iter().find(|(known, _)| *known == oid).map_or(oid.as_str(), |(_, name)| name);
-    let value = attribute.as_str().ok()?;
+    let value = text_of(attribute)?;
     let mut text = format!("{name}=");
-    for (at, c) in value.char_indices() {
-        let is_special = "\"+,;<>\\".contains(c)
-            || (at == 0 && matches!(c, ' ' | '#'))
-            || (at + 1 == value.len() && c == ' ');
-        write!(text, "{}{c}", if is_special { "\\" } else { "" }).ok()?;
+    for (at, byte) in value.bytes().enumerate() {
+        let is_special = b"\"+,;<>\\".contains(&byte)
+            || (at == 0 && matches!(byte, b' ' | b'#'))
+            || (at + 1 == value.len() && byte == b' ');
+        match byte {
+            b' '..=b'~' => write!(text, "{}{}", if is_special { "\\" } else { "" }, char::from(byte)).ok()?,
+            _ => write!(text, "\\{byte:02X}").ok()?,
+        }
     }
     Some(text)
+}
+
+/// Decodes a value, also in the string types of older tools. T61String is read as Latin-1, as OpenSSL does.
+fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let value = attribute.attr_value();
+    match (value.tag(), value.data.as_chunks::<2>()) {
+        (Tag::T61String, _) => Some(value.data.iter().copied().map(char::from).collect()),
+        (Tag::BmpString, (pairs, [])) => {
+            char::decode_utf16(pairs.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+        }
+        _ => attribute.as_str().ok().map(str::to_owned),
+    }
 }

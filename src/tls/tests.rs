@@ -108,6 +108,37 @@ fn user_name_comes_from_the_chosen_field() {
 }
 
 #[test]
+fn distinguished_name_is_the_one_that_openssl_prints() {
+    let folder = Folder::new();
+    for (mask, subject, common_name) in [
+        ("utf8only", "/O=Müller/postalCode=1/CN=lämp", "lämp"),
+        ("utf8only", "/O=P/CN=lamp+UID=7", "lamp"),
+        ("default", "/O=Müller/CN=lamp_1", "lamp_1"),
+        ("MASK:0x800", "/CN=лампа", "лампа"),
+    ] {
+        folder.put("req.cnf", format!("[req]\ndistinguished_name = dn\nstring_mask = {mask}\n[dn]\n"));
+        let openssl = |arguments: String| {
+            let mut command = std::process::Command::new("openssl");
+            let output = command.args(arguments.split(' ')).current_dir(folder.0.path()).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            output.stdout
+        };
+        let key = "-newkey ed25519 -nodes -keyout key.pem";
+        let der = openssl(format!(
+            "req -x509 -config req.cnf {key} -utf8 -multivalue-rdn -outform DER -subj {subject}"
+        ));
+        folder.put("cert.der", &der);
+        let printed = openssl("x509 -inform DER -in cert.der -noout -subject -nameopt RFC2253".to_owned());
+        let name = |field| user_name(&der, field).unwrap();
+        assert_eq!(
+            format!("subject={}\n", name(UserNameField::DistinguishedName)),
+            String::from_utf8(printed).unwrap()
+        );
+        assert_eq!(name(UserNameField::CommonName), common_name);
+    }
+}
+
+#[test]
 fn watcher_swaps_steady_files_and_keeps_the_old_ones_while_the_new_are_broken() {
     let now = clock::unix_ms() / 1_000 * 1_000;
     let (folder, old, new) = (Folder::new(), server(now - 700 * DAY_MS), server(now));

@@ -92,6 +92,7 @@ fn a_listener_that_would_be_less_protected_is_left_out() {
     for lines in [
         "psk_hint x",
         "bind_interface eth0",
+        "mount_point tenant",
         "certfile a",
         "certfile a\nkeyfile b\nrequire_certificate true\ncapath c",
         "require_certificate true",
@@ -199,6 +200,7 @@ proptest! {
 
     #[test]
     fn a_value_stays_one_text(value in "x[\\x00-\\x09\\x0b-\\x7f\u{80}-\u{a0}\u{2028}é]{0,20}x") {
+        let value = value + "/";
         let config = config(&format!("listener 1 hub\nmount_point {value}\n{value}"));
         prop_assert_eq!(config["listener"][0]["mountpoint"].as_str(), Some(value.as_str()));
     }

@@ -27,6 +27,9 @@ use super::settings::Listener;
 use super::socket::Socket;
 use crate::tls::Certificates;
 
+/// Most characters of a detail in a log line. Clients and libraries supply the text.
+const DETAIL_CHARS_MAX: usize = 200;
+
 /// The facts that a transport has learned about its client, besides the address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
@@ -51,7 +54,7 @@ pub(super) struct Violation {
 
 impl Violation {
     fn new(reason: &'static str, detail: impl fmt::Display) -> Self {
-        Self { reason, detail: detail.to_string() }
+        Self { reason, detail: detail.to_string().chars().take(DETAIL_CHARS_MAX).collect() }
     }
 
     /// The violation inside an error, if there is one.

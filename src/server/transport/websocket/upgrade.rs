@@ -12,8 +12,6 @@ const HEADERS_MAX: usize = 100;
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 /// Length of `Sec-WebSocket-Key`: 16 bytes in Base64.
 const KEY_LEN: usize = 24;
-/// Most characters of a client's text in a log line.
-const SHOWN_MAX: usize = 100;
 
 /// A request that is refused: the status line with any further header, and the reason for the log.
 struct Refusal(&'static str, Violation);
@@ -53,9 +51,7 @@ pub(super) fn answer(
 
 /// Checks a request, and returns its length and the response.
 fn accept(bytes: &[u8], settings: &WebSocketSettings) -> Result<(usize, String), Refusal> {
-    let refusal = |status, reason, detail: &str| {
-        Refusal(status, Violation::new(reason, detail.chars().take(SHOWN_MAX).collect::<String>()))
-    };
+    let refusal = |status, reason, detail: &str| Refusal(status, Violation::new(reason, detail));
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     let len = match request.parse(bytes) {

@@ -182,6 +182,8 @@ async fn a_peer_that_falls_silent_without_closing_anything_is_down() {
     pair.registry.set_silent(pair.receiver.id, true);
     pair.sender.publish("t", &0u32.to_be_bytes());
     until("it is down", || pair.sender.state_of(pair.receiver.id) == Some(PeerState::Down)).await;
+    // The features hear of the new state after it has become visible.
+    until("the message is given up", || pair.sender.dropped_as(DropReason::PeerDown) != 0).await;
     assert_eq!(pair.sender.dropped_as(DropReason::PeerDown), 1);
     pair.proxy.freeze(false);
     pair.back.freeze(false);

@@ -282,6 +282,8 @@ pub struct History {
     pub pauses: Vec<(Life, Option<Duration>)>,
     /// Nodes that had no link with some other node that ran, with the time of that observation.
     pub apart: Vec<(NodeAt, Duration)>,
+    /// The time at which each incarnation was first seen running.
+    pub starts: BTreeMap<Life, Duration>,
     /// Devices that had sessions at several nodes, with the time of that observation.
     pub split: Vec<(usize, Duration)>,
     /// Retained messages of devices that new subscribers got, in the order of arrival.

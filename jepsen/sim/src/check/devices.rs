@@ -36,7 +36,10 @@ pub fn in_order(history: &History) -> Result<(), String> {
         // A Will can overtake the messages of its own connection if the node was partitioned and other nodes
         // published the Will.
         let let_in = history.connections[later].accepted.filter(|_| later != place).unwrap_or(delivery.at);
+        // No node had a link to a subscriber's node that was dead. The peers buffered for it, each on its own.
+        let was_dead = history.starts.get(&delivery.life).is_some_and(|start| let_in < *start);
         let is_excused = was_apart(history, connection, let_in)
+            || was_dead
             || history.connections[place..=later].iter().any(was_slow)
             || was_split(history, connection, let_in);
         if !is_excused {

@@ -48,6 +48,9 @@ impl World {
         let is_split = |device: &ClientId| 1 < running.iter().filter(|node| node.has_session(device)).count();
         let split = device::client_ids().enumerate().filter(|(_, device)| is_split(device));
         let mut history = self.history.lock();
+        for node in &running {
+            history.starts.entry(node.life).or_insert(now);
+        }
         history.split.extend(split.map(|(device, _)| (device, now)));
         history.apart.extend(apart.into_iter().map(|node| (node, now)));
     }

@@ -47,6 +47,8 @@ pub fn listen_in(address: SocketAddr, is_split: bool) -> io::Result<TcpListener>
     if is_split && address.is_ipv6() {
         SockRef::from(&socket).set_only_v6(true)?;
     }
+    // On Linux, accepted connections inherit this.
+    socket.set_nodelay(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }

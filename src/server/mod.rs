@@ -223,11 +223,14 @@ async fn listen(shared: Arc<Shared>, port: Port, acceptor: Acceptor, closing: Ca
     let bind = listener.shown_bind();
     info!(%bind, name = %listener.name, transport = %listener.kind(), "listening for MQTT");
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), 0);
+    // Made once, so that a connection does not cost two registrations.
+    let (mut stopped, mut closed) =
+        (std::pin::pin!(stopping.cancelled()), std::pin::pin!(closing.cancelled()));
     loop {
         let accepted = tokio::select! {
             accepted = port.accept() => accepted,
-            () = stopping.cancelled() => return,
-            () = closing.cancelled() => break,
+            () = &mut stopped => return,
+            () = &mut closed => break,
         };
         match accepted {
             Ok(accepted) => {

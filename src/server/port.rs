@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use super::settings::{Carrier, Listener};
 use super::socket::Socket;
-use crate::net::{self, TcpListener};
+use crate::net::{self, TcpListener, TcpStream};
 use crate::tls::Certificates;
+
+/// Whether an accepted socket has the `TCP_NODELAY` of the listening one, which saves a system call for each.
+const INHERITS_NODELAY: bool = cfg!(target_os = "linux");
 
 /// A port that accepts connections until it is dropped.
 pub(super) enum Port {
@@ -52,9 +55,8 @@ impl Port {
     pub(super) async fn accept(&self) -> io::Result<Option<(Box<dyn Socket>, SocketAddr)>> {
         match self {
             Self::Tcp(socket) => {
-                let (stream, address) = socket.accept().await?;
-                // Writes are already batched, so Nagle's algorithm would only delay them.
-                Ok(stream.set_nodelay(true).ok().map(|()| (Box::new(stream) as Box<dyn Socket>, address)))
+                let accepted = accept(socket).await?;
+                Ok(accepted.map(|(stream, address)| (Box::new(stream) as Box<dyn Socket>, address)))
             }
             #[cfg(unix)]
             Self::Unix(port) => Ok(Some((Box::new(port.socket.accept().await?.0), Listener::UNIX_ADDRESS))),
@@ -62,6 +64,12 @@ impl Port {
             Self::Quic(port) => port.accept().await.map(Some),
         }
     }
+}
+
+/// Accepts a connection without Nagle's algorithm, which would only delay writes that are batched already.
+async fn accept(socket: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr)>> {
+    let (stream, address) = socket.accept().await?;
+    Ok((INHERITS_NODELAY || stream.set_nodelay(true).is_ok()).then_some((stream, address)))
 }
 
 #[cfg(unix)]
@@ -110,5 +118,18 @@ mod unix {
             // A file that stays is removed at the next start.
             _ = fs::remove_file(&self.path);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accepted_connection_has_nagle_switched_off() {
+        let socket = net::listen(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let _client = TcpStream::connect(socket.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = accept(&socket).await.unwrap().unwrap();
+        assert!(stream.nodelay().unwrap());
     }
 }

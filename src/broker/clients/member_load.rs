@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
-use arc_swap::ArcSwapOption;
+use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 
 use super::roster::{MemberName, Roster, Rosters};
@@ -27,7 +27,7 @@ pub(in crate::broker) struct MemberLoad {
 pub(in crate::broker) struct LoadCell {
     word: AtomicU64,
     /// The rosters to notify of changes. Pointer-sized, since few clients are in any.
-    rosters: ArcSwapOption<Mutex<Rosters>>,
+    rosters: OnceBox<Mutex<Rosters>>,
 }
 
 /// The bits of [`LoadCell`] that rosters have: all but the load, which changes with each message.
@@ -69,7 +69,7 @@ impl LoadCell {
             // Either this thread sees the first roster being added, or the thread adding it sees the new
             // value.
             fence(Ordering::SeqCst);
-            if let Some(rosters) = &*self.rosters.load() {
+            if let Some(rosters) = self.rosters.get() {
                 rosters.lock().iter().for_each(|roster| self.tell(roster));
             }
         }
@@ -88,14 +88,12 @@ impl LoadCell {
     /// second call changes it. Calls that enter or leave must not run concurrently.
     pub(in crate::broker) fn enter(&self, roster: &Arc<Roster>, granted: Qos) {
         roster.add(self.name(), granted);
-        let rosters = self.rosters.load_full().unwrap_or_default();
         {
-            let mut rosters = rosters.lock();
+            let mut rosters = self.rosters.get_or_init(Box::default).lock();
             if !rosters.iter().any(|known| Arc::ptr_eq(known, roster)) {
                 rosters.push(Arc::clone(roster));
             }
         }
-        self.rosters.store(Some(rosters));
         fence(Ordering::SeqCst);
         // Pick up changes made before the roster was registered.
         self.tell(roster);
@@ -103,12 +101,8 @@ impl LoadCell {
 
     /// Removes the client from a roster.
     pub(in crate::broker) fn leave(&self, roster: &Arc<Roster>) {
-        if let Some(rosters) = self.rosters.load_full() {
-            let mut rosters = rosters.lock();
-            rosters.retain(|known| !Arc::ptr_eq(known, roster));
-            if rosters.is_empty() {
-                self.rosters.store(None);
-            }
+        if let Some(rosters) = self.rosters.get() {
+            rosters.lock().retain(|known| !Arc::ptr_eq(known, roster));
         }
         roster.remove(self.name());
     }

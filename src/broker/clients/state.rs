@@ -218,11 +218,14 @@ impl ClientState {
 
     /// Counts the copies delivered and dropped since the last call.
     pub(in crate::broker) fn count(&mut self) {
-        let tally = self.outbox.take_tally();
+        let (tally, traffic) = (self.outbox.take_tally(), self.outbox.take_traffic());
+        if tally == Default::default() && traffic == Default::default() {
+            return;
+        }
         if tally.has_losses() {
             self.on_loss();
         }
-        self.queue_metrics.count(self.session.client_id(), &tally, &self.outbox.take_traffic());
+        self.queue_metrics.count(self.session.client_id(), &tally, &traffic);
     }
 
     /// Reconciles the counters with the session's actual contents.

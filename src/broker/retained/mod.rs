@@ -535,13 +535,16 @@ impl RetainedTable {
         if publication.topic.is_dollar() {
             return Ok(());
         }
-        let old = self.messages.get(publication.topic.as_str());
-        let old_bytes = old.map_or(0, |entry| entry.message.bytes());
         let bytes =
             publication.payload.len() + publication.properties.len() + publication.topic.as_str().len();
-        let fits = publication.payload.len() <= settings.payload_max
-            && self.bytes - old_bytes + bytes <= settings.bytes_max
-            && (old.is_some() || self.messages.len() - self.own < settings.messages_max);
+        let fits_beside = self.bytes + bytes <= settings.bytes_max
+            && self.messages.len() - self.own < settings.messages_max;
+        // The lookup is the costly part, and matters only near a limit.
+        let fits_instead = || {
+            let old = self.messages.get(publication.topic.as_str());
+            old.is_some_and(|old| self.bytes - old.message.bytes() + bytes <= settings.bytes_max)
+        };
+        let fits = publication.payload.len() <= settings.payload_max && (fits_beside || fits_instead());
         if fits { Ok(()) } else { Err(Full) }
     }
 

@@ -63,6 +63,9 @@ pub(in crate::server) enum Earlier {
 
 /// Longest wait for an older connection's CONNECT to be read.
 const OLDER_WAIT_MAX: Duration = Duration::from_millis(500);
+/// Number of retries without a pause. Mostly another thread is reading the older connection at that moment, and
+/// a timer costs more than that read.
+const OLDER_QUICK_RETRIES: usize = 2;
 /// Polling interval during that wait.
 const OLDER_PAUSE: Duration = Duration::from_millis(1);
 
@@ -89,10 +92,16 @@ impl Conversation {
     /// Waits until the CONNECT already received on an older connection has been handled.
     async fn let_older_go_first(&mut self) -> Result<(), End> {
         let until = clock::now() + OLDER_WAIT_MAX;
+        let mut retries = 0;
         while self.is_behind() {
-            tokio::select! {
-                () = tokio::time::sleep(OLDER_PAUSE) => {}
-                () = self.connection.overdue() => return Err(self.on_overdue()),
+            retries += 1;
+            if retries <= OLDER_QUICK_RETRIES {
+                tokio::task::yield_now().await;
+            } else {
+                tokio::select! {
+                    () = tokio::time::sleep(OLDER_PAUSE) => {}
+                    () = self.connection.overdue() => return Err(self.on_overdue()),
+                }
             }
             let Some(entrance) = &mut self.entrance else { break };
             entrance.is_behind = false;

@@ -84,8 +84,6 @@ struct Session {
     node: String,
     node_id: String,
     user: Option<String>,
-    /// Older releases omit this field.
-    #[serde(default)]
     epoch: Option<String>,
     connected: bool,
     expiry_seconds: Option<u64>,

@@ -347,14 +347,14 @@ mod tests {
         serde_json::json!({
             "id": "00", "name": name, "address": "127.0.0.1:7946", "self": false, "incarnation": 1,
             "state": state, "link": "up", "routes": 0, "lag": lag, "digest": "00",
-            "digest_agrees": digest_agrees, "seen_ms_ago": 0, "unacked": 0, "reason": "",
+            "digest_agrees": digest_agrees, "seen_ms_ago": 0, "unacked": 0, "reason": "", "alarm": "",
         })
     }
 
     fn check(nodes: &[Value], converged: bool, goal: (bool, Option<usize>), expected: Option<&str>) {
         let value = serde_json::json!({
             "cluster": "flock", "id": "00", "name": "node1", "ready": true, "converged": converged,
-            "nodes": nodes,
+            "partition_suspected": false, "nodes": nodes,
         });
         let status: Status = serde_json::from_value(value).unwrap();
         let nodes = goal.1.and_then(NonZeroUsize::new);

@@ -58,8 +58,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 struct Answer {
     id: String,
     name: String,
-    /// Older releases omit this field.
-    #[serde(default)]
     forgotten: bool,
     published_as: Option<String>,
     rewritten: bool,
@@ -71,8 +69,6 @@ struct Answer {
     unlisted: u64,
     not_matching: Vec<NotMatching>,
     nodes: Vec<Hop>,
-    /// Older releases omit this field.
-    #[serde(default)]
     groups: Vec<Group>,
 }
 
@@ -89,8 +85,6 @@ struct Group {
 #[derive(Clone, Debug, Deserialize)]
 struct Client {
     session: Option<Value>,
-    /// Older releases omit this field.
-    #[serde(default)]
     notes: Vec<Note>,
 }
 
@@ -131,8 +125,6 @@ struct Hop {
     state: String,
     routes: Vec<Route>,
     forwarded: bool,
-    /// Older releases omit this field.
-    #[serde(default)]
     spooled: bool,
     why: String,
 }

@@ -15,8 +15,6 @@ pub(super) struct Status {
     name: String,
     ready: bool,
     pub(super) converged: bool,
-    /// Older releases omit this field.
-    #[serde(default)]
     partition_suspected: bool,
     #[serde(default)]
     shared_names: Vec<String>,
@@ -44,8 +42,6 @@ pub(super) struct NodeStatus {
     seen_ms_ago: u64,
     unacked: u64,
     pub(super) reason: String,
-    /// Older releases raise no alarms.
-    #[serde(default)]
     alarm: String,
 }
 
@@ -153,7 +149,7 @@ mod tests {
         serde_json::json!({
             "id": "00", "name": name, "address": "127.0.0.1:7946", "self": false, "incarnation": 1,
             "state": state, "link": "up", "routes": 0, "lag": 0, "digest": "00",
-            "digest_agrees": true, "seen_ms_ago": 0, "unacked": 0, "reason": "",
+            "digest_agrees": true, "seen_ms_ago": 0, "unacked": 0, "reason": "", "alarm": "",
         })
     }
 

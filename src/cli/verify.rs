@@ -311,11 +311,11 @@ mod tests {
             json!({
                 "id": id, "name": id, "address": "", "http": http, "self": id == own, "incarnation": 1,
                 "state": "live", "link": "up", "routes": 1, "lag": 0, "digest": "", "digest_agrees": true,
-                "seen_ms_ago": 0, "unacked": 0, "reason": "",
+                "seen_ms_ago": 0, "unacked": 0, "reason": "", "alarm": "",
             })
         };
         json!({
-            "cluster": "flock", "name": own, "ready": true, "converged": true,
+            "cluster": "flock", "name": own, "ready": true, "converged": true, "partition_suspected": false,
             "nodes": [node("a", &addresses[0]), node("b", &addresses[1])],
         })
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::frame::feature_bits::FEATURES;
 use super::frame::{FrameError, Kinds};
 use super::intake::Intake;
 use super::link::handshake::{Hello, StreamKind};
@@ -100,10 +101,18 @@ pub(super) struct Features {
 }
 
 impl Features {
-    pub(super) fn new(list: Vec<Arc<dyn Feature>>, announced: u64) -> Self {
+    /// `configured` are the bits that follow from the settings. The frames add theirs, if `release` has them.
+    pub(super) fn new(list: Vec<Arc<dyn Feature>>, configured: u64, release: u64) -> Self {
         let mut owners = [None; 256];
+        let (mut announced, mut taken) = (configured, FEATURES);
         for (at, feature) in list.iter().enumerate() {
+            let bits = feature.kinds().iter().fold(0, |bits, kinds| bits | kinds.bit);
+            assert!(taken & bits == 0, "feature bit {:#x} has two owners", taken & bits);
+            taken |= bits;
             for kinds in feature.kinds() {
+                if kinds.needs & !configured == 0 {
+                    announced |= kinds.bit & release;
+                }
                 for kind in kinds.range.clone() {
                     let before = owners[usize::from(kind)].replace((at, kinds));
                     assert!(before.is_none(), "frame kind {kind:#04x} has two owners");
@@ -111,6 +120,11 @@ impl Features {
             }
         }
         Self { list, owners, announced }
+    }
+
+    /// The feature bits of this node's hello.
+    pub(super) fn announced(&self) -> u64 {
+        self.announced
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &dyn Feature> {
@@ -121,7 +135,7 @@ impl Features {
     pub(super) fn owner(&self, stream: StreamKind, kind: u8) -> Result<&dyn Feature, LinkError> {
         let (at, kinds) = self.find(stream, kind)?;
         // Refuse frames of features that this node did not announce, as a release without them would.
-        if kinds.needs & !self.announced != 0 {
+        if (kinds.needs | kinds.bit) & !self.announced != 0 {
             return Err(LinkError::Misplaced(kinds.name));
         }
         Ok(&*self.list[at])

@@ -118,7 +118,7 @@ impl Cluster {
             data_of: settings.data_of,
             plain_ports: 0,
         };
-        let endpoint = Endpoint::new(&settings, entrance.keyring.clone(), release.versions, hello);
+        let endpoint = Endpoint::new(&settings, entrance.keyring.clone(), release, hello);
         let cluster = Arc::new_cyclic(|this: &Weak<Self>| {
             let cluster = Weak::clone(this);
             let connect = move |link: &Arc<Link>| {

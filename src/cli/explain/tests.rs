@@ -9,7 +9,7 @@ fn answer(name: &str, copies: &[Value], extra: Value) -> Answer {
     let mut value = json!({
         "id": name, "name": name, "published_as": "a", "rewritten": false, "refused": null,
         "delay_seconds": null, "client": null, "retained": null, "copies": copies, "unlisted": 0,
-        "not_matching": [], "nodes": [],
+        "not_matching": [], "nodes": [], "forgotten": false, "groups": [],
     });
     let Value::Object(extra) = extra else { panic!("{extra} is no object") };
     value.as_object_mut().unwrap().extend(extra);
@@ -20,7 +20,7 @@ fn other(name: &str, forwarded: bool, routes: &[&str], answer: Result<Answer, &s
     let routes: Vec<Value> = routes.iter().map(|it| json!({ "filter": it, "durable": false })).collect();
     let hop = json!({
         "id": name, "name": name, "http": "", "state": "live", "routes": routes, "forwarded": forwarded,
-        "why": "of a reason",
+        "spooled": false, "why": "of a reason",
     });
     let answer = answer.map(|answer| (answer, Value::Null)).map_err(str::to_owned);
     Other { hop: serde_json::from_value(hop).unwrap(), answer }
@@ -90,7 +90,7 @@ fn nodes_that_do_not_answer_are_named() {
 #[test]
 fn verdict_for_a_single_client() {
     let with =
-        |session: Value, copies: &[Value]| answer("n1", copies, json!({ "client": { "session": session } }));
+        |session: Value, copies: &[Value]| answer("n1", copies, json!({ "client": { "session": session, "notes": [] } }));
     let expected = "c1 would not get it: no node that answers has a session of that name";
     check(with(Value::Null, &[]), vec![], Some("c1"), expected);
     let expected = "c1 would not get it: none of its subscriptions matches";

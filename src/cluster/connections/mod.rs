@@ -49,12 +49,15 @@ impl Connections {
         features: Vec<Arc<dyn Feature>>,
         tunnel: Option<Arc<Tunnel>>,
     ) -> Arc<Self> {
+        let endpoint = &context.endpoint;
+        let features = Features::new(features, endpoint.hello.features, endpoint.release.features);
+        endpoint.announce(features.announced());
         Arc::new(Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
             routing: Arc::clone(routing),
             forwarding: Arc::clone(forwarding),
-            features: Features::new(features, context.endpoint.hello.features),
+            features,
             proofs: AcceptedProofs::default(),
             tunnel,
         })
@@ -92,11 +95,8 @@ impl Connections {
         let is_welcome = self.membership.change_peers(|peers, events| {
             peers.on_hello(now(), hello.node, hello.incarnation, &hello.name, events)
         });
-        if is_welcome && !self.context.links.get_or_create(hello.node).note_features(hello.features) {
-            // The new incarnation runs an older release that would reject the queued frames.
-            self.give_up_volatile(hello.node);
-        }
         if is_welcome {
+            self.context.links.get_or_create(hello.node).note_features(hello.features);
             self.features.iter().for_each(|feature| feature.on_handshake(hello.node));
         }
         is_welcome

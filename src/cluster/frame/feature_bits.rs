@@ -1,8 +1,9 @@
 //! The bits by which a node says in its hello what it is able to do.
 //!
 //! Sessions, fetch, disk and AES depend on a node's configuration or processor. The oldest release that a flock may hold knows
-//! bits 0 to 14, and looks for them in the hellos of its peers: so they are announced even where nothing here reads them. Frames of
-//! later bits go only to peers that have the bit. A new frame gets a new bit.
+//! bits 0 to 14, and looks for them in the hellos of its peers: so they are announced even where nothing here reads them.
+//!
+//! The bit of a later frame stands beside that frame, in its feature's `KINDS`. docs/internals/protocol.md lists all bits.
 
 /// Feature bit: the node understands the control frame `Forgotten`.
 pub(in crate::cluster) const FEATURE_FORGOTTEN: u64 = 1;
@@ -52,16 +53,10 @@ pub(in crate::cluster) const FEATURE_GROUPS_KEPT: u64 = 1 << 13;
 /// Feature bit: resumption of an interrupted snapshot (frame kind 0x0e).
 pub(in crate::cluster) const FEATURE_RESUME: u64 = 1 << 14;
 
-/// Feature bit: the node reports its record of a peer's earlier incarnations (frame kind 0x0f).
-pub(in crate::cluster) const FEATURE_PAST: u64 = 1 << 15;
-
 /// Feature bit: AES-256-GCM records. Requires processor support.
 pub(in crate::cluster) const FEATURE_AES: u64 = 1 << 16;
 
-/// Feature bit: session requests state the user, and the node refuses to hand over another user's session.
-pub(in crate::cluster) const FEATURE_OWNERS: u64 = 1 << 17;
-
-/// All features that this release supports.
+/// The bits of this file.
 pub(in crate::cluster) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
     | FEATURE_RETAINED
@@ -77,6 +72,4 @@ pub(in crate::cluster) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_BANS
     | FEATURE_GROUPS_KEPT
     | FEATURE_RESUME
-    | FEATURE_PAST
-    | FEATURE_AES
-    | FEATURE_OWNERS;
+    | FEATURE_AES;

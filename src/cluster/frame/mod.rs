@@ -71,19 +71,26 @@ pub(super) struct Kinds {
     pub(super) name: &'static str,
     /// The feature bits that a node must have announced to accept these frames.
     pub(super) needs: u64,
+    /// The feature bit that these frames add to the hello; 0 for frames that every supported release knows.
+    pub(super) bit: u64,
 }
 
 impl Kinds {
     pub(super) const fn control(range: RangeInclusive<u8>, name: &'static str) -> Self {
-        Self { range, is_data: false, name, needs: 0 }
+        Self { range, is_data: false, name, needs: 0, bit: 0 }
     }
 
     pub(super) const fn data(range: RangeInclusive<u8>) -> Self {
-        Self { range, is_data: true, name: "publish", needs: 0 }
+        Self { range, is_data: true, name: "publish", needs: 0, bit: 0 }
     }
 
     pub(super) const fn needing(self, needs: u64) -> Self {
         Self { needs, ..self }
+    }
+
+    /// Gives the frames a feature bit of their own. A node announces the bit if it has all that the frames need.
+    pub(super) const fn announced_by(self, bit: u64) -> Self {
+        Self { bit, ..self }
     }
 }
 

@@ -2,16 +2,15 @@
 //! the proofs of those that are open.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::HANDSHAKE_MAX;
-use super::handshake::{
-    self, ConnectionKind, Credentials, HandshakeError, Hello, Opened, Versions, cluster_hash,
-};
+use super::handshake::{self, ConnectionKind, Credentials, HandshakeError, Hello, Opened, cluster_hash};
+use super::release::Release;
 use super::socket::{Secured, Socket, explained};
 use crate::cluster::keyring::{Keyring, Keys};
 use crate::cluster::node_id::NodeId;
@@ -29,7 +28,9 @@ pub(in crate::cluster) struct Endpoint {
     pub(in crate::cluster) hello: Hello,
     pub(in crate::cluster) keyring: Keyring,
     cluster_hash: [u8; 8],
-    versions: Versions,
+    pub(in crate::cluster) release: Release,
+    /// The feature bits of `hello` with those of the features' frames.
+    announced: OnceLock<u64>,
     has_secret: bool,
 }
 
@@ -98,11 +99,21 @@ impl Endpoint {
     pub(in crate::cluster) fn new(
         settings: &Settings,
         keyring: Keyring,
-        versions: Versions,
+        release: Release,
         hello: Hello,
     ) -> Self {
         let (cluster_hash, has_secret) = (cluster_hash(&settings.name), settings.secret.is_some());
-        Self { hello, keyring, cluster_hash, versions, has_secret }
+        Self { hello, keyring, cluster_hash, release, announced: OnceLock::new(), has_secret }
+    }
+
+    /// Sets the feature bits of every hello. Called once, before the first connection.
+    pub(in crate::cluster) fn announce(&self, features: u64) {
+        self.announced.get_or_init(|| features);
+    }
+
+    /// The feature bits of this node's hello.
+    pub(in crate::cluster) fn features(&self) -> u64 {
+        self.announced.get().copied().unwrap_or(self.hello.features)
     }
 
     /// Opens a connection to `peer`, or to any node of the cluster. `opening` is called once the address has
@@ -181,8 +192,8 @@ impl Endpoint {
             cluster_hash: self.cluster_hash,
             key: *own.bytes(),
             accepted_key: accepted.map(|key| *key.bytes()),
-            versions: self.versions,
-            hello: self.hello.clone(),
+            versions: self.release.versions,
+            hello: Hello { features: self.features(), ..self.hello.clone() },
             has_secret: self.has_secret,
             is_in_tls: false,
         }

@@ -30,19 +30,12 @@ use self::stream::StreamError;
 use super::forwarding::peer_queue::PeerQueue;
 use super::forwarding::queue::NeverSent;
 use super::frame::FrameError;
-use super::frame::feature_bits::{
-    FEATURE_DISK, FEATURE_ENTRUST, FEATURE_FETCH, FEATURE_GROUPS, FEATURE_GROUPS_KEPT, FEATURE_OWNERS,
-    FEATURE_PAST, FEATURE_RETAINED, FEATURE_SESSIONS,
-};
+use super::frame::feature_bits::{FEATURE_DISK, FEATURE_FETCH, FEATURE_SESSIONS};
 use super::node_id::NodeId;
 use super::routing::snapshot::AssemblyError;
-use super::takeover::frame::{Applicant, SessionFrame};
 
 /// Timeout for the handshake.
 pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
-
-/// The bits of the features whose frames may wait in a peer's queue.
-const BUFFERED_FEATURES: u64 = FEATURE_RETAINED | FEATURE_GROUPS | FEATURE_ENTRUST | FEATURE_GROUPS_KEPT;
 
 /// Why a link ended.
 #[derive(Debug, thiserror::Error)]
@@ -211,58 +204,39 @@ impl Link {
         self.control_wake.notify_one();
     }
 
-    /// Records the peer's features. Returns false if the peer no longer supports frames that its queue may
-    /// hold.
-    pub(super) fn note_features(&self, features: u64) -> bool {
-        let before = self.features.swap(features, Ordering::AcqRel);
-        (before & !features) & BUFFERED_FEATURES == 0
+    /// Records the feature bits of the peer's hello.
+    pub(super) fn note_features(&self, features: u64) {
+        self.features.store(features, Ordering::Release);
+    }
+
+    /// Whether the peer has announced this feature bit. False before the first handshake.
+    pub(super) fn has(&self, bit: u64) -> bool {
+        self.features.load(Ordering::Acquire) & bit != 0
+    }
+
+    /// Like [`Link::has`], but true before the first handshake.
+    pub(super) fn may_have(&self, bit: u64) -> bool {
+        self.version().is_none() || self.has(bit)
     }
 
     /// Whether the peer supports session takeover. Assumed true before the first handshake.
     pub(super) fn may_move_sessions(&self) -> bool {
-        self.version().is_none() || self.features.load(Ordering::Acquire) & FEATURE_SESSIONS != 0
+        self.may_have(FEATURE_SESSIONS)
     }
 
     /// Whether the peer's persistent sessions survive its restart.
     pub(super) fn keeps_sessions(&self) -> bool {
-        self.features.load(Ordering::Acquire) & FEATURE_DISK != 0
+        self.has(FEATURE_DISK)
     }
 
     /// Whether the peer's persistent sessions survive its restart. Assumed true before the first handshake.
     pub(super) fn may_keep_sessions(&self) -> bool {
-        self.version().is_none() || self.keeps_sessions()
-    }
-
-    /// Whether the peer reports this node's earlier incarnations. Assumed true before the first handshake.
-    pub(super) fn may_remember(&self) -> bool {
-        self.version().is_none() || self.features.load(Ordering::Acquire) & FEATURE_PAST != 0
-    }
-
-    /// Whether the peer checks the user before handing over a session.
-    fn knows_owners(&self) -> bool {
-        self.features.load(Ordering::Acquire) & FEATURE_OWNERS != 0
-    }
-
-    /// Downgrades a session frame to a form that the peer's release understands.
-    fn in_its_words(&self, frame: SessionFrame) -> SessionFrame {
-        match frame {
-            SessionFrame::Req { request, client, clean, joins, epoch, .. } if !self.knows_owners() => {
-                SessionFrame::Req { request, client, clean, joins, epoch, by: Applicant::Unsaid }
-            }
-            frame => frame,
-        }
-    }
-
-    /// Whether the peer takes part in the flock's retained messages.
-    ///
-    /// False until its hello has arrived.
-    pub(super) fn knows_retained(&self) -> bool {
-        self.features.load(Ordering::Acquire) & FEATURE_RETAINED != 0
+        self.may_have(FEATURE_DISK)
     }
 
     /// Whether the peer keeps only the retained messages that were published there.
     pub(super) fn keeps_own_retained(&self) -> bool {
-        self.features.load(Ordering::Acquire) & FEATURE_FETCH != 0
+        self.has(FEATURE_FETCH)
     }
 
     pub(super) fn set_ahead(&self, is_ahead: bool) {

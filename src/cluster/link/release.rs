@@ -3,8 +3,8 @@
 use super::channel::Cipher;
 use super::handshake::Versions;
 use crate::cluster::frame::feature_bits::{
-    FEATURE_AES, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH, FEATURE_OWNERS,
-    FEATURE_QUESTIONS, FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
+    FEATURE_AES, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH, FEATURE_QUESTIONS,
+    FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
 };
 use crate::cluster::settings::Settings;
 
@@ -12,26 +12,23 @@ use crate::cluster::settings::Settings;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cluster) struct Release {
     pub(in crate::cluster) versions: Versions,
+    /// The mask of the feature bits that the release knows.
     pub(in crate::cluster) features: u64,
 }
 
 impl Release {
     /// The current release.
-    pub(in crate::cluster) const THIS: Self = Self { versions: Versions::OURS, features: FEATURES };
+    pub(in crate::cluster) const THIS: Self = Self { versions: Versions::OURS, features: u64::MAX };
 }
 
-/// The mask of features that this node's settings and processor allow.
+/// The bits of [`FEATURES`] that this node's settings and processor allow.
 pub(in crate::cluster) fn features_wanted(settings: &Settings) -> u64 {
     // Features that use the session sender require session support.
-    let without_sessions = !(FEATURE_SESSIONS
-        | FEATURE_DRAIN
-        | FEATURE_DIRECTORY
-        | FEATURE_WILLS
-        | FEATURE_QUESTIONS
-        | FEATURE_OWNERS);
+    let without_sessions =
+        !(FEATURE_SESSIONS | FEATURE_DRAIN | FEATURE_DIRECTORY | FEATURE_WILLS | FEATURE_QUESTIONS);
     let sessions = if settings.sessions { u64::MAX } else { without_sessions };
     let fetch = if settings.retained_fetch { u64::MAX } else { !FEATURE_FETCH };
     let disk = if settings.keeps_sessions { u64::MAX } else { !FEATURE_DISK };
     let aes = if Cipher::has_fast_aes() { u64::MAX } else { !FEATURE_AES };
-    sessions & fetch & disk & aes
+    FEATURES & sessions & fetch & disk & aes
 }

@@ -102,7 +102,7 @@ impl Links {
 
     pub(in crate::cluster) fn send_session_frame(&self, to: NodeId, frame: SessionFrame) {
         if let Some(link) = self.get(to)
-            && link.session_sender.send(link.in_its_words(frame))
+            && link.session_sender.send(frame.downgraded(|bit| link.has(bit)))
         {
             link.wake_control();
         }

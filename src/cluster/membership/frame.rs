@@ -6,14 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::forgotten::{FORGOTTEN_MAX, Floor};
 use super::past::EarlierLife;
-use crate::cluster::frame::feature_bits::FEATURE_PAST;
 use crate::cluster::frame::{ControlFrame, FrameError, Kinds, get, put};
+
+/// Feature bit: the node reports its record of a peer's earlier incarnations.
+pub(super) const FEATURE_PAST: u64 = 1 << 15;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(BYE..=BYE, "bye"),
     Kinds::control(FORGOTTEN..=FORGOTTEN, "forgotten nodes"),
-    Kinds::control(EARLIER_LIFE..=EARLIER_LIFE, "earlier life").needing(FEATURE_PAST),
+    Kinds::control(EARLIER_LIFE..=EARLIER_LIFE, "earlier life").announced_by(FEATURE_PAST),
 ];
 
 const BYE: u8 = 0x0c;

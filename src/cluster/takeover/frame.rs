@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::frame::feature_bits::{FEATURE_OWNERS, FEATURE_SESSIONS};
+use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
 use crate::cluster::frame::{
     CLIENT_ID_BYTES_MAX, CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append,
     client_id, get, put, write,
@@ -13,11 +13,14 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::session::ClientId;
 
+/// Feature bit: session requests state the user, and the node refuses to hand over another user's session.
+const FEATURE_OWNERS: u64 = 1 << 17;
+
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(REQ..=FENCED, "session").needing(FEATURE_SESSIONS),
     Kinds::control(OFFER..=MOVED, "session").needing(FEATURE_SESSIONS),
-    Kinds::control(REQ_BY..=NOT_THEIRS, "session").needing(FEATURE_OWNERS),
+    Kinds::control(REQ_BY..=NOT_THEIRS, "session").needing(FEATURE_SESSIONS).announced_by(FEATURE_OWNERS),
 ];
 
 /// Maximum encoded size of one session list, excluding its last entry.
@@ -194,6 +197,18 @@ struct WireReqBy<'a> {
     #[serde(borrow)]
     req: WireReq<'a>,
     user: Option<&'a str>,
+}
+
+impl SessionFrame {
+    /// The frame in a form that the peer understands. `has` tells the peer's feature bits.
+    pub(in crate::cluster) fn downgraded(self, has: impl Fn(u64) -> bool) -> Self {
+        match self {
+            Self::Req { request, client, clean, joins, epoch, .. } if !has(FEATURE_OWNERS) => {
+                Self::Req { request, client, clean, joins, epoch, by: Applicant::Unsaid }
+            }
+            frame => frame,
+        }
+    }
 }
 
 impl ControlFrame for SessionFrame {

@@ -4,6 +4,7 @@
 use super::node::{Node, Setup, id, route, until};
 use super::registry::Registry;
 use crate::cluster::PeerState;
+use crate::cluster::frame::feature_bits::FEATURES;
 use crate::cluster::link::handshake::Versions;
 use crate::cluster::link::release::Release;
 
@@ -75,7 +76,10 @@ async fn releases_without_a_common_protocol_stay_apart_and_say_why() {
 /// else works. Frames that every supported release knows in any configuration are never refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_feature_is_spared_its_frames_and_works_with_the_others() {
-    let features = Release::THIS.features;
+    let nodes = Node::flock(1, &Setup::default()).await;
+    let features = FEATURES | nodes[0].cluster.context.endpoint.features();
+    assert_ne!(features, FEATURES, "the bits of later frames are announced");
+    Node::kill_all(nodes);
     for bit in (0..u64::BITS).map(|bit| 1 << bit).filter(|bit| features & bit != 0) {
         let mut nodes = mixed_flock(Release { features: features & !bit, ..Release::THIS }).await;
         Node::converged(&nodes).await;

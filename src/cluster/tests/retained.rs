@@ -198,20 +198,14 @@ async fn leaving_node_finishes_its_retained_repair_answer() {
     staying.kill();
 }
 
-/// Nodes without retained replication still get retained publishes that match their routes.
+/// Every supported release keeps retained messages, so a live peer gets them all, also before its hello.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peer_without_retained_replication_gets_only_routed_publishes() {
+async fn retained_publish_goes_to_a_peer_without_a_route_or_a_hello() {
     let nodes = Node::flock(2, &Setup::default()).await;
     nodes[1].reachable("a").await;
-    let link = nodes[0].cluster.context.links.get_or_create(nodes[1].id);
-    assert!(!link.note_features(1), "what waits for it may be of a kind that it does not know any longer");
-    assert_eq!((nodes[0].retain("a", b"1"), nodes[0].retain("b", b"1")), (1, 0));
-    assert_eq!(nodes[0].metrics.messages_forwarded.get(), 1);
-    until("it has arrived", || nodes[1].inbound.count() == 1).await;
-    assert_eq!(nodes[1].inbound.taken()[0].payload, b"1");
-    assert!(link.note_features(u64::MAX));
+    nodes[0].cluster.context.links.get_or_create(nodes[1].id).note_features(0);
     assert_eq!((nodes[0].retain("a", b"2"), nodes[0].retain("b", b"2")), (1, 0));
-    assert_eq!(nodes[0].metrics.messages_forwarded.get(), 3);
+    assert_eq!(nodes[0].metrics.messages_forwarded.get(), 2);
     all_have(&nodes, &[("a", "2"), ("b", "2")]).await;
     Node::kill_all(nodes);
 }

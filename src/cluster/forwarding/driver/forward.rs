@@ -261,9 +261,7 @@ impl ForwardingDriver {
             return 0;
         }
         let Ok(publish) = Publish::new(id.seq, publication, now) else { return 0 };
-        let (mut plain, mut kept) =
-            (std::mem::take(&mut touched.frame), std::mem::take(&mut touched.retain_frame));
-        plain.clear();
+        let mut kept = std::mem::take(&mut touched.retain_frame);
         kept.clear();
         let retain = Retain { stamp, ask: None, publish };
         touched.moved_frame.clear();
@@ -293,22 +291,10 @@ impl ForwardingDriver {
                 continue;
             }
             // If encoding fails, the buffer stays empty and the message counts as too long for every link.
-            let frame = match link.knows_retained() {
-                true => {
-                    if kept.is_empty() {
-                        let _: Result<(), FrameError> = retain.encode(&mut kept);
-                    }
-                    &kept
-                }
-                false if is_wanted => {
-                    if plain.is_empty() {
-                        let _: Result<(), FrameError> = retain.publish.encode(&mut plain);
-                    }
-                    &plain
-                }
-                false => continue,
-            };
-            if frame.is_empty() || link.queue.push(frame, touched.claim).is_err() {
+            if kept.is_empty() {
+                let _: Result<(), FrameError> = retain.encode(&mut kept);
+            }
+            if kept.is_empty() || link.queue.push(&kept, touched.claim).is_err() {
                 if is_wanted {
                     link.queue.volatile_congestion.on_dropped();
                     dropped += 1;
@@ -319,7 +305,7 @@ impl ForwardingDriver {
             wanted += usize::from(is_wanted);
             touched.touch(link);
         }
-        (touched.live, touched.nodes, touched.frame, touched.retain_frame) = (live, nodes, plain, kept);
+        (touched.live, touched.nodes, touched.retain_frame) = (live, nodes, kept);
         touched.give_back_memory();
         self.count_forwarded(copies, dropped, touched);
         wanted

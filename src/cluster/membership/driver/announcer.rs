@@ -1,10 +1,10 @@
 //! The frames about membership that a dialed control connection sends: the first ones of each turn, and the last of all.
 
 use super::MembershipDriver;
-use crate::cluster::frame::feature_bits::FEATURE_PAST;
 use crate::cluster::frame::{ControlFrame, FrameError};
 use crate::cluster::link::Link;
 use crate::cluster::link::handshake::Hello;
+use crate::cluster::membership::frame::FEATURE_PAST;
 use crate::cluster::membership::frame::MemberFrame;
 
 /// The progress of one connection in telling its peer about forgotten nodes and this node's goodbye.

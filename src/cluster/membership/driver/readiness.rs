@@ -7,6 +7,7 @@ use std::time::Duration;
 use tracing::{error, warn};
 
 use super::MembershipDriver;
+use crate::cluster::membership::frame::FEATURE_PAST;
 use crate::cluster::membership::past::EarlierLife;
 use crate::cluster::membership::twins::Renewal;
 use crate::cluster::node_id::NodeId;
@@ -47,7 +48,8 @@ impl MembershipDriver {
         let present: Vec<NodeId> = self.with_peers(|peers| peers.present().collect());
         let past = self.past.lock();
         let is_silent = |peer: &NodeId| {
-            !past.has_heard(*peer) && self.context.links.get(*peer).is_none_or(|link| link.may_remember())
+            !past.has_heard(*peer)
+                && self.context.links.get(*peer).is_none_or(|link| link.may_have(FEATURE_PAST))
         };
         !present.iter().any(is_silent)
     }

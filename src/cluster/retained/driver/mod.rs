@@ -225,8 +225,7 @@ impl RetainedDriver {
     /// Logs a mismatch of retained modes, which makes nodes miss some of each other's messages.
     fn compare_retained_modes(&self, peer: NodeId) {
         let Some(link) = self.context.links.get(peer) else { return };
-        let differs =
-            link.knows_retained() && link.keeps_own_retained() != self.context.settings.retained_fetch;
+        let differs = link.is_greeted() && link.keeps_own_retained() != self.context.settings.retained_fetch;
         if !link.state::<RetainedLink>().note_retained_mode(differs) {
             return;
         }
@@ -281,10 +280,7 @@ impl RetainedDriver {
             peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live).map(|(id, _)| id).collect()
         });
         let takes_part = |peer: &NodeId| {
-            self.context
-                .links
-                .get(*peer)
-                .is_some_and(|link| link.knows_retained() && !link.keeps_own_retained())
+            self.context.links.get(*peer).is_some_and(|link| link.is_greeted() && !link.keeps_own_retained())
         };
         let live: Vec<NodeId> = live.into_iter().filter(takes_part).collect();
         let repair = self.repair.lock();

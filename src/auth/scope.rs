@@ -3,12 +3,10 @@
 use std::sync::Arc;
 
 use crate::session::ClientId;
-use crate::topic::{FilterError, TopicFilter};
+use crate::topic::{DELAY_PREFIX, FilterError, TopicFilter};
 
 const CLIENT_ID: &str = "%c";
 const USER_NAME: &str = "%u";
-/// The prefix of delayed publishes. Rules see the topic without it.
-const DELAYED: &str = "$delayed/";
 
 /// A Topic Filter with `%c` or `${clientid}`, the Client Identifier, and `%u` or `${username}`, the User Name, anywhere in its levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,7 +105,7 @@ impl Scope {
     /// # Errors
     /// The text is not a valid Topic Filter for any client.
     pub fn parse(text: &str) -> Result<Self, ScopeError> {
-        if text.starts_with(DELAYED) {
+        if text.starts_with(DELAY_PREFIX) {
             return Err(ScopeError::Delayed);
         }
         // Also accept the placeholder syntax of topic rewrites and automatic subscriptions.

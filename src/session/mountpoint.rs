@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use crate::codec::ReasonCode;
-use crate::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
-
-/// The prefix of a topic that is published later.
-const DELAYED: &str = "$delayed/";
+use crate::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef, split_delay};
 
 /// One or more whole topic levels, with the `/` after the last.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,12 +27,10 @@ impl Mountpoint {
     /// later.
     pub(super) fn name(&self, topic: TopicRef<'_>) -> Result<TopicName, ReasonCode> {
         let text = topic.as_str();
-        let target =
-            text.strip_prefix(DELAYED).and_then(|rest| rest.split_once('/')).map_or(text, |(_, it)| it);
+        let (delay, target) = split_delay(text).unwrap_or(("", text));
         if target.is_empty() || target.starts_with('$') {
             return Ok(topic.into());
         }
-        let delay = &text[..text.len() - target.len()];
         TopicName::parse(&[delay, &self.0, target].concat()).map_err(|_| ReasonCode::TopicNameInvalid)
     }
 

@@ -8,6 +8,7 @@
 //! Nothing here recurses over levels: 65,535 slashes cost time in proportion to their number, never stack.
 
 mod automatic;
+mod delay;
 mod exact;
 mod filter;
 mod filter_index;
@@ -29,6 +30,7 @@ use foldhash::fast::FixedState as RandomState; // The same order in every run.
 use foldhash::fast::RandomState;
 
 pub use automatic::{FilterTemplate, FilterTemplateError};
+pub use delay::{DELAY_PREFIX, split_delay};
 pub use filter::{FilterError, TopicFilter};
 pub use filter_index::{FilterIndex, Walk};
 pub use mismatch::Mismatch;

@@ -148,7 +148,7 @@ fn check_target(action: RewriteAction, target: &Template) -> Result<(), RewriteE
             let name = TopicName::parse(&text).map_err(RewriteError::TargetName)?;
             // Except for `$delayed/`, only the node may publish to topics that begin with `$`
             // [MQTT5-4.7.2-1].
-            let is_own = name.as_ref().is_dollar() && !text.starts_with("$delayed/");
+            let is_own = name.as_ref().is_dollar() && !text.starts_with(super::DELAY_PREFIX);
             if is_own { Err(RewriteError::TargetOwn) } else { Ok(()) }
         }
         RewriteAction::Subscribe => TopicFilter::parse(&text).map(drop).map_err(RewriteError::TargetFilter),

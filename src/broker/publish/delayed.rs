@@ -16,12 +16,12 @@ use crate::broker::clock_jump::Jump;
 use crate::broker::context::Context;
 use crate::broker::persistence::WallClock;
 use crate::broker::settings::DelayedSettings;
-use crate::broker::topics::{DELAY_PREFIX, Delay};
+use crate::broker::topics::Delay;
 use crate::codec::ReasonCode;
 use crate::message::{DurabilityWait, Publication};
 use crate::metrics::{self, Account, Arrival, Departure, DropReason};
 use crate::storage::{Later, Store, Write};
-use crate::topic::TopicRef;
+use crate::topic::{DELAY_PREFIX, TopicRef};
 
 /// Maximum messages published per call, so that client packets are served in between.
 const BATCH: usize = 1_000;

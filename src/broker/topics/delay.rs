@@ -3,17 +3,7 @@
 use std::time::Duration;
 
 use crate::broker::settings::DelayedSettings;
-use crate::topic::TopicRef;
-
-/// The Topic Name prefix that requests a delay.
-pub(in crate::broker) const DELAY_PREFIX: &str = "$delayed/";
-
-/// Splits a topic into its delay prefix and the rest; `None` if there is no prefix. Does not validate the
-/// delay.
-pub(super) fn split_delay(topic: &str) -> Option<(&str, &str)> {
-    let seconds = topic.strip_prefix(DELAY_PREFIX)?.find('/')?;
-    Some(topic.split_at(DELAY_PREFIX.len() + seconds + 1))
-}
+use crate::topic::{DELAY_PREFIX, TopicRef};
 
 /// The target topic and delay parsed from a `$delayed/` Topic Name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

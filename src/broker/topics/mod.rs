@@ -14,8 +14,8 @@ use super::settings::DelayedSettings;
 use crate::codec::ReasonCode;
 use crate::metrics::DropReason;
 use crate::topic::{Rewrites, TopicRef};
+pub(super) use delay::Delay;
 use delay::NoDelay;
-pub(super) use delay::{DELAY_PREFIX, Delay};
 
 /// Topics below it are the node's own reports.
 pub(super) const SYS_PREFIX: &str = "$SYS/";

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use tracing::debug;
 
 use super::TopicRules;
-use super::delay::split_delay;
 use crate::broker::clients::Client;
 use crate::codec::ReasonCode;
 use crate::metrics::{DropReason, ReasonLabel};
 use crate::session::{Negotiated, Settings};
 use crate::topic::{
     RewriteRefusal, Rewrites, Rewriting, SubscriptionFilter, TopicFilter, TopicName, TopicRef, Unfilled,
-    Whose,
+    Whose, split_delay,
 };
 
 impl TopicRules {

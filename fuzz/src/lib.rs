@@ -4,6 +4,7 @@
 pub mod connection;
 pub mod mosquitto;
 pub mod packets;
+pub mod reload;
 pub mod session;
 pub mod topics;
 pub mod transports;

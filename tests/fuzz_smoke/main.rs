@@ -13,7 +13,7 @@ use std::sync::Once;
 use std::{fs, panic};
 
 use chance::Chance;
-use targets::{connection, mosquitto, packets, session, topics, transports};
+use targets::{connection, mosquitto, packets, reload, session, topics, transports};
 
 /// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;
@@ -114,6 +114,11 @@ fn fuzzed_proxy_header_does_not_depend_on_how_bytes_are_split() {
 #[test]
 fn fuzzed_files_of_mosquitto_are_imported_or_refused() {
     smoke("mosquitto", 10_000, mosquitto::check);
+}
+
+#[test]
+fn fuzzed_reload_equals_a_start_or_names_the_keys_that_need_one() {
+    smoke("reload", 100, reload::check);
 }
 
 #[test]

@@ -15,6 +15,8 @@ use crate::codec::{self, Packet, ProtocolVersion};
 
 /// Number of immediately preceding connections to check. Each of them checks its own predecessors.
 const OLDER_MAX: usize = 16;
+/// Number of checks before unread CONNECTs are peeked at. The caller yields between them, and sets no timer.
+pub(super) const QUICK_CHECKS: usize = 2;
 /// Bytes to peek from an unread CONNECT. The client of a longer CONNECT stays unknown.
 const LOOK_BYTES: usize = 256;
 
@@ -48,6 +50,8 @@ pub(super) struct Newcomer {
     newcomers: Arc<Newcomers>,
     number: u64,
     known: Arc<Known>,
+    /// Calls of [`Newcomer::is_behind`] so far.
+    checks: usize,
 }
 
 impl Newcomers {
@@ -59,7 +63,7 @@ impl Newcomers {
         let known = Arc::<Known>::default();
         let entry = Entry { connection: Arc::downgrade(connection), known: Arc::clone(&known) };
         entries.by_number.insert(number, entry);
-        Newcomer { newcomers: Arc::clone(self), number, known }
+        Newcomer { newcomers: Arc::clone(self), number, known, checks: 0 }
     }
 }
 
@@ -70,8 +74,11 @@ impl Newcomer {
     }
 
     /// Whether an older connection has an unhandled CONNECT from this client. Called after this connection's
-    /// CONNECT was read.
-    pub(super) fn is_behind(&self, client: &str) -> bool {
+    /// CONNECT was read. The first calls count every unread CONNECT as this client's: its task is about to run,
+    /// and letting it costs less than a peek.
+    pub(super) fn is_behind(&mut self, client: &str) -> bool {
+        let may_peek = QUICK_CHECKS <= self.checks;
+        self.checks = self.checks.saturating_add(1);
         self.known.client.get_or_init(|| client.into());
         if client.is_empty() {
             return false; // The node will assign a Client Identifier.
@@ -83,7 +90,9 @@ impl Newcomer {
                 match entry.known.client.get() {
                     Some(other) if **other == *client => return true,
                     Some(_) => {}
-                    None => unknown.push(entry.clone()),
+                    None if !entry.is_pending() => {}
+                    None if may_peek => unknown.push(entry.clone()),
+                    None => return true,
                 }
             }
         }
@@ -98,6 +107,13 @@ impl Drop for Newcomer {
 }
 
 impl Entry {
+    /// Whether the connection has something to be read, or is being read.
+    fn is_pending(&self) -> bool {
+        let has_bytes = self.connection.upgrade().is_some_and(|it| it.socket().may_have_earlier_bytes());
+        // Loaded last, as in `may_be_of`.
+        has_bytes || self.known.is_being_read.load(Ordering::SeqCst) || self.known.client.get().is_some()
+    }
+
     /// Whether the connection has something to be read that may be a CONNECT of this client.
     fn may_be_of(&self, client: &str) -> bool {
         let Some(connection) = self.connection.upgrade() else { return false };

@@ -37,6 +37,12 @@ pub trait Socket: Send + Sync + 'static {
     /// Whether there are unread bytes, including any that the runtime has not yet been notified of.
     fn has_bytes(&self) -> bool;
 
+    /// Whether there may be bytes that arrived before the latest ones that any socket has read. Cheaper than
+    /// `has_bytes`: the runtime learns of arrivals in their order, so its record suffices.
+    fn may_have_earlier_bytes(&self) -> bool {
+        self.has_bytes()
+    }
+
     /// Peeks at unread bytes and returns how many were copied; 0 if peeking is unsupported.
     fn look_at_bytes(&self, into: &mut [u8]) -> usize;
 
@@ -147,6 +153,10 @@ macro_rules! impl_socket {
 
             fn has_bytes(&self) -> bool {
                 SockRef::from(self).peek(&mut [MaybeUninit::uninit()]).is_ok_and(|bytes| bytes > 0)
+            }
+
+            fn may_have_earlier_bytes(&self) -> bool {
+                self.try_io(tokio::io::Interest::READABLE, || Ok(())).is_ok()
             }
 
             #[cfg(unix)]

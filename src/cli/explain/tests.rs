@@ -89,8 +89,9 @@ fn nodes_that_do_not_answer_are_named() {
 
 #[test]
 fn verdict_for_a_single_client() {
-    let with =
-        |session: Value, copies: &[Value]| answer("n1", copies, json!({ "client": { "session": session, "notes": [] } }));
+    let with = |session: Value, copies: &[Value]| {
+        answer("n1", copies, json!({ "client": { "session": session, "notes": [] } }))
+    };
     let expected = "c1 would not get it: no node that answers has a session of that name";
     check(with(Value::Null, &[]), vec![], Some("c1"), expected);
     let expected = "c1 would not get it: none of its subscriptions matches";

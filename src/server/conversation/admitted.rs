@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
@@ -18,7 +19,7 @@ use crate::net::clock;
 use crate::net::places::{self, PutOut};
 use crate::server::connect_queue::Place;
 use crate::server::connection::Connection;
-use crate::server::newcomers::Newcomer;
+use crate::server::newcomers::{Newcomer, QUICK_CHECKS};
 use crate::server::throttle::Throttle;
 use crate::server::transport::Security;
 use crate::server::unfinished::Unfinished;
@@ -63,9 +64,6 @@ pub(in crate::server) enum Earlier {
 
 /// Longest wait for an older connection's CONNECT to be read.
 const OLDER_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Number of retries without a pause. Mostly another thread is reading the older connection at that moment, and
-/// a timer costs more than that read.
-const OLDER_QUICK_RETRIES: usize = 2;
 /// Polling interval during that wait.
 const OLDER_PAUSE: Duration = Duration::from_millis(1);
 
@@ -73,7 +71,7 @@ impl Conversation {
     /// Whether the CONNECT of this client has to wait for that of an older connection.
     pub(super) fn follows_older(&mut self, client: &str) -> bool {
         let Some(entrance) = &mut self.entrance else { return false };
-        entrance.is_behind = entrance.newcomer.as_ref().is_some_and(|newcomer| newcomer.is_behind(client));
+        entrance.is_behind = entrance.newcomer.as_mut().is_some_and(|newcomer| newcomer.is_behind(client));
         entrance.is_behind
     }
 
@@ -95,8 +93,8 @@ impl Conversation {
         let mut retries = 0;
         while self.is_behind() {
             retries += 1;
-            if retries <= OLDER_QUICK_RETRIES {
-                tokio::task::yield_now().await;
+            if retries <= QUICK_CHECKS {
+                let_ready_tasks_run().await;
             } else {
                 tokio::select! {
                     () = tokio::time::sleep(OLDER_PAUSE) => {}
@@ -363,4 +361,17 @@ impl Conversation {
         // The client's next connection may go on.
         self.entrance = None;
     }
+}
+
+/// Goes to the back of this thread's queue. Unlike `yield_now`, does not make the runtime poll the network.
+async fn let_ready_tasks_run() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

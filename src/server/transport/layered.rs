@@ -135,6 +135,10 @@ impl<L: Layer> Socket for Layered<L> {
         self.is_readable.load(Ordering::Acquire) || self.below.has_bytes()
     }
 
+    fn may_have_earlier_bytes(&self) -> bool {
+        self.is_readable.load(Ordering::Acquire) || self.below.may_have_earlier_bytes()
+    }
+
     /// Shows encoded bytes. They parse as no CONNECT, so the caller waits until their connection has read them.
     fn look_at_bytes(&self, into: &mut [u8]) -> usize {
         self.below.look_at_bytes(into)

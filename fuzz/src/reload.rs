@@ -80,7 +80,7 @@ pub fn check(input: &[u8]) {
         if value & MORE != 0 {
             continue;
         }
-        let Some(new) = load(&edited) else {
+        let Some(new) = load(&edited, node.as_ref().map(|(first, _)| first)) else {
             edited.clone_from(&valid);
             continue;
         };
@@ -94,11 +94,16 @@ pub fn check(input: &[u8]) {
     }
 }
 
-fn load(values: &BTreeMap<&str, &str>) -> Option<Config> {
+/// Reads the configuration as a start does, or as a reload of the node that started with `first`.
+fn load(values: &BTreeMap<&str, &str>, first: Option<&Config>) -> Option<Config> {
     let variable = |(key, value): (&&str, &&str)| {
         (format!("FLOCKMQ__{}", key.replace('.', "__").to_uppercase()), (*value).to_owned())
     };
-    config::load(None, values.iter().map(variable), &Overrides::default()).ok()
+    let (variables, flags) = (values.iter().map(variable), Overrides::default());
+    match first {
+        Some(first) => config::load_again(first.basis(), None, variables, &flags).ok(),
+        None => config::load(None, variables, &flags).ok(),
+    }
 }
 
 fn reload(in_force: &mut Config, new: &Config) -> Changed {

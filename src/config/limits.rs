@@ -36,6 +36,8 @@ pub struct Basis {
     pub(super) machine: Machine,
     pub(super) has_data_dir: bool,
     pub(super) is_in_cluster: bool,
+    /// The largest packet that any listener takes.
+    pub(super) packet_size_max: usize,
 }
 
 /// The settings for an empty configuration.

@@ -87,7 +87,10 @@ impl Config {
     /// The facts from which this configuration's automatic limits were derived.
     #[must_use]
     pub fn basis(&self) -> Basis {
+        let own = self.server.listeners.iter().filter_map(|listener| listener.session.as_ref());
+        let sizes = own.chain([&self.session]).map(|limits| limits.packet_size_max as usize);
         Basis {
+            packet_size_max: sizes.max().unwrap_or_default(),
             machine: self.machine,
             has_data_dir: self.data_dir.is_some(),
             is_in_cluster: self.cluster.is_some(),
@@ -164,6 +167,7 @@ pub fn load_for(
     let basis = |draft: &Draft| {
         let data_dir = draft.data_dir.as_ref().map(|placed| placed.value.as_path());
         Basis {
+            packet_size_max: draft.needs().packet_size_max,
             machine: machine(data_dir),
             has_data_dir: data_dir.is_some(),
             is_in_cluster: draft.cluster.is_some(),
@@ -173,7 +177,7 @@ pub fn load_for(
 }
 
 /// Like `load`, for a reload. The automatic limits are derived from the `basis` of the running node, so they do
-/// not follow the free disk space or a `data_dir` that is not in force.
+/// not follow the free disk space or a `data_dir` or a packet size that is not in force.
 ///
 /// # Errors
 /// As for `load`.
@@ -201,8 +205,9 @@ fn load_on(
     let mut warnings: Vec<String> =
         names.iter().filter_map(|name| environment::misnamed(name, &keys)).collect();
     // The automatic defaults depend on configured values, so read the sources again with those defaults.
-    let Basis { machine, has_data_dir, is_in_cluster } = basis(&draft);
-    let defaults = limits::choose(&machine, Needs { has_data_dir, is_in_cluster, ..draft.needs() });
+    let Basis { machine, has_data_dir, is_in_cluster, packet_size_max } = basis(&draft);
+    let defaults =
+        limits::choose(&machine, Needs { has_data_dir, is_in_cluster, packet_size_max, ..draft.needs() });
     let values = Values::of(&root);
     let mut reader = Reader::new(root);
     let draft = Draft::read(&mut reader, defaults)?;

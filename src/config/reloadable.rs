@@ -191,6 +191,18 @@ mod tests {
         }
     }
 
+    #[test]
+    fn limits_do_not_follow_a_packet_size_that_waits_for_the_restart() {
+        let mut in_force = load(None, [], &Overrides::default()).unwrap();
+        let variable = ("FLOCKMQ__MQTT__MAX_PACKET_SIZE".to_owned(), "1MiB".to_owned());
+        let new =
+            crate::config::load_again(in_force.basis(), None, [variable], &Overrides::default()).unwrap();
+        let expected =
+            Changed { applied: Vec::new(), needs_restart: vec!["mqtt.max_packet_size".to_owned()] };
+        assert_eq!(in_force.adopt(&new), expected);
+        assert_eq!(in_force.broker.retained.payload_max, in_force.session.packet_size_max as usize);
+    }
+
     /// Changes each key that has a default, one at a time. A key that is reported as applied must leave the
     /// same settings as a start with it, and any other key the same settings as before.
     #[test]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::console::{Failure, complain, say, visible};
 use super::serve::environment;
-use crate::config::{self, Machine, Overrides};
+use crate::config::{self, Config, Machine, Overrides};
 use crate::mosquitto::{Contents, Database, Running, Tally, Target, ThisHost, Translation, Weight};
 use crate::node;
 
@@ -65,13 +65,17 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let config_file = directory.join("flockmq.toml");
     if !arguments.take_over {
         import(&translation, &config_file)?;
+        if running.is_ok() && translation.database.is_some() {
+            complain("note: mosquitto is still running, so anything since its last save is not imported");
+        }
         return say(format_args!("start the node: flockmq serve --config {}", shown(&config_file)));
     }
     if !arguments.force {
         check_complete(&translation)?;
     }
     take_over(&translation, &config_file, &running.map_err(failed)?)?;
-    say(format_args!("running: flockmq serve --config {}", shown(&config_file)))?;
+    // mosquitto has stopped, so the node must start even if nobody reads the output.
+    _ = say(format_args!("running: flockmq serve --config {}", shown(&config_file)));
     let program = std::env::current_exe().map_err(failed)?;
     let error = std::process::Command::new(program).args(["serve", "--config"]).arg(&config_file).exec();
     Err(Failure::new(format!("cannot start the node: {error}")))
@@ -130,7 +134,7 @@ fn import(translation: &Translation, config_file: &Path) -> Result<(), Failure> 
 fn take_over(translation: &Translation, config_file: &Path, running: &Running) -> Result<(), Failure> {
     let mut made = Made::default();
     let mut rehearse = || {
-        write_files(translation, config_file, &mut made)?;
+        check_ports(&write_files(translation, config_file, &mut made)?, running)?;
         translation.database.iter().try_for_each(|database| running.save(database)).map_err(failed)?;
         write_data(translation, &mut Made::default())
     };
@@ -143,11 +147,24 @@ fn take_over(translation: &Translation, config_file: &Path, running: &Running) -
         return Err(Failure::new(format!("mosquitto did not save as it stopped; {advice}")));
     }
     made.keep();
-    imported.map_or(Ok(()), |(tally, _)| say(format_args!("imported {tally}")))
+    // As above, a closed output is no reason to stop here.
+    _ = imported.map(|(tally, _)| say(format_args!("imported {tally}")));
+    Ok(())
+}
+
+/// Refuses a takeover if a port of the node would stay in use after mosquitto's end.
+fn check_ports(config: &Config, running: &Running) -> Result<(), Failure> {
+    let mut binds = config.server.listeners.iter().map(|listener| listener.bind);
+    let is_in_use =
+        |bind| TcpListener::bind(bind).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
+    match binds.find(|bind| is_in_use(*bind) && !running.may_listen_on(bind.port())) {
+        Some(bind) => Err(Failure::new(format!("another program than mosquitto listens on {bind}"))),
+        None => Ok(()),
+    }
 }
 
 /// Writes the configuration and its files, and checks that a node would start with them.
-fn write_files(translation: &Translation, config_file: &Path, made: &mut Made) -> Result<(), Failure> {
+fn write_files(translation: &Translation, config_file: &Path, made: &mut Made) -> Result<Config, Failure> {
     let copies = translation.files.iter().map(|file| (file.path.as_path(), &file.text));
     let files: Vec<_> = copies.chain([(config_file, &translation.config)]).collect();
     let mut paths = files.iter().map(|(path, _)| *path).chain(translation.data_dir.as_deref());
@@ -161,10 +178,15 @@ fn write_files(translation: &Translation, config_file: &Path, made: &mut Made) -
         made.write(path, text).map_err(|error| cannot("write", path, &error))?;
     }
     let config = config::load_for(Machine::here, Some(config_file), environment(), &Overrides::default());
-    let checked = config.and_then(|config| node::check(&config));
-    checked
-        .map(drop)
-        .map_err(|error| Failure::new(format!("a node would not start, so nothing is written: {error}")))
+    let config = config
+        .and_then(|config| node::check(&config).map(|_| config))
+        .map_err(|error| Failure::new(format!("a node would not start, so nothing is written: {error}")))?;
+    if translation.data_dir.is_some() && config.data_dir != translation.data_dir {
+        return Err(Failure::new(
+            "a node would not find the imported data: unset FLOCKMQ__DATA_DIR".to_owned(),
+        ));
+    }
+    Ok(config)
 }
 
 /// Creates the data directory from the persistence file. Returns its numbers, and whether mosquitto wrote it as

@@ -61,6 +61,27 @@ impl Running {
         fs::read_link(self.entry.join("cwd")).ok()
     }
 
+    /// Whether a socket that listens on this TCP port can be the process's. Its user tells that if its descriptors
+    /// are hidden, as they are once it has dropped its rights.
+    #[must_use]
+    pub fn may_listen_on(&self, port: u16) -> bool {
+        const LISTEN: &str = "0A";
+        let read = |name: &str| fs::read_to_string(self.entry.join(name)).unwrap_or_default();
+        let (status, sockets) = (read("status"), read("net/tcp") + &read("net/tcp6"));
+        let user = status.lines().find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().nth(1));
+        let descriptors = fs::read_dir(self.entry.join("fd")).into_iter().flatten().flatten();
+        let files: Vec<PathBuf> = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
+        sockets.lines().any(|line| {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            let [_, address, _, LISTEN, _, _, _, owner, _, inode, ..] = fields[..] else { return false };
+            let is_its = match files.is_empty() {
+                true => user == Some(owner) || owner == "0",
+                false => files.contains(&format!("socket:[{inode}]").into()),
+            };
+            is_its && address.ends_with(&format!(":{port:04X}"))
+        })
+    }
+
     /// Has mosquitto write its persistence file, and waits for the new file.
     ///
     /// # Errors

@@ -196,6 +196,15 @@ fn a_takeover_that_is_not_safe_leaves_mosquitto_running() {
     terminal.save("mosquitto.conf", &format!("{base}certfile gone.crt\nkeyfile gone.key\n"));
     assert_has(&terminal.fail(&format!("{take_over} --force")), "a node would not start");
     assert_eq!(terminal.run("ls new"), "");
+    let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = stranger.local_addr().unwrap().port();
+    terminal.run(&format!(
+        "sed -i '/file gone/d' mosquitto.conf && echo 'listener {port} 127.0.0.1' >> mosquitto.conf"
+    ));
+    assert_has(&terminal.fail(&format!("{take_over} --force")), "another program than mosquitto listens");
+    terminal.save("mosquitto.conf", &format!("{base}persistence true\n"));
+    assert_has(&terminal.fail(&format!("FLOCKMQ__DATA_DIR=other {take_over}")), "unset FLOCKMQ__DATA_DIR");
+    assert_has(&terminal.run(&format!("{IMPORT} --to early 2>&1")), "mosquitto is still running");
     terminal.save("mosquitto.conf", base);
     let occupant = TcpListener::bind(machine.http).unwrap();
     assert_has(&terminal.fail(&format!("{take_over} --force")), "the HTTP port is taken");

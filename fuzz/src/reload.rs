@@ -35,11 +35,12 @@ const VALUES: &[&str] = &[
     "127.0.0.1:9",
     "0.0.0.0:9",
 ];
-/// Values for whole sections.
+/// Values for whole sections. A variable reports each as one key, so none has a key that needs a restart beside
+/// reloadable ones.
 const SECTIONS: &[(&str, &str)] = &[
     ("listener", "[{ bind = '127.0.0.1:1' }]"),
     ("listener", "[{ bind = '127.0.0.1:1', max_connections = 7, mountpoint = 'a/' }]"),
-    ("listener", "[{ bind = '127.0.0.1:1', mqtt = { max_qos = 1, max_packet_size = '1KiB' } }]"),
+    ("listener", "[{ bind = '127.0.0.1:1', mqtt = { max_qos = 1 } }]"),
     ("listener", "[{ bind = '127.0.0.1:1', mqtt = { max_message_rate = 5 } }]"),
     ("listener", "[{ bind = '127.0.0.1:1', auth = { allow_anonymous = false, password_file = 'own' } }]"),
     ("listener", "[{ bind = '127.0.0.1:1', type = 'ws', path = '/a' }]"),

@@ -11,6 +11,8 @@ use super::{Layer, Security, Source, Violation, discard, take_held};
 
 /// Longest accepted header: the addresses, plus more TLV data than any load balancer sends.
 const HEADER_BYTES_MAX: usize = 4 << 10;
+/// Longest version 1 header, by the specification.
+const LINE_BYTES_MAX: usize = 107;
 /// Length of a version 2 header up to and including its length field.
 const FIXED_BYTES: usize = 16;
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -110,9 +112,11 @@ fn parse(bytes: &[u8]) -> Result<Option<Introduction>, NoHeader> {
     if !may_begin_with(SIGNATURE) && !may_begin_with(b"PROXY ") {
         return Err(NoHeader);
     }
-    let (header, len) = match ProxyHeader::parse(bytes, ParseConfig::default()) {
+    // The library accepts a longer line if all of it has arrived.
+    let len_max = if is_second_version { HEADER_BYTES_MAX } else { LINE_BYTES_MAX };
+    let (header, len) = match ProxyHeader::parse(&bytes[..bytes.len().min(len_max)], ParseConfig::default()) {
         Ok(parsed) => parsed,
-        Err(Error::BufferTooShort) if bytes.len() < HEADER_BYTES_MAX => return Ok(None),
+        Err(Error::BufferTooShort) if bytes.len() < len_max => return Ok(None),
         Err(_) => return Err(NoHeader),
     };
     let client = header.proxied_address().map(|it| it.source);
@@ -210,6 +214,15 @@ mod tests {
             let padded = [case, &[0; 12]].concat();
             let found = if wrong_version == *case { parse(&padded) } else { parse(case) };
             assert_eq!(found, Err(NoHeader), "{}", case.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn proxy_header_v1_has_at_most_107_bytes_however_it_arrives() {
+        for (len, is_accepted) in [(107, true), (108, false)] {
+            let line = format!("{:<1$}\r\n", "PROXY UNKNOWN", len - 2);
+            assert_eq!(parse(line.as_bytes()).is_ok_and(|header| header.is_some()), is_accepted);
+            assert_eq!((0..len).all(|arrived| parse(&line.as_bytes()[..arrived]) == Ok(None)), is_accepted);
         }
     }
 

@@ -21,6 +21,7 @@ pub(crate) const BROKER: Folders = Folders {
             ],
         ),
         folder("recovery", &["takeover", "wills", "publish", "subscribe", "bans", "persistence", "retained"]),
+        folder("standby", &["takeover", "publish"]),
         folder(
             "connect",
             &["takeover", "sessions", "wills", "subscribe", "shared", "access", "topics", "bans"],

@@ -31,6 +31,8 @@ const ROWS: &[Folder] = &[
             "routing::driver",
             "forwarding::driver",
             "retained::driver",
+            "standby::driver",
+            "standby",
             "membership",
             "routing",
         ],
@@ -38,7 +40,28 @@ const ROWS: &[Folder] = &[
     folder("admin::remote_query::driver", &["admin::remote_query"]),
     folder(
         "membership::gossip::task",
-        &["retained::driver", "routing::driver", "membership::driver", "membership", "routing"],
+        &[
+            "standby::driver",
+            "retained::driver",
+            "routing::driver",
+            "membership::driver",
+            "membership",
+            "routing",
+        ],
+    ),
+    folder(
+        "standby::driver",
+        &[
+            "takeover::driver",
+            "wills::driver",
+            "forwarding::driver",
+            "routing::driver",
+            "membership::driver",
+            "standby",
+            "membership",
+            "retained",
+            "forwarding",
+        ],
     ),
     folder(
         "connections",
@@ -100,11 +123,12 @@ const ROWS: &[Folder] = &[
     // The ground on which every driver stands. It calls no driver.
     folder("feature", &[]),
     folder("intake", &["forwarding"]),
-    folder("context", &["takeover", "forwarding"]),
-    folder("inbound", &["takeover", "membership", "retained", "shared", "bans", "forwarding"]),
+    folder("context", &["standby", "takeover", "forwarding"]),
+    folder("inbound", &["standby", "takeover", "membership", "retained", "shared", "bans", "forwarding"]),
     folder("link", &["takeover", "forwarding", "routing"]),
     // The features' state machines, queues and frames.
     folder("admin::remote_query", &[]),
+    folder("standby", &[]),
     folder("takeover", &["wills"]),
     folder("wills", &[]),
     folder("membership", &["retained", "routing"]),
@@ -119,6 +143,6 @@ const ROWS: &[Folder] = &[
     folder("settings", &[]),
     folder("rendezvous", &[]),
     folder("stamp", &[]),
-    folder("node_id", &[]),
     folder("hash", &[]),
+    folder("node_id", &[]),
 ];

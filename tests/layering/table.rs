@@ -131,6 +131,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("cluster"),
             all("storage"),
             all("auth"),
+            all("session_log"),
             all("session"),
             all("message"),
             all("topic"),
@@ -144,6 +145,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "cluster",
         &[
+            all("session_log"),
             only("session", &["ClientId", "Snapshot"]),
             all("message"),
             all("topic"),
@@ -157,6 +159,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "storage",
         &[
+            all("session_log"),
             only("session", &["Absent", "Change", "ClientId", "Queued", "ReadCopy", "Snapshot"]),
             all("message"),
             all("topic"),
@@ -164,6 +167,11 @@ pub(crate) const TABLE: &[Row] = &[
             all("seeded_bugs"),
         ],
         true,
+    ),
+    row(
+        "session_log",
+        &[all("session"), all("message"), all("topic"), all("codec"), all("log_position")],
+        false,
     ),
     row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),
     row("message", &[all("topic"), all("codec")], false),
@@ -196,6 +204,7 @@ pub(crate) const SANS_IO: &[&str] = &[
     "topic",
     "message",
     "session",
+    "session_log",
     "cluster::frame",
     "cluster::routing",
     "cluster::takeover",
@@ -203,6 +212,7 @@ pub(crate) const SANS_IO: &[&str] = &[
     "cluster::shared",
     "cluster::wills",
     "cluster::bans",
+    "cluster::standby",
     "cluster::forwarding::frame",
     "cluster::forwarding::queue",
     "cluster::membership::frame",

@@ -19,6 +19,7 @@ pub mod node;
 pub mod seeded_bugs;
 pub mod server;
 pub mod session;
+pub mod session_log;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 pub mod storage;

@@ -3,6 +3,7 @@
 //! Names and units are part of the outside contract. Handles are kept as fields, so that counting is one
 //! atomic add; a `Family` is looked up only for labels that come from outside the code.
 
+mod copies;
 mod ledger;
 mod level;
 mod tls;
@@ -19,6 +20,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+pub use copies::CopiesMetrics;
 pub use ledger::{Account, Arrival, Departure, Ledger, PageReport, Place};
 pub use level::{Fullness, Level};
 pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
@@ -143,6 +145,8 @@ pub struct Metrics {
     pub incidents: Incidents,
     /// The state of the certificates.
     pub tls: TlsMetrics,
+    /// Standbys and adoptions.
+    pub copies: CopiesMetrics,
     /// Connected MQTT clients.
     pub connections: Gauge,
     /// CONNECTs that were accepted.
@@ -292,10 +296,11 @@ impl Metrics {
             DROP_REASONS.map(|(_, reason)| by_reason.get_or_create(&ReasonLabel { reason }).clone());
         let mut registry = Registry::with_prefix("flockmq");
         let ledger = Ledger::new(&mut registry);
-        let tls = TlsMetrics::new(&mut registry);
+        let (tls, copies) = (TlsMetrics::new(&mut registry), CopiesMetrics::new(&mut registry));
         let mut metrics = Self {
             registry,
             tls,
+            copies,
             incidents: Incidents::default(),
             connections: Gauge::default(),
             connects: Counter::default(),

@@ -25,7 +25,7 @@ use crate::net::clock;
 use crate::server::{self, Server};
 use crate::session::{self, ClientId};
 use crate::storage::{
-    self, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Reserve, Store, Writer,
+    self, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Recovered, Reserve, Store, Writer,
 };
 use crate::tasks::Tasks;
 use crate::tls;
@@ -118,6 +118,8 @@ impl Node {
             Some(mut settings) => {
                 settings.retained_fetch = config.broker.retained.is_fetched();
                 settings.keeps_sessions = data_dir.is_some();
+                settings.copies = if settings.sessions { config.broker.sessions.copies } else { 1 };
+                settings.copy_bytes_max = config.broker.sessions.copy_bytes_max;
                 settings.data_of = data_of;
                 settings.certificates.clone_from(&cluster_certificates);
                 settings.data_until_ms = data_dir.as_ref().map_or(0, DataDir::alive_at);
@@ -130,7 +132,7 @@ impl Node {
         if let Some(path) = config.data_dir.as_ref().filter(|_| cluster.is_some()) {
             tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
         }
-        let (store, recovered) = match &config.data_dir {
+        let (store, mut recovered) = match &config.data_dir {
             Some(path) => {
                 let kept = open_disk(path, config.storage.disk_reserve).and_then(|disk| {
                     Store::open(Box::new(disk), config.storage, moment, Arc::clone(&metrics))
@@ -138,9 +140,15 @@ impl Node {
                 });
                 let (store, writer, recovered) = kept.map_err(|error| places.error("data_dir", error))?;
                 tasks.spawn_essential("storage", write(Arc::clone(&store), writer, tasks.clone()));
-                (Some(store), Some(recovered))
+                (Some(store), recovered)
             }
-            None => (None, None),
+            None => {
+                let has_standbys = cluster.as_ref().is_some_and(|cluster| 1 < cluster.copies());
+                (
+                    has_standbys.then(|| Arc::new(Store::in_memory(moment, Arc::clone(&metrics)))),
+                    Recovered::default(),
+                )
+            }
         };
         let broker = Broker::with_store(
             config.broker,
@@ -151,9 +159,8 @@ impl Node {
             away_limits,
         );
         let broker = Arc::new(broker.with_rules(config.auth.rules));
-        if let Some(recovered) = recovered {
-            broker.recovery().recover(clock::now(), recovered);
-        }
+        broker.recovery().settle_ownership(&mut recovered).await;
+        broker.recovery().recover(clock::now(), recovered);
 
         if let Some(cluster) = &cluster {
             cluster.set_http(http.address());
@@ -328,7 +335,7 @@ impl Node {
             info!("stopping: links");
             cluster.leave(STOP_GRACE).await;
         }
-        if let Some(store) = &self.store {
+        if let Some(store) = self.store.as_ref().filter(|store| store.has_disk()) {
             info!("stopping: data directory");
             store.close();
         }

@@ -52,10 +52,16 @@ pub enum Bug {
     LastPacketsForgotten,
     /// A client is let in at another node before all peers have received what it had published.
     EarlyWelcome,
+    /// An acknowledgement does not wait for the standbys.
+    EarlyAck,
+    /// The entries of one event reach the standbys in separate batches.
+    TornEvent,
+    /// A standby adopts without asking whether another has more of the log.
+    StaleAdopter,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 22] = [
+pub const BUGS: [(Bug, &str); 25] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -78,6 +84,9 @@ pub const BUGS: [(Bug, &str); 22] = [
     (Bug::QueueUnbounded, "queue_unbounded"),
     (Bug::LastPacketsForgotten, "last_packets_forgotten"),
     (Bug::EarlyWelcome, "early_welcome"),
+    (Bug::EarlyAck, "early_ack"),
+    (Bug::TornEvent, "torn_event"),
+    (Bug::StaleAdopter, "stale_adopter"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

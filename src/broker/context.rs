@@ -12,11 +12,21 @@ pub(super) struct Context {
     pub(super) metrics: Arc<Metrics>,
     /// `None` on a node that stands alone.
     pub(super) cluster: Option<Arc<Cluster>>,
-    /// The persistent store; `None` keeps everything in memory.
+    /// The store of what must outlive the process, on a disk or at standbys; `None` if there is neither.
     pub(super) store: Option<Arc<Store>>,
 }
 
 impl Context {
+    /// The store, if it is on a disk.
+    pub(super) fn disk(&self) -> Option<&Arc<Store>> {
+        self.store.as_ref().filter(|store| store.has_disk())
+    }
+
+    /// Whether the store's contents would outlive the process now.
+    pub(super) fn is_outlived(&self) -> bool {
+        self.disk().is_some() || self.cluster.as_ref().is_some_and(|it| 1 < it.standby().status().present)
+    }
+
     /// Begins a transaction: all writes until the guard is dropped are committed together. Must not be called
     /// with a lock held.
     pub(super) fn transaction(&self) -> Option<Turn<'_>> {

@@ -45,7 +45,7 @@ impl Inbound for Broker {
     }
 
     fn sessions(&self) -> Option<&dyn Sessions> {
-        Some(&self.takeover)
+        Some(&*self.takeover)
     }
 
     fn retained(&self) -> Option<&dyn RetainedStore> {
@@ -58,6 +58,10 @@ impl Inbound for Broker {
 
     fn spool_store(&self) -> Option<&dyn SpoolStore> {
         self.context.store.is_some().then_some(&*self.spool)
+    }
+
+    fn standby_host(&self) -> Option<&dyn cluster::StandbyHost> {
+        Some(&self.standby)
     }
 
     fn bans(&self) -> Option<&dyn cluster::Bans> {

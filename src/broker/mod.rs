@@ -21,6 +21,7 @@ mod retained;
 mod sessions;
 mod settings;
 mod shared;
+mod standby;
 mod strategy;
 mod subscribe;
 mod subscriptions;
@@ -39,7 +40,7 @@ use tracing::error;
 
 pub use crate::auth::{PasswordCheck, UserName};
 use crate::cluster::Cluster;
-pub use crate::cluster::{Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
+pub use crate::cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
 use crate::codec::Packet;
 use crate::session::{ClientId, Request};
 use access::Access;
@@ -70,8 +71,9 @@ pub use settings::{
     RewriteSettings, SessionsSettings, Settings, SharedSettings, SharedStrategy, WrongKey,
 };
 use shared::Dispatcher;
+use standby::Standby;
 use subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
-pub use takeover::{Claims, Takeover};
+pub use takeover::{Claim, Claims, Takeover};
 use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
 use wills::Wills;
@@ -100,7 +102,8 @@ pub struct Broker {
     lifecycle: Arc<Lifecycle>,
     dedup_window: Arc<DedupWindow>,
     late_messages: Arc<LateMessages>,
-    takeover: Takeover,
+    takeover: Arc<Takeover>,
+    standby: Standby,
     claims: Claims,
     gatekeeper: Gatekeeper,
     connector: Connector,

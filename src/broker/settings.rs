@@ -216,6 +216,10 @@ pub struct SessionsSettings {
     /// Delay after a restart before publishing the Wills of clients that were connected at the crash, so that
     /// they can reconnect.
     pub will_after_restart: Duration,
+    /// The number of nodes that are to have each persistent session, in a cluster.
+    pub copies: usize,
+    /// Maximum bytes of memory for the sessions that this node keeps for others.
+    pub copy_bytes_max: usize,
 }
 
 impl Default for SessionsSettings {
@@ -228,6 +232,8 @@ impl Default for SessionsSettings {
             outbox_memory_max: 256 << 20,
             queue_memory_max: 256 << 20,
             will_after_restart: Duration::from_secs(10),
+            copies: 1,
+            copy_bytes_max: 1 << 30,
         }
     }
 }

@@ -20,6 +20,7 @@ use super::retained::{CatchUp, Retained};
 use super::sessions::Lifecycle;
 use super::settings::Settings;
 use super::shared::Dispatcher;
+use super::standby::Standby;
 use super::strategy::Chooser;
 use super::subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
 use super::subscriptions::Subscriptions;
@@ -103,7 +104,7 @@ impl Broker {
         let lifecycle = Arc::new(Lifecycle::new(&context, &clients, &dispatcher, &subscribe, &wills));
         let dedup_window = Arc::new(DedupWindow::new(&context, &clients));
         let late_messages = Arc::new(LateMessages::new(&context, &clients, &subscribe));
-        let takeover = Takeover::new(
+        let takeover = Arc::new(Takeover::new(
             &context,
             &subscriptions,
             &clients,
@@ -115,7 +116,8 @@ impl Broker {
             &lifecycle,
             &dedup_window,
             &late_messages,
-        );
+        ));
+        let standby = Standby::new(&context, &clients, &delayed, &takeover);
         let claims = Claims::new(&context, &clients, &access);
         let gatekeeper = Gatekeeper::new(&context, &clients, &bans, &topics, &access, &wills);
         let connector = Connector::new(
@@ -143,6 +145,7 @@ impl Broker {
             &delayed,
             &wills,
             &dedup_window,
+            &late_messages,
         );
         let admin = Admin {
             publisher: AdminPublisher::new(&context, &retained, &topics, &fan_out, &delayed, &publish),
@@ -185,6 +188,7 @@ impl Broker {
             dedup_window,
             late_messages,
             takeover,
+            standby,
             claims,
             gatekeeper,
             connector,

@@ -17,6 +17,7 @@ use super::link::table::{Connect, Links};
 use super::node_id::NodeId;
 use super::settings::{Identity, Settings};
 use super::stamp::{Stamp, StampClock, TooFarAhead};
+use super::standby::StandbyHost;
 use super::takeover::sessions::Sessions;
 use crate::message::MessageId;
 use crate::metrics::{Metrics, ReasonLabel};
@@ -117,6 +118,10 @@ impl Context {
 
     pub(super) fn spool_store(&self) -> Option<&dyn SpoolStore> {
         self.inbound.get().and_then(|inbound| inbound.spool_store())
+    }
+
+    pub(super) fn standby_host(&self) -> Option<&dyn StandbyHost> {
+        self.inbound.get().and_then(|inbound| inbound.standby_host())
     }
 
     pub(super) fn with_sessions<T>(&self, act: impl FnOnce(&dyn Sessions) -> T) -> Option<T> {

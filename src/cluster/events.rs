@@ -54,6 +54,7 @@ impl PeerObserver for Cluster {
                 info!(peer = %peer.short(), "peer back");
                 self.routing.set_live(peer, true);
                 self.wills.on_peer_back(peer);
+                self.standby.on_peer_back(peer);
             }
             PeerEvent::Down { peer } => {
                 warn!(peer = %peer.short(), "peer down");
@@ -126,6 +127,7 @@ impl Cluster {
     /// Runs the maintenance of one gossip round.
     pub(super) fn on_round(&self, members: &[Member]) {
         let now = now();
+        self.standby.on_round(members);
         let members = self.membership.on_members(now, members, || self.routing.returning());
         self.routing.on_round(now, &members);
         self.update_links();

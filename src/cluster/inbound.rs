@@ -11,6 +11,7 @@ use super::node_id::NodeId;
 use super::retained::{Arrival, RetainedStore};
 use super::shared::{GroupState, SharedDelivery};
 use super::stamp::Stamp;
+use super::standby::StandbyHost;
 use super::takeover::sessions::Sessions;
 use crate::log_position::LogPosition;
 use crate::message::{MessageId, Publication, Receipt, Room};
@@ -36,6 +37,11 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// The store for spooled messages; `None` keeps them in memory.
     fn spool_store(&self) -> Option<&dyn SpoolStore> {
+        None
+    }
+
+    /// The sessions as standbys need them, where there are any.
+    fn standby_host(&self) -> Option<&dyn StandbyHost> {
         None
     }
 

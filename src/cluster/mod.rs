@@ -28,6 +28,7 @@ pub mod routing;
 mod settings;
 pub mod shared;
 pub mod stamp;
+pub mod standby;
 mod start;
 pub mod takeover;
 #[cfg(test)]
@@ -60,6 +61,7 @@ use self::membership::gossip::tunnel::Tunnel;
 use self::retained::driver::RetainedDriver;
 use self::routing::driver::RoutingDriver;
 use self::shared::driver::SharedDriver;
+use self::standby::driver::StandbyDriver;
 use self::takeover::driver::TakeoverDriver;
 use self::takeover::late_messages::driver::LateMessageDriver;
 use self::takeover::publishers::driver::PublishOrder;
@@ -92,6 +94,8 @@ pub use self::routing::table::RouteKey;
 pub use self::settings::{Identity, Secret, SecretError, Settings, SubackMode};
 pub use self::shared::{GroupSnapshot, GroupState, NodeLoad, Rejections, RemoteGroup, SharedDelivery};
 pub use self::stamp::{Stamp, StampClock};
+pub use self::standby::driver::Verdict;
+pub use self::standby::{CopiesStatus, FillStep, Filler, StandbyHost, StandbyStatus, adopted_epoch};
 pub use self::start::StartError;
 pub use self::takeover::driver::Claim;
 pub use self::takeover::frame::Applicant;
@@ -113,6 +117,7 @@ pub struct Cluster {
     late_messages: Arc<LateMessageDriver>,
     wills: Arc<WillDriver>,
     takeover: Arc<TakeoverDriver>,
+    standby: Arc<StandbyDriver>,
     queries: Arc<QueryDriver>,
     twins: Arc<TwinWatch>,
     rounds: Arc<Rounds>,
@@ -161,6 +166,15 @@ impl Cluster {
             &late_messages,
             &wills,
         );
+        let standby = StandbyDriver::new(
+            &context,
+            Arc::clone(&gossip),
+            &membership,
+            &routing,
+            &forwarding,
+            &takeover,
+            &wills,
+        );
         let queries = QueryDriver::new(&context);
         let twins = TwinWatch::new(&context, &membership);
         let rounds = Arc::new(Rounds::new(
@@ -172,7 +186,8 @@ impl Cluster {
             local_addr,
             &address,
         ));
-        let admin = Admin::new(&context, &membership, &routing, &forwarding, &retained, &twins, &rounds);
+        let admin =
+            Admin::new(&context, &membership, &routing, &forwarding, &retained, &standby, &twins, &rounds);
         let route_inspector = RouteInspector::new(&context, &membership, &routing);
         // The list of features. Their frames are written, and their hooks are called, in this order.
         let features: Vec<Arc<dyn Feature>> = vec![
@@ -187,6 +202,7 @@ impl Cluster {
             session_registry.clone(),
             wills.clone(),
             queries.clone(),
+            standby.clone(),
             takeover.clone(),
         ];
         let connections = Connections::new(&context, &membership, &routing, &forwarding, features, tunnel);
@@ -203,6 +219,7 @@ impl Cluster {
             late_messages,
             wills,
             takeover,
+            standby,
             queries,
             twins,
             rounds,
@@ -256,6 +273,18 @@ impl Cluster {
     #[must_use]
     pub fn takeover(&self) -> &TakeoverDriver {
         &self.takeover
+    }
+
+    /// The standbys of this node, and this node as the standby of others.
+    #[must_use]
+    pub fn standby(&self) -> &StandbyDriver {
+        &self.standby
+    }
+
+    /// The number of nodes that are to have this node's sessions, itself included.
+    #[must_use]
+    pub fn copies(&self) -> usize {
+        self.context.settings.copies
     }
 
     /// The registry of which node has which session.
@@ -365,8 +394,10 @@ impl Cluster {
     }
 
     /// Leaves gracefully within `grace`: finishes outgoing session transfers, says goodbye on every link and
-    /// by gossip, waits for acknowledgements, and stops.
+    /// by gossip, waits for acknowledgements, and stops. With standbys, first waits until no session depends on this
+    /// node for a copy.
     pub async fn leave(&self, grace: Duration) {
+        self.standby.retire().await;
         let deadline = now() + grace;
         // Peers abandon session transfers after the goodbye. New transfers can keep starting, so they get
         // only half the time; the rest is for flushing.
@@ -375,6 +406,8 @@ impl Cluster {
         // Wills must arrive first.
         let checkpoint = self.publish_order.make_checkpoint();
         come_true(|| parting <= now() || self.publish_order.has_reached(checkpoint)).await;
+        // The standbys adopt at the goodbye. On a timeout they lack only what was never acknowledged.
+        _ = tokio::time::timeout_at(parting.into(), self.standby.hand_over()).await;
         come_true(|| self.takeover.start_leaving(parting <= now())).await;
         self.say_everything(deadline).await;
         self.gossip.stop().await;
@@ -382,7 +415,7 @@ impl Cluster {
         if !self.say_everything(deadline).await {
             warn!("left the cluster with messages unacknowledged");
         }
-        self.forwarding.leave_queues();
+        self.forwarding.leave_queues(1 < self.standby.status().present);
         self.context.stop.cancel();
     }
 

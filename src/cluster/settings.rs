@@ -71,6 +71,10 @@ pub struct Settings {
     pub retained_fetch: bool,
     /// Whether this node's persistent sessions survive a restart.
     pub keeps_sessions: bool,
+    /// The number of nodes that are to have this node's sessions, itself included.
+    pub copies: usize,
+    /// Memory for the replicas that this node keeps as a standby.
+    pub copy_bytes_max: usize,
     /// The incarnation that last wrote the data directory; 0 if there was none.
     pub data_of: u64,
     /// That incarnation's last liveness timestamp, in Unix milliseconds; 0 if unknown.
@@ -110,6 +114,8 @@ impl Default for Settings {
             drain_timeout: Duration::ZERO,
             retained_fetch: false,
             keeps_sessions: false,
+            copies: 1,
+            copy_bytes_max: 256 << 20,
             data_of: 0,
             data_until_ms: 0,
             join_grace: Duration::from_secs(2),

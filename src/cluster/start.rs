@@ -153,10 +153,10 @@ impl Cluster {
         self.spawn("mesh-spools", |this| async move {
             this.forwarding.run_queues(|peer| this.on_ended(peer)).await
         });
-        self.spawn(
-            "mesh-rounds",
-            |this| async move { this.rounds.run(|members| this.on_round(members)).await },
-        );
+        self.spawn("mesh-rounds", |this| async move {
+            this.rounds.run(|members| this.on_round(members), || this.standby.advertised()).await
+        });
+        self.spawn("mesh-standby", |this| async move { this.standby.run().await });
         self.spawn("mesh-twins", |this| async move { this.twins.run().await });
         info!(address = %self.address, node = %self.context.me().short(), "cluster started");
     }

@@ -66,6 +66,7 @@ pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
         broker.sessions.queue_memory_max = size(percent(7));
         broker.sessions.outbox_memory_max = size(percent(7));
         broker.sessions.will_bytes_max = size(percent(7));
+        broker.sessions.copy_bytes_max = size(percent(25));
         broker.retained.messages_max = count(4_000, 10_000);
         broker.retained.memory_max = size(percent(13));
         broker.delayed.bytes_max = size(percent(7));

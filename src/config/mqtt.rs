@@ -106,6 +106,8 @@ pub(super) fn read_broker(
     section.fill_size("max_queued_bytes", 0..=1 << 50, &mut sessions.queued_bytes_max)?;
     section.fill_size("max_outbox_memory", 0..=1 << 40, &mut sessions.outbox_memory_max)?;
     section.fill_size("max_queue_memory", 0..=1 << 40, &mut sessions.queue_memory_max)?;
+    section.fill("copies", count(1..=3), &mut sessions.copies)?;
+    section.fill_size("max_copy_bytes", 0..=1 << 40, &mut sessions.copy_bytes_max)?;
     let pause = Duration::ZERO..=Duration::from_secs(60 * 60);
     section.fill("will_after_restart", duration(pause), &mut sessions.will_after_restart)?;
     reader.close(section);

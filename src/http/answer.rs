@@ -74,6 +74,7 @@ async fn ready(Shared(state): Shared<State>) -> Response {
         "reasons": obstacles,
         "ledger_difference": state.metrics.ledger.difference(),
         "partition_suspected": flock.as_ref().is_some_and(|flock| flock.partition_suspected),
+        "below_copies": flock.as_ref().is_some_and(|flock| flock.copies.present < flock.copies.wanted),
         "peers": flock.map(|flock| flock.concerns()).unwrap_or_default(),
     });
     (status, Json(body)).into_response()
@@ -148,6 +149,7 @@ fn alone(state: &State) -> Status {
         converged: true,
         partition_suspected: false,
         shared_names: Vec::new(),
+        copies: crate::cluster::CopiesStatus { wanted: 1, present: 1, standbys: Vec::new() },
         nodes: vec![node],
     }
 }

@@ -86,7 +86,8 @@ async fn a_running_node_is_live_and_says_whether_it_is_ready() {
     assert_eq!((status, body.as_str()), (200, "live"));
     assert!(head.contains("cache-control: no-store"), "{head}");
     let nothing_wrong = json!({
-        "ready": true, "reasons": [], "ledger_difference": 0, "partition_suspected": false, "peers": []
+        "ready": true, "reasons": [], "ledger_difference": 0, "partition_suspected": false, "below_copies": false,
+        "peers": []
     });
     assert_eq!(server.get_json("/health/ready").await, (200, nothing_wrong));
     server.is_ready.store(false, Ordering::SeqCst);

@@ -8,7 +8,7 @@ use super::{Outstanding, Queued, Subscription};
 use std::sync::Arc;
 
 /// One change. Each delivery has a unique position that is never reused; deliveries are ordered by position.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Change {
     /// A message was queued for the client, or sent at once.
     Kept {

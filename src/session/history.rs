@@ -51,7 +51,7 @@ struct Origin {
 
 /// One session's deduplication window, allocated on first use.
 #[derive(Clone, Debug, Default)]
-pub(super) struct History(Option<Box<Memory>>);
+pub struct History(Option<Box<Memory>>);
 
 #[derive(Clone, Debug, Default)]
 struct Memory {
@@ -132,7 +132,7 @@ impl History {
     }
 
     /// Adds acknowledgements that the client gave elsewhere.
-    pub(super) fn note_all(&mut self, ids: impl IntoIterator<Item = MessageId>) {
+    pub fn note_all(&mut self, ids: impl IntoIterator<Item = MessageId>) {
         for id in ids {
             let name = self.name(id, false);
             self.note(name);

@@ -33,6 +33,7 @@ pub use changes::Change;
 pub use client_id::{ClientId, ClientIdError};
 pub use connect::{Expiry, Negotiated};
 pub use copies::Copies;
+pub use history::History;
 pub use inbound::Incoming;
 pub use mountpoint::{Mountpoint, MountpointError};
 pub use outbound::{Delivery, queued_bytes};
@@ -42,7 +43,7 @@ pub use overview::Overview;
 pub use settings::Settings;
 pub use shared::Returned;
 pub use snapshot::{Joined, Outstanding, Place, Queued, Remains, Snapshot, SnapshotError};
-pub use spilling::{Absent, ReadCopy};
+pub use spilling::{Absent, Page, ReadCopy};
 pub use will::Will;
 
 use crate::codec::{

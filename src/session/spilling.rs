@@ -1,5 +1,6 @@
 //! A session whose queue is larger than its share of memory: the driver reads from the disk what is sent next.
 
+use super::changes::Change;
 use super::outbox::Outbox;
 use super::shared::Returned;
 use super::snapshot::Queued;
@@ -19,7 +20,43 @@ pub enum Absent {
     Unreadable,
 }
 
+/// A run of a session's messages, by queue position.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// The messages that are in memory.
+    pub here: Vec<(u64, Queued)>,
+    /// The positions of those that are only on the disk.
+    pub on_disk: Vec<u64>,
+    /// The size of both kinds.
+    pub bytes: usize,
+    /// The position behind which the next page begins.
+    pub through: u64,
+}
+
+impl Page {
+    pub(super) fn add(&mut self, place: u64, bytes: usize) {
+        self.through = self.through.max(place);
+        self.bytes += bytes;
+    }
+}
+
 impl Session {
+    /// Returns the changes that build this persisted session anew, and the positions of its queued messages, which
+    /// [`Session::page`] supplies.
+    #[must_use]
+    pub fn restate(&self) -> (Vec<Change>, Vec<u64>) {
+        let subscriptions = self.subscriptions().map(Change::Subscribed);
+        let mut changes = subscriptions.chain(self.inbound.unreleased().map(Change::Taken)).collect();
+        let places = self.outbound.restate(&mut changes);
+        (changes, places)
+    }
+
+    /// Returns about `bytes_max` of the messages behind a queue position; none after the last.
+    #[must_use]
+    pub fn page(&self, after: u64, bytes_max: usize) -> Page {
+        self.outbound.page(after, bytes_max)
+    }
+
     /// Bytes of the messages that wait in memory.
     #[must_use]
     pub fn queued_here(&self) -> usize {

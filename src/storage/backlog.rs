@@ -40,6 +40,8 @@ impl Load {
             | Write::Unwanted { .. }
             | Write::Banned(_)
             | Write::Unbanned { .. }
+            | Write::Coverage(_)
+            | Write::Adoptions(_)
             | Write::Will(_) => 0,
         };
         Self { writes: 1, bytes: size_of::<Write>() + bytes }

@@ -16,6 +16,7 @@ use super::disk::{MARK_FILE, MARK_KEY, Opened, STORE_DIRECTORY, acknowledged_com
 use super::engine::EngineError;
 use super::identity::{DataDir, Incarnation};
 use super::keys::FRONTIER_KEY;
+use super::log::{ADOPTIONS, COVERAGE, Coverage};
 use super::record::{
     self, BANNED, BODY, BanRecord, COPY, DELAYED, DelayedRecord, FLIGHT, FORMAT, FORMAT_KEY, FlightRecord,
     HEAD, HeadRecord, Malformed, MessageRecord, OUTSTANDING, RETAINED, RetainedRecord, SESSION, SPOOLED,
@@ -262,6 +263,11 @@ impl Reading<'_> {
                 let node = format!("{owner:032x}");
                 Ok(json!({ "kind": "spent_will", "client": client.as_str(), "node": node }))
             }
+            COVERAGE => {
+                let Coverage { life, .. } = record::decode(value, "coverage")?;
+                Ok(json!({ "kind": "coverage", "incarnation": life }))
+            }
+            ADOPTIONS => Ok(json!({ "kind": "adoptions" })),
             _ => Ok(json!({ "kind": "other" })),
         }
     }

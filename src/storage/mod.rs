@@ -17,6 +17,7 @@ mod garbage;
 mod identity;
 mod journals;
 mod keys;
+mod log;
 mod record;
 mod recovery;
 mod redating;
@@ -32,12 +33,14 @@ mod upgrade;
 mod wills;
 mod writer;
 
+pub use crate::session_log::{Away, Head, Later, Spooled, Stamp};
 pub use batch::Batch;
 pub use disk::{Disk, unreadable};
 pub use engine::{Condition, Engine, EngineError, Memory};
 pub use examine::Findings;
 pub use export::{check, export, import};
 pub use identity::{DataDir, DataDirError, Incarnation, note_alive};
+pub use log::Coverage;
 pub use recovery::{Planned, Recovered, RecoveredSession};
 pub use reserve::{Reserve, Room};
 pub use seed::seed;
@@ -51,7 +54,7 @@ use std::time::Instant;
 
 use crate::log_position::LogPosition;
 use crate::message::Message;
-use crate::session::{Change, ClientId, Snapshot};
+use crate::session::Change;
 use crate::topic::{SubscriptionFilter, TopicName};
 
 /// One instant on both the monotonic clock and the wall clock.
@@ -61,68 +64,6 @@ pub struct Moment {
     pub now: Instant,
     /// For everything on disk, in milliseconds since 1970.
     pub unix_ms: u64,
-}
-
-/// A cluster-wide timestamp: hybrid logical time and the writing node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
-    /// The hybrid logical clock.
-    pub time: u64,
-    /// The Node Id.
-    pub node: u128,
-}
-
-/// A message for another node that has not yet stored it.
-#[derive(Clone, Debug)]
-pub struct Spooled {
-    /// The other node's Node Id.
-    pub peer: u128,
-    /// The position in the peer's queue.
-    pub place: LogPosition,
-    /// The number in its message id.
-    pub seq: u64,
-    /// The retained message's timestamp, if the message was retained.
-    pub stamp: Option<Stamp>,
-    /// The target shared subscription; `None` for all subscriptions on that node.
-    pub share: Option<Arc<SubscriptionFilter>>,
-    /// The time at which the entry is discarded.
-    pub until: Instant,
-    /// The message.
-    pub message: Arc<Message>,
-}
-
-/// A delayed message.
-#[derive(Clone, Debug)]
-pub struct Later {
-    /// The message.
-    pub message: Arc<Message>,
-    /// The publisher's User Name, empty for an anonymous client; `None` if not recorded.
-    pub author: Option<Arc<str>>,
-}
-
-/// A session's state apart from its subscriptions and messages.
-#[derive(Clone, Debug)]
-pub struct Head {
-    /// The session's Client Identifier.
-    pub client: ClientId,
-    /// When and where the client connected last.
-    pub epoch: Stamp,
-    /// The epoch with which a Clean Start began the session.
-    pub clean_since: Option<Stamp>,
-    /// The deadlines of an offline client. `None` while it is connected: Will Delay and Session Expiry then
-    /// start when the connection is lost, at the latest when the node stops.
-    pub away: Option<Away>,
-    /// The session snapshot, without subscriptions and messages.
-    pub snapshot: Box<Snapshot>,
-}
-
-/// The deadlines of an offline client.
-#[derive(Clone, Copy, Debug)]
-pub struct Away {
-    /// When the session ends; `None` when it is kept for ever.
-    pub ends_at: Option<Instant>,
-    /// When the Will is published, if there is one.
-    pub will_at: Option<Instant>,
 }
 
 /// The latest state of a ban, active or lifted.
@@ -226,6 +167,10 @@ pub enum Write {
     },
     /// A change to a Will that is stored outside any session.
     Will(WillWrite),
+    /// The replicas that have everything that this store has acknowledged.
+    Coverage(Coverage),
+    /// The cluster's record of adopted nodes, in its own encoding.
+    Adoptions(Vec<u8>),
 }
 
 impl Write {
@@ -245,6 +190,8 @@ impl Write {
             | Self::Taken { .. }
             | Self::Banned(_)
             | Self::Unbanned { .. }
+            | Self::Coverage(_)
+            | Self::Adoptions(_)
             | Self::Will(_) => true,
         }
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::batch::Batch;
 use super::engine::{Engine, EngineError};
+use super::log::{ADOPTIONS, COVERAGE, Coverage};
 use super::record::{
     self, BANNED, BanRecord, COPY, CopyRecord, DELAYED, DelayedRecord, FLIGHT, FORMAT, FORMAT_KEY,
     FlightRecord, HEAD, HeadRecord, INSIDE, Malformed, OUTSTANDING, RETAINED, RetainedRecord, SESSION,
@@ -43,6 +44,10 @@ pub struct Recovered {
     pub last_wills: Vec<LastWill>,
     /// Wills of other nodes' clients that those nodes are not to publish any more.
     pub spent_wills: Vec<SpentWill>,
+    /// The replicas that had everything; `None` if the node never had standbys.
+    pub coverage: Option<Coverage>,
+    /// The cluster's record of adopted nodes.
+    pub adoptions: Vec<u8>,
 }
 
 impl Recovered {
@@ -194,6 +199,14 @@ pub(super) fn load_within(
     })?;
     each(engine, SPENT_WILL, |key, value| {
         recovered.spent_wills.push(wills::read_spent_will(key, value)?);
+        Ok(())
+    })?;
+    each(engine, COVERAGE, |_, value| {
+        recovered.coverage = Some(record::decode(value, "coverage")?);
+        Ok(())
+    })?;
+    each(engine, ADOPTIONS, |_, value| {
+        value.clone_into(&mut recovered.adoptions);
         Ok(())
     })?;
     let mut sessions: Vec<Parts> = Vec::new();

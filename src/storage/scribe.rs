@@ -12,12 +12,13 @@ use super::batch::Batch;
 use super::bodies::Bodies;
 use super::engine::{Engine, EngineError};
 use super::flights::Flights;
+use super::log::{ADOPTIONS, COVERAGE};
 use super::record::{
     self, BanRecord, COPY, CopyRecord, DelayedRecord, FLIGHT, FlightRecord, HEAD, HeadRecord, INSIDE,
     Malformed, MessageRecord, OUTSTANDING, RetainedRecord, SUBSCRIPTION, SpooledRecord, UNRELEASED, ban_key,
     body_key, delayed_key, retained_key, session_key, session_prefix, spooled_key, taken_key, wanted_key,
 };
-use super::{Away, Head, Later, Moment, Write};
+use super::{Head, Later, Moment, Write};
 use crate::message::Message;
 use crate::session::{Absent, Change, Queued, ReadCopy, Snapshot};
 use crate::topic::TopicName;
@@ -121,6 +122,8 @@ impl Scribe {
             Write::Unspooled { peer, place } => batch.remove(spooled_key(*peer, *place)),
             Write::Banned(ban) => batch.put(ban_key(&ban.who), record::encode(&BanRecord::of(ban, moment))),
             Write::Unbanned { who } => batch.remove(ban_key(who)),
+            Write::Coverage(coverage) => batch.put(vec![COVERAGE], record::encode(coverage)),
+            Write::Adoptions(bytes) => batch.put(vec![ADOPTIONS], bytes.clone()),
             Write::Will(write) => write.add_to(batch, moment),
             Write::Taken { from, place } => batch.put(taken_key(*from), record::encode_place(*place)),
             Write::Wanted { peer, place, changes } => {
@@ -432,13 +435,7 @@ fn read_below(engine: &mut dyn Engine, prefix: &[u8], into: &mut Vec<Stored>) ->
 }
 
 fn encode_head(head: &Head, moment: Moment) -> Vec<u8> {
-    let mut snapshot = (*head.snapshot).clone();
-    if let Some(Away { ends_at, will_at }) = head.away {
-        let left = |at: std::time::Instant| at.saturating_duration_since(moment.now);
-        snapshot.ends_in = ends_at.map(left);
-        snapshot.will = snapshot.will.take().map(|(will, delay)| (will, will_at.map_or(delay, left)));
-    }
-    let snapshot = snapshot.give_piece(moment.now, usize::MAX).unwrap_or_default();
+    let snapshot = head.encode_snapshot(moment.now);
     record::encode(&HeadRecord {
         client: head.client.as_str(),
         epoch: head.epoch.into(),

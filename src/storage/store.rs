@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard};
@@ -12,6 +12,7 @@ use tracing::{info, warn};
 
 use super::backlog::{Backlog, Load};
 use super::engine::{Engine, EngineError};
+use super::log::Uncopied;
 use super::recovery::{self, Recovered};
 use super::reserve::Room;
 use super::scribe::Scribe;
@@ -26,7 +27,8 @@ use crate::topic::TopicName;
 /// Most read requests served between two commits, so that commits are not delayed for long.
 const READINGS_MAX: usize = 4;
 
-/// Identifies the commit that contains, or will contain, all writes pushed so far.
+/// Identifies the batch that contains all writes pushed so far. The disk and the standbys each close batches at their
+/// own pace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub(super) u64);
 
@@ -60,12 +62,21 @@ pub(super) enum Reading {
 pub struct Store {
     /// Held shared by transactions and exclusively to close a batch, so a batch contains all of a transaction
     /// or none of it.
-    turns: RwLock<()>,
+    pub(super) turns: RwLock<()>,
     settings: Settings,
+    has_disk: bool,
+    /// The node's incarnation, if its log goes to standbys.
+    pub(super) life: OnceLock<u64>,
+    /// Whether entries are collected for standbys. Changes under the lock of `open`.
+    pub(super) is_logging: AtomicBool,
+    /// Called when entries begin to wait for the standbys.
+    pub(super) on_entries: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(super) open: Mutex<Open>,
     /// Signals a new write or read request, or that the store is closed.
     pub(super) arrived: Condvar,
     /// The ticket of the last completed commit.
+    committed: AtomicU64,
+    /// The last ticket for which acknowledgements need not wait.
     written: AtomicU64,
     is_failing: AtomicBool,
     /// Only the space reserved for deletions is left on the disk.
@@ -83,12 +94,16 @@ pub(super) struct Open {
     /// The size of `writes`.
     load: Load,
     pub(super) readings: VecDeque<Reading>,
-    /// The ticket of the next commit.
+    /// The ticket of the open batch.
     pub(super) ticket: u64,
+    /// The entries that the standbys lack.
+    pub(super) uncopied: Uncopied,
     /// To be called when the commit is done or cannot be done.
     curious: BTreeMap<u64, Vec<Then>>,
     /// To be called when the commit is done.
     patient: BTreeMap<u64, Vec<Then>>,
+    /// To be called after the next attempt to commit.
+    impatient: Vec<Then>,
     pub(super) is_closed: bool,
     /// The error of the last commit, if it failed.
     obstacle: Option<String>,
@@ -142,22 +157,40 @@ impl Store {
         let mut scribe = Scribe::default();
         let recovered =
             recovery::load_within(settings.retained_memory_max, &mut *engine, clock(), &mut scribe)?;
-        let last_session = recovered.last_number();
-        let store = Arc::new(Self {
+        let last_session = AtomicU64::new(recovered.last_number());
+        let store =
+            Arc::new(Self { settings, has_disk: true, last_session, ..Self::in_memory(clock, metrics) });
+        let writer = Writer::new(Arc::clone(&store), engine, scribe, clock);
+        Ok((store, writer, recovered))
+    }
+
+    /// A store without a disk, whose writes go only to standbys. Reads are never answered.
+    #[must_use]
+    pub fn in_memory(clock: fn() -> Moment, metrics: Arc<Metrics>) -> Self {
+        Self {
             turns: RwLock::new(()),
-            settings,
+            settings: Settings { durability: Durability::None, ..Settings::default() },
+            has_disk: false,
+            life: OnceLock::new(),
+            is_logging: AtomicBool::new(false),
+            on_entries: OnceLock::new(),
             open: Mutex::new(Open { ticket: 1, ..Open::default() }),
             arrived: Condvar::new(),
+            committed: AtomicU64::new(0),
             written: AtomicU64::new(0),
             is_failing: AtomicBool::new(false),
             is_short: AtomicBool::new(false),
             backlog: Backlog::default(),
-            last_session: AtomicU64::new(last_session),
+            last_session: AtomicU64::new(0),
             clock,
             metrics,
-        });
-        let writer = Writer::new(Arc::clone(&store), engine, scribe, clock);
-        Ok((store, writer, recovered))
+        }
+    }
+
+    /// Whether the node has a data directory.
+    #[must_use]
+    pub fn has_disk(&self) -> bool {
+        self.has_disk
     }
 
     /// Begins a transaction, or joins this thread's current one.
@@ -177,23 +210,40 @@ impl Store {
 
     /// Queues a write. Returns the ticket to wait for.
     pub fn push(&self, write: Write) -> Ticket {
-        let load = Load::of(&write);
-        let ticket = {
+        let (ticket, is_first, is_logged) = {
             let mut open = self.open.lock();
-            let is_enough = self.backlog.add(load);
-            if open.writes.is_empty() || is_enough {
-                self.arrived.notify_one();
-            }
-            open.writes.push_back(write);
-            open.load += load;
-            Ticket(open.ticket)
+            let is_logging = self.is_logging.load(Ordering::Relaxed);
+            let entry = match self.has_disk {
+                true => {
+                    let entry = is_logging.then(|| write.to_entry()).flatten();
+                    self.queue(&mut open, write);
+                    entry
+                }
+                false => is_logging.then(|| write.into_entry()).flatten(),
+            };
+            let (ticket, is_logged) = (open.ticket, entry.is_some());
+            (Ticket(ticket), entry.is_some_and(|entry| open.uncopied.add(ticket, entry)), is_logged)
         };
-        if self.settings.durability != Durability::Sync {
+        if is_first {
+            self.tell_entries();
+        }
+        if !is_logged && !self.is_synced() {
             return Ticket::default();
         }
         let (depth, latest) = TURN.get();
         TURN.set((depth, latest.max(ticket)));
         ticket
+    }
+
+    /// Queues a write for the disk.
+    pub(super) fn queue(&self, open: &mut Open, write: Write) {
+        let load = Load::of(&write);
+        let is_enough = self.backlog.add(load);
+        if open.writes.is_empty() || is_enough {
+            self.arrived.notify_one();
+        }
+        open.writes.push_back(write);
+        open.load += load;
     }
 
     /// Reads a session's messages, reflecting all writes pushed so far, and calls `then` with one result per
@@ -216,7 +266,12 @@ impl Store {
         self.arrived.notify_one();
     }
 
-    /// Whether this ticket's commit is on disk.
+    /// The ticket of the last commit.
+    pub(super) fn committed(&self) -> u64 {
+        self.committed.load(Ordering::Acquire)
+    }
+
+    /// Whether this ticket's writes are wherever an acknowledgement needs them: on the disk, at the standbys, or both.
     #[must_use]
     pub fn has_written(&self, ticket: Ticket) -> bool {
         ticket.0 <= self.written.load(Ordering::Acquire)
@@ -238,9 +293,8 @@ impl Store {
     /// once if nothing is pending.
     pub fn on_next_commit(&self, call: Then) {
         let mut open = self.open.lock();
-        let next = self.written.load(Ordering::Acquire) + 1;
-        if next < open.ticket || !open.writes.is_empty() {
-            open.curious.entry(next).or_default().push(call);
+        if 0 < self.backlog.load().writes {
+            open.impatient.push(call);
         } else {
             drop(open);
             call();
@@ -309,9 +363,14 @@ impl Store {
         self.is_short.load(Ordering::Relaxed)
     }
 
-    /// Whether acknowledgements wait for the disk.
+    /// Whether acknowledgements wait for the disk or for standbys.
     #[must_use]
     pub fn is_waited_for(&self) -> bool {
+        self.is_synced() || self.is_replicated()
+    }
+
+    /// Whether acknowledgements wait for the disk.
+    pub(super) fn is_synced(&self) -> bool {
         self.settings.durability == Durability::Sync
     }
 
@@ -363,14 +422,28 @@ impl Store {
     /// Records that all writes up to this ticket, of size `load`, are committed, and runs their callbacks.
     pub(super) fn on_commit(&self, ticket: u64, load: Load) {
         self.backlog.remove(load);
-        self.written.store(ticket, Ordering::Release);
+        self.committed.store(ticket, Ordering::Release);
         self.is_failing.store(false, Ordering::Relaxed);
+        let mut impatient = Vec::new();
+        self.advance(|open| {
+            open.obstacle = None;
+            impatient = std::mem::take(&mut open.impatient);
+        });
+        impatient.into_iter().for_each(|call| call());
+    }
+
+    /// Applies a change, and runs the callbacks of the tickets that need not wait any more.
+    pub(super) fn advance(&self, change: impl FnOnce(&mut Open)) {
         let calls = {
             let mut open = self.open.lock();
-            open.obstacle = None;
+            change(&mut open);
+            let committed = self.committed();
+            let on_disk = if self.is_synced() { committed } else { open.ticket - 1 };
+            let through = on_disk.min(open.uncopied.copied_through(committed));
+            self.written.fetch_max(through, Ordering::AcqRel);
             let Open { curious, patient, .. } = &mut *open;
             [curious, patient].map(|calls| {
-                let later = calls.split_off(&(ticket + 1));
+                let later = calls.split_off(&(through + 1));
                 std::mem::replace(calls, later)
             })
         };
@@ -380,12 +453,12 @@ impl Store {
     /// Records a failed commit and runs the callbacks that want to know of failures.
     pub(super) fn on_refusal(&self, error: &EngineError) {
         self.is_failing.store(true, Ordering::Relaxed);
-        let calls = {
+        let (calls, impatient) = {
             let mut open = self.open.lock();
             open.obstacle = Some(error.to_string());
-            std::mem::take(&mut open.curious)
+            (std::mem::take(&mut open.curious), std::mem::take(&mut open.impatient))
         };
-        calls.into_values().flatten().for_each(|call| call());
+        calls.into_values().flatten().chain(impatient).for_each(|call| call());
     }
 
     /// Records that disk space is too short for new messages, or with `None` that it suffices again.

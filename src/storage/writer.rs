@@ -13,7 +13,7 @@ use super::engine::{Condition, Engine, EngineError, Lenient};
 use super::flights;
 use super::redating::Redating;
 use super::scribe::{self, Scribe};
-use super::store::{Cut, Reading, Store, Ticket};
+use super::store::{Cut, Reading, Store};
 use super::{Moment, Write};
 use crate::session::Absent;
 
@@ -88,7 +88,7 @@ impl Writer {
         loop {
             let left = until.saturating_duration_since((self.clock)().now);
             let mut open = self.store.open.lock();
-            let is_behind = !self.store.has_written(Ticket(self.ticket));
+            let is_behind = self.store.committed() < self.ticket;
             let flight = self.scribe.flights.pause((self.clock)().now);
             let has_work = is_behind
                 || self.is_failing

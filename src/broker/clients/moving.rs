@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::MoveId;
 use crate::message::MessageId;
-use crate::session::{Expiry, Remains, Snapshot};
+use crate::session::{Remains, Snapshot};
 
 /// The state of a session's move. The counts refer to parts of the session's queue, whose limits bound them.
 #[derive(Debug)]
@@ -49,10 +49,5 @@ pub(super) const EXPECTED_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the session's expiry time, should its client not connect.
 pub(in crate::broker) fn end_of(now: Instant, snapshot: &Snapshot) -> Option<Instant> {
-    match (snapshot.ends_in, snapshot.expiry) {
-        (Some(left), _) => now.checked_add(left),
-        (None, Expiry::After(time)) => now.checked_add(time),
-        (None, Expiry::AtClose) => Some(now),
-        (None, Expiry::Never) => None,
-    }
+    now.checked_add(snapshot.lasts()?)
 }

@@ -17,7 +17,8 @@ use super::state::ClientState;
 use crate::broker::context::stored_stamp;
 use crate::codec::ReasonCode;
 use crate::message::{DurabilityWait, Message};
-use crate::session::{Outbox, Packets, ReadCopy, Remains, Snapshot};
+use crate::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot};
+use crate::session_log::{Entry, Log as _, Restated};
 use crate::storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 
 /// Initial read-ahead, in queue bytes. Doubles, up to the session's share of memory, whenever the client
@@ -37,6 +38,8 @@ pub(in crate::broker) struct Kept {
     /// Whether the client is in the broker's client map, so that it can no longer lose the race for its
     /// identifier.
     is_listed: bool,
+    /// Whether the whole queue must stay in memory.
+    is_pinned: bool,
     /// Whether the session's head (everything but subscriptions and messages) has changed.
     has_other_head: bool,
     /// The ticket of the latest change.
@@ -75,6 +78,7 @@ impl Kept {
             session,
             last_will: None,
             is_listed,
+            is_pinned: false,
             has_other_head: false,
             latest,
             awaited,
@@ -89,7 +93,10 @@ impl Kept {
 
     /// Whether the Will of a non-persisted session may have changed since the last call.
     fn takes_last_will(&mut self) -> bool {
-        self.session.is_none() && self.is_listed && std::mem::take(&mut self.has_other_head)
+        self.session.is_none()
+            && self.is_listed
+            && self.store.has_disk()
+            && std::mem::take(&mut self.has_other_head)
     }
 
     /// Arranges to wake the connection when the peer copies that block the first held packet become durable.
@@ -112,6 +119,23 @@ impl ClientState {
         if let Some(kept) = &mut self.kept {
             kept.is_listed = true;
         }
+    }
+
+    /// Keeps the whole queue in memory, or lets it spill again.
+    pub(in crate::broker) fn pin(&mut self, is_pinned: bool) {
+        if let Some(kept) = &mut self.kept {
+            kept.is_pinned = is_pinned;
+        }
+    }
+
+    /// Restates a stored session in the log, without the contents of its queue. Returns its number.
+    pub(in crate::broker) fn restate(&self) -> Option<u64> {
+        let (store, number) = self.stored()?;
+        let (mut changes, places) = self.session.restate();
+        changes
+            .extend(self.replays.iter().flat_map(|replays| replays.outstanding()).map(Change::Outstanding));
+        store.append(Entry::Restated(number, Box::new(Restated { head: self.head(), changes, places })));
+        Some(number)
     }
 
     /// Marks the session's head (everything but subscriptions and messages) as changed.
@@ -255,6 +279,7 @@ impl Client {
         state.replays.iter_mut().for_each(|replays| replays.touch_all());
         let Some(kept) = &mut state.kept else { return };
         let session = kept.store.new_session();
+        kept.store.append(Entry::Begun(session));
         kept.session = Some(session);
         kept.has_other_head = true;
         self.write_changes(state, session);
@@ -342,7 +367,7 @@ impl Client {
         let ClientState { session, kept: Some(kept), wire, queue_metrics, closing, .. } = state else {
             return;
         };
-        let Some(number) = kept.session else { return };
+        let Some(number) = kept.session.filter(|_| kept.store.has_disk() && !kept.is_pinned) else { return };
         if session.queued_here() == 0 && !session.has_spilled() {
             return;
         }

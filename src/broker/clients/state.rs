@@ -356,6 +356,12 @@ impl ClientState {
         !self.ended && !matches!(self.moving.as_deref(), Some(Moving::Withdrawn { .. }))
     }
 
+    /// Whether a Clean Start has ended the session of this epoch. Only the times are compared, because an adopted
+    /// copy of this very session is a little below its epoch.
+    pub(in crate::broker) fn has_ended_before(&self, epoch: Stamp) -> bool {
+        self.clean_since.as_ref().is_some_and(|since| epoch.time < since.time)
+    }
+
     /// Whether this message is in the session already, because it came with the tail.
     pub(super) fn takes_expected(&mut self, now: Instant, name: Option<MessageId>) -> bool {
         let Some(expected) = &mut self.expected else { return false };

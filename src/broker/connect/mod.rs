@@ -14,9 +14,9 @@ use super::context::Context;
 use super::sessions::Lifecycle;
 use super::shared::Dispatcher;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
-use super::takeover::DedupWindow;
+use super::takeover::{Claim, DedupWindow};
 use super::wills::Wills;
-use crate::cluster::{Claim, Stamp};
+use crate::cluster::Stamp;
 use crate::codec::ReasonCode;
 use crate::metrics::FromLabel;
 use crate::session::{Closing, Farewell, Negotiated, Session};
@@ -195,6 +195,7 @@ impl Connector {
                 if let Some(cluster) = &self.context.cluster {
                     let epoch = attached.client.with_state(|state| state.epoch);
                     cluster.takeover().note_connected(&negotiated.client_id, epoch);
+                    cluster.standby().note_connected(&negotiated.client_id, epoch);
                     self.wills.replicate(now, &negotiated.client_id);
                 }
                 self.clients.hold_answer(&attached.client, attached.generation);

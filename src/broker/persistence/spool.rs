@@ -1,7 +1,6 @@
 //! Persistence of the spool: messages that wait for peers, and this node's watermark in each peer's spool.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::broker::context::{Context, cluster_stamp, stored_stamp};
 use crate::cluster::{NodeId, Purpose, SpoolStore, SpooledMessage, Stamp};
@@ -18,17 +17,7 @@ pub(in crate::broker) struct DiskSpool {
 impl SpoolStore for DiskSpool {
     fn keep(&self, peer: NodeId, message: &SpooledMessage) -> u64 {
         let Some(store) = &self.context.store else { return 0 };
-        let SpooledMessage { position, seq, purpose, until, message } = message;
-        let spooled = Spooled {
-            peer: peer.as_u128(),
-            place: *position,
-            seq: *seq,
-            stamp: purpose.stamp().map(stored_stamp),
-            share: purpose.share().map(Arc::clone),
-            until: *until,
-            message: message.clone(),
-        };
-        store.push(Write::Spooled(spooled)).number()
+        store.push(Write::Spooled(message.to_logged(peer))).number()
     }
 
     fn let_go(&self, peer: NodeId, positions: &[LogPosition]) {
@@ -62,6 +51,10 @@ impl SpoolStore for DiskSpool {
             let (owner, client) = (owner.as_u128(), client.clone());
             store.push(Write::Will(WillWrite::Told { owner, client }));
         }
+    }
+
+    fn has_disk(&self) -> bool {
+        self.context.disk().is_some()
     }
 
     fn is_waited_for(&self) -> bool {

@@ -2,6 +2,7 @@
 //! it takes the time as an argument and returns the due messages.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,7 @@ use crate::broker::topics::Delay;
 use crate::codec::ReasonCode;
 use crate::message::{DurabilityWait, Publication};
 use crate::metrics::{self, Account, Arrival, Departure, DropReason};
+use crate::session_log::{Entry, Log as _};
 use crate::storage::{Later, Store, Write};
 use crate::topic::{DELAY_PREFIX, TopicRef};
 
@@ -39,7 +41,7 @@ enum NotKept {
 }
 
 /// When a message is due, and its number.
-type DueKey = (Instant, u64);
+pub(in crate::broker) type DueKey = (Instant, u64);
 
 /// All messages that wait for their time.
 #[derive(Default)]
@@ -335,6 +337,47 @@ impl DelayedMessages {
         });
     }
 
+    /// Restates about `bytes_max` of the messages behind `after` in the log. Returns the last one; `None` if there was
+    /// none.
+    pub(in crate::broker) fn restate(&self, after: Option<DueKey>, bytes_max: usize) -> Option<DueKey> {
+        let (store, delayed) = (self.context.store.as_ref()?, self.queue.lock());
+        let (mut last, mut bytes) = (None, 0);
+        for (&(due, serial), later) in delayed.waiting.range((after.map_or(Unbounded, Excluded), Unbounded)) {
+            store.append(Entry::Delayed(serial, due, later.clone()));
+            (last, bytes) = (Some((due, serial)), bytes + cost(later));
+            if bytes_max <= bytes {
+                break;
+            }
+        }
+        last
+    }
+
+    /// Takes the messages of an adopted node, whatever the limits: they have been acknowledged.
+    pub(in crate::broker) fn adopt(&self, messages: Vec<(Instant, Later)>) -> Vec<DueKey> {
+        self.with_delayed(|delayed, account| {
+            account.add(Arrival::Moved, messages.len());
+            let keep = |(due, later): (Instant, Later)| {
+                let serial = delayed.next_serial + 1;
+                delayed.put_back((due, serial), later.clone());
+                self.context.store.as_ref().map(|store| store.push(Write::Delayed { serial, due, later }));
+                (due, serial)
+            };
+            messages.into_iter().map(keep).collect()
+        })
+    }
+
+    /// Drops adopted messages that still wait, because their node runs after all.
+    pub(in crate::broker) fn give_back(&self, places: &[DueKey]) {
+        self.with_delayed(|delayed, account| {
+            for place in places {
+                let Some(later) = delayed.waiting.remove(place) else { continue };
+                delayed.bytes -= cost(&later);
+                account.remove(Departure::Moved, 1);
+                self.forget_delayed(*place);
+            }
+        });
+    }
+
     /// Drops the messages due by `until`, which an earlier incarnation of this node has published. Returns
     /// their number.
     pub(in crate::broker) fn drop_until(&self, until: Instant) -> usize {
@@ -353,7 +396,7 @@ impl DelayedMessages {
 
     /// Discards the delayed messages at shutdown. Without a data directory they are lost.
     pub(in crate::broker) fn shutdown(&self) {
-        let is_kept = self.context.store.is_some();
+        let is_kept = self.context.is_outlived();
         let lost = self.with_delayed(|delayed, account| {
             let left = delayed.close();
             // The next incarnation recovers the persisted messages.

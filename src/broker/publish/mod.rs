@@ -21,7 +21,7 @@ use crate::metrics::DropReason;
 use crate::session::Incoming;
 pub use backpressure::Backpressure;
 pub(super) use backpressure::Bottleneck;
-pub(super) use delayed::DelayedMessages;
+pub(super) use delayed::{DelayedMessages, DueKey};
 pub(super) use fan_out::{FanOut, Reached};
 
 /// Payload size above which an incident is logged: clients built for other brokers may fail on such messages.

@@ -1,6 +1,7 @@
 //! Recovery at startup: restores sessions with their subscriptions and messages, retained messages and
 //! delayed messages from the store.
 
+mod adopted;
 mod restored;
 
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::persistence::{DiskSpool, WallClock};
 use super::publish::DelayedMessages;
 use super::retained::Retained;
 use super::subscribe::{Replayer, SubscribeHandler};
-use super::takeover::DedupWindow;
+use super::takeover::{DedupWindow, LateMessages};
 use super::wills::Wills;
 use crate::cluster::Stamp;
 use crate::metrics::{Arrival, DropReason};
@@ -35,6 +36,7 @@ pub struct Recovery {
     delayed: Arc<DelayedMessages>,
     wills: Arc<Wills>,
     dedup_window: Arc<DedupWindow>,
+    late_messages: Arc<LateMessages>,
 }
 
 impl Recovery {
@@ -51,6 +53,7 @@ impl Recovery {
         delayed: &Arc<DelayedMessages>,
         wills: &Arc<Wills>,
         dedup_window: &Arc<DedupWindow>,
+        late_messages: &Arc<LateMessages>,
     ) -> Self {
         Self {
             context: context.clone(),
@@ -64,12 +67,13 @@ impl Recovery {
             delayed: Arc::clone(delayed),
             wills: Arc::clone(wills),
             dedup_window: Arc::clone(dedup_window),
+            late_messages: Arc::clone(late_messages),
         }
     }
 
     /// Restores the persisted state. Must be called before clients can connect.
     pub fn recover(&self, now: Instant, recovered: Recovered) {
-        let Some(store) = &self.context.store else { return };
+        let Some(store) = self.context.disk() else { return };
         let _transaction = self.context.transaction();
         let Recovered {
             read_at,
@@ -82,6 +86,7 @@ impl Recovery {
             bans,
             last_wills,
             spent_wills,
+            ..
         } = recovered;
         if let Some(read_at) = read_at {
             self.wall_clock.start(now, read_at);

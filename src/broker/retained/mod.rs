@@ -143,8 +143,8 @@ impl Retained {
             replica: me.map(Replica::new),
             fetches: Vec::new(),
             fetches_max: 0,
-            disk: context.store.clone(),
-            readings: context.store.clone().map(|disk| Readings::new(disk, read_bytes_max)),
+            disk: context.disk().cloned(),
+            readings: context.disk().cloned().map(|disk| Readings::new(disk, read_bytes_max)),
             buried: BTreeSet::new(),
             buried_max: BURIED_KEPT,
         };

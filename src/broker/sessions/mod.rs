@@ -223,12 +223,13 @@ impl Lifecycle {
     /// published now, regardless of the delay.
     pub(super) fn on_shutdown(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
         let _last_publishes = self.clients.last_publishes(client);
+        let is_kept = self.clients.is_kept(client) && self.context.is_outlived();
         let farewell = client
             .with_state(|state| state.detach(now, Closing::Ended, Some(ReasonCode::ServerShuttingDown)));
         if let Some(farewell) = farewell {
             self.context.metrics.connections.dec();
             match farewell.will {
-                Some((will, at)) if now < at && self.clients.is_kept(client) => client.with_state(|state| {
+                Some((will, at)) if now < at && is_kept => client.with_state(|state| {
                     self.wills.keep_pending(state, will, Some(at));
                 }),
                 Some((will, _)) => self.wills.publish(now, client.id(), &will, burst),
@@ -239,7 +240,7 @@ impl Lifecycle {
                 state.on_other_head();
             });
         }
-        if !self.clients.is_kept(client) {
+        if !is_kept {
             self.wills.publish_pending(now, client, client.generation(), burst);
         }
         self.wills.replicate(now, client.id());

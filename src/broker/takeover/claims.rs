@@ -1,13 +1,86 @@
 //! The start of a takeover: a CONNECT whose session may be at another node.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
 use crate::broker::access::Access;
 use crate::broker::clients::Clients;
 use crate::broker::context::Context;
-use crate::cluster::{Claim, Claimant, Demand};
-use crate::session::Negotiated;
+use crate::cluster::{self, Claimant, Claimed, Cluster, Demand, Stamp};
+use crate::session::{ClientId, Negotiated};
+
+/// Most times that a claim is repeated because a standby knows of its session.
+const REPETITIONS_MAX: u8 = 2;
+
+/// A claim in progress. Dropping it ends the claim. Keep it until the client is connected, so that a competing
+/// request is served afterwards.
+pub struct Claim {
+    /// The request to the peers; `None` if there was nobody to ask.
+    asking: Option<cluster::Claim>,
+    /// Set in a cluster with standbys.
+    repetition: Option<Box<Repetition>>,
+}
+
+/// The means to claim again, after an adoption.
+struct Repetition {
+    cluster: Arc<Cluster>,
+    clients: Arc<Clients>,
+    client: ClientId,
+    demand: Demand,
+    claimant: Claimant,
+    left: u8,
+    /// The wait for the standbys' word on whether another claim would find the session.
+    inquiry: Option<Pin<Box<dyn Future<Output = bool> + Send + Sync>>>,
+}
+
+impl Claim {
+    /// The epoch under which peers are asked; `None` when it is over.
+    #[must_use]
+    pub fn epoch(&self) -> Option<Stamp> {
+        self.asking.as_ref()?.epoch()
+    }
+
+    /// Records that the client has sent more packets or has disconnected.
+    pub fn note(&mut self, claimant: Claimant) {
+        self.asking.iter().for_each(|claim| claim.note(claimant));
+        self.repetition.iter_mut().for_each(|repetition| repetition.claimant = claimant);
+    }
+
+    /// Waits for the claim's outcome. A claim that finds nothing waits for a session that is being adopted, instead of
+    /// letting the client begin an empty one. Cancel safe.
+    pub async fn settled(&mut self) -> Claimed {
+        loop {
+            if let Some(it) = &mut self.repetition
+                && let Some(inquiry) = &mut it.inquiry
+            {
+                let is_found = inquiry.await;
+                it.inquiry = None;
+                if !is_found {
+                    return Claimed::Settled;
+                }
+                self.asking = None;
+                if !it.clients.has_session(&it.client) {
+                    self.asking = it.cluster.takeover().claim_for(&it.client, it.demand.clone(), it.claimant);
+                }
+            }
+            let claimed = match &mut self.asking {
+                Some(claim) => claim.settled().await,
+                None => Claimed::Settled,
+            };
+            let may_find = |it: &&mut Box<Repetition>| {
+                0 < it.left && it.cluster.standby().is_in_doubt() && it.clients.find(&it.client).is_none()
+            };
+            let Some(it) = self.repetition.as_mut().filter(|it| claimed == Claimed::Settled && may_find(it))
+            else {
+                return claimed;
+            };
+            let (cluster, client) = (Arc::clone(&it.cluster), it.client.clone());
+            it.inquiry = Some(Box::pin(async move { cluster.standby().await_session(&client).await }));
+            it.left -= 1;
+        }
+    }
+}
 
 /// Claims the session of a connecting client from other nodes.
 pub struct Claims {
@@ -56,10 +129,18 @@ impl Claims {
     pub fn claim_for(&self, negotiated: &Negotiated, claimant: Claimant) -> Option<Claim> {
         let cluster = self.context.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;
         let by = self.access.applicant(negotiated.user.as_ref());
-        cluster.takeover().claim_for(
-            &negotiated.client_id,
-            Demand { clean: negotiated.clean_start, by },
+        let (client, demand) = (&negotiated.client_id, Demand { clean: negotiated.clean_start, by });
+        let repetition = cluster.standby().is_used().then(|| Repetition {
+            cluster: Arc::clone(cluster),
+            clients: Arc::clone(&self.clients),
+            client: client.clone(),
+            demand: demand.clone(),
             claimant,
-        )
+            left: REPETITIONS_MAX,
+            inquiry: None,
+        });
+        let asking = cluster.takeover().claim_for(client, demand, claimant);
+        (asking.is_some() || cluster.standby().is_in_doubt())
+            .then(|| Claim { asking, repetition: repetition.map(Box::new) })
     }
 }

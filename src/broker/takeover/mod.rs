@@ -3,6 +3,7 @@
 //! A leaving session stays here and collects messages until the new node has installed it; an arriving
 //! session collects the messages sent here directly. Messages that take both paths are deduplicated by id.
 
+mod adoption;
 mod claims;
 mod late_messages;
 
@@ -29,16 +30,12 @@ use crate::log_position::LogPosition;
 use crate::metrics::{Arrival, Departure, DropReason, FromLabel};
 use crate::seeded_bugs::{self, Bug};
 use crate::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings, Snapshot};
-pub use claims::Claims;
-pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues};
+use adoption::Inheritance;
+pub use claims::{Claim, Claims};
+pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessions};
 
 /// Maximum number of an arriving session's queued messages for which duplicates are expected.
 const EXPECTED_QUEUED_MAX: usize = 4_096;
-
-/// Settings without queue limits, so that an arriving session loses no messages.
-fn no_limits() -> Arc<Settings> {
-    Arc::new(Settings { queue_len_max: usize::MAX, queue_bytes_max: usize::MAX, ..Settings::default() })
-}
 
 /// Hands sessions to other nodes and installs those that arrive.
 pub struct Takeover {
@@ -53,6 +50,9 @@ pub struct Takeover {
     lifecycle: Arc<Lifecycle>,
     dedup_window: Arc<DedupWindow>,
     late_messages: Arc<LateMessages>,
+    inheritance: Inheritance,
+    /// Settings without queue limits, so that an arriving session loses no messages.
+    no_limits: Arc<Settings>,
 }
 
 impl Sessions for Takeover {
@@ -102,7 +102,10 @@ impl Sessions for Takeover {
                 state.session.widen_dedup_window();
             }
             let elsewhere_since = request.joins.then(|| self.began(now, request.epoch)).flatten();
-            let snapshot = Box::new(state.leave(now, request.id, elsewhere_since));
+            let mut snapshot = Box::new(state.leave(now, request.id, elsewhere_since));
+            if request.joins {
+                snapshot.leave_out(&self.inheritance.of_living_owner(&request.client, state.epoch));
+            }
             (TakeoverReply::Session(snapshot, state.epoch), was_connected, farewell, state.generation)
         });
         if was_connected {
@@ -310,11 +313,9 @@ impl Sessions for Takeover {
     }
 
     fn has_ended_before(&self, client: &ClientId, epoch: Stamp) -> bool {
-        let clean_since = self
-            .clients
-            .get(client.as_str())
-            .and_then(|client| client.with_state(|state| state.clean_since.clone()));
-        clean_since.is_some_and(|since| epoch < *since)
+        self.clients
+            .find(client)
+            .is_some_and(|client| client.with_state(|state| state.has_ended_before(epoch)))
     }
 
     fn will_replica(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
@@ -365,6 +366,12 @@ impl Takeover {
             lifecycle: Arc::clone(lifecycle),
             dedup_window: Arc::clone(dedup_window),
             late_messages: Arc::clone(late_messages),
+            inheritance: Inheritance::default(),
+            no_limits: Arc::new(Settings {
+                queue_len_max: usize::MAX,
+                queue_bytes_max: usize::MAX,
+                ..Settings::default()
+            }),
         }
     }
 
@@ -409,28 +416,10 @@ impl Takeover {
         epoch: Stamp,
         mut snapshot: Snapshot,
     ) -> Result<(Arc<Client>, Option<LogPosition>), NotInstalled> {
-        let ends_at = end_of(now, &snapshot);
-        let will = snapshot.will.take();
         let subscriptions = snapshot.subscriptions.clone();
         let outstanding = std::mem::take(&mut snapshot.outstanding);
-        let mut session = Session::from_snapshot(id.clone(), snapshot, &no_limits());
-        // The old node may crash before it has persisted the session's removal.
-        session.widen_dedup_window();
-        self.dedup_window.on_widened();
-        // Duplicates of these messages may still be in transit, sent here for other clients.
-        let names = session.newest_ids(EXPECTED_QUEUED_MAX);
-        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
-        let generation = client.with_state(|state| {
-            state.epoch = epoch;
-            state.ends_at = ends_at;
-            state.queue_metrics.account().add(Arrival::Moved, state.session.pending());
-            state.moving = Some(Box::new(Moving::Arriving { direct: 0 }));
-            state.expect(now, names);
-            if let Some((will, left)) = will {
-                self.wills.keep_pending(state, will, now.checked_add(left));
-            }
-            state.generation
-        });
+        let client = self.arrive(now, id, epoch, snapshot);
+        let generation = client.generation();
         if !self.clients.insert(&client) {
             // Another connection with the same Client Identifier won the race.
             client.with_state(|state| state.hand_over(0));
@@ -446,6 +435,30 @@ impl Takeover {
         self.clients.set_timers(&client, generation);
         self.wills.replicate(now, id);
         Ok((client, position))
+    }
+
+    /// Creates the client for a session that has arrived and awaits its tail.
+    fn arrive(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) -> Arc<Client> {
+        let ends_at = end_of(now, &snapshot);
+        let will = snapshot.will.take();
+        let mut session = Session::from_snapshot(id.clone(), snapshot, &self.no_limits);
+        // The old node may crash before it has persisted the session's removal.
+        session.widen_dedup_window();
+        self.dedup_window.on_widened();
+        // Duplicates of these messages may still be in transit, sent here for other clients.
+        let names = session.newest_ids(EXPECTED_QUEUED_MAX);
+        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
+        client.with_state(|state| {
+            state.epoch = epoch;
+            state.ends_at = ends_at;
+            state.queue_metrics.account().add(Arrival::Moved, state.session.pending());
+            state.moving = Some(Box::new(Moving::Arriving { direct: 0 }));
+            state.expect(now, names);
+            if let Some((will, left)) = will {
+                self.wills.keep_pending(state, will, now.checked_add(left));
+            }
+        });
+        client
     }
 
     /// Merges another session of the client, or a tail, into the local session. While the local session is

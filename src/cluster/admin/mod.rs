@@ -15,6 +15,7 @@ use super::membership::driver::twins::TwinWatch;
 use super::membership::gossip::task::Rounds;
 use super::retained::driver::RetainedDriver;
 use super::routing::driver::RoutingDriver;
+use super::standby::driver::StandbyDriver;
 
 /// Reports on the cluster, and changes nothing.
 pub struct Admin {
@@ -23,17 +24,20 @@ pub struct Admin {
     routing: Arc<RoutingDriver>,
     forwarding: Arc<ForwardingDriver>,
     retained: Arc<RetainedDriver>,
+    standby: Arc<StandbyDriver>,
     twins: Arc<TwinWatch>,
     rounds: Arc<Rounds>,
 }
 
 impl Admin {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
     pub(super) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
         forwarding: &Arc<ForwardingDriver>,
         retained: &Arc<RetainedDriver>,
+        standby: &Arc<StandbyDriver>,
         twins: &Arc<TwinWatch>,
         rounds: &Arc<Rounds>,
     ) -> Arc<Self> {
@@ -43,6 +47,7 @@ impl Admin {
             routing: Arc::clone(routing),
             forwarding: Arc::clone(forwarding),
             retained: Arc::clone(retained),
+            standby: Arc::clone(standby),
             twins: Arc::clone(twins),
             rounds: Arc::clone(rounds),
         })

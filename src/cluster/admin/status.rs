@@ -13,6 +13,7 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::summary::{agrees, positions, summary};
 use crate::cluster::routing::table::{Digest, Routes};
 use crate::cluster::settings::{SECRET_BYTES_ENOUGH, Secret};
+use crate::cluster::standby::CopiesStatus;
 use crate::log_position::LogPosition;
 use crate::net::clock::now;
 
@@ -42,6 +43,8 @@ pub struct Status {
     pub partition_suspected: bool,
     /// Names used by more than one node. Commands must identify those nodes by id.
     pub shared_names: Vec<String>,
+    /// The copies of this node's sessions.
+    pub copies: CopiesStatus,
     /// This node first, then its peers by id.
     pub nodes: Vec<NodeStatus>,
 }
@@ -143,9 +146,10 @@ impl Admin {
             seen_ms_ago: 0,
             unacked: 0,
             reason: if is_forgotten { FORGOTTEN_ADVICE.to_owned() } else { String::new() },
-            alarm: Some(self.twins.twin_advice())
-                .filter(|it| !it.is_empty())
-                .unwrap_or_else(|| self.secret_advice())
+            alarm: [self.twins.twin_advice(), self.standby.advice().to_owned(), self.secret_advice()]
+                .into_iter()
+                .find(|advice| !advice.is_empty())
+                .unwrap_or_default()
                 .into(),
         }];
         let peers: Vec<(NodeId, Peer)> =
@@ -177,6 +181,7 @@ impl Admin {
                 .with_peers(|peers| peers.shared_names(&self.context.identity.name))
                 .into_iter()
                 .collect(),
+            copies: self.standby.status(),
             partition_suspected: peers.iter().any(|(_, peer)| peer.is_missing()),
             nodes,
         }

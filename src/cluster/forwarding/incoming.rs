@@ -41,6 +41,11 @@ impl Incoming {
         self.positions.lock().progress.take(position, before)
     }
 
+    /// Whether received messages wait to become durable.
+    pub(in crate::cluster) fn is_waiting(&self) -> bool {
+        self.positions.lock().is_waiting
+    }
+
     /// Returns the received and the durable position.
     pub(in crate::cluster) fn watermarks(&self) -> (LogPosition, LogPosition) {
         let positions = self.positions.lock();

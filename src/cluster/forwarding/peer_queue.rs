@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -40,6 +40,10 @@ pub(in crate::cluster) struct PeerQueue {
     pub(in crate::cluster) durable: Arc<Watermark>,
     /// This node's watermarks in the opposite direction.
     pub(in crate::cluster) incoming: Arc<Incoming>,
+    /// Another node has the peer's persistent sessions and their routes, so nothing is spooled for them.
+    pub(in crate::cluster) is_adopted: AtomicBool,
+    /// The peer is a standby of this node.
+    pub(in crate::cluster) is_standby: AtomicBool,
     /// The received watermark and the last entry at recent calls of [`PeerQueue::end_waits`].
     looks: Mutex<VecDeque<(u64, u64)>>,
     wake: Arc<Notify>,
@@ -73,6 +77,8 @@ impl PeerQueue {
             received: Arc::default(),
             durable: Arc::default(),
             incoming: Arc::default(),
+            is_adopted: AtomicBool::new(false),
+            is_standby: AtomicBool::new(false),
             looks: Mutex::default(),
             wake: Arc::default(),
         }

@@ -30,7 +30,10 @@ pub trait SpoolStore: Send + Sync {
     /// Deletes the record of a spent Will once its owner has learned of it.
     fn forget_spent_will(&self, owner: NodeId, client: &ClientId);
 
-    /// Whether acknowledgements wait for the disk.
+    /// Whether the store is on a disk, and not only at standbys.
+    fn has_disk(&self) -> bool;
+
+    /// Whether acknowledgements wait for the disk or for standbys.
     fn is_waited_for(&self) -> bool;
 
     /// Whether the store is currently refusing all writes.

@@ -30,7 +30,7 @@ use self::stream::StreamError;
 use super::forwarding::peer_queue::PeerQueue;
 use super::forwarding::queue::NeverSent;
 use super::frame::FrameError;
-use super::frame::feature_bits::{FEATURE_DISK, FEATURE_FETCH, FEATURE_SESSIONS};
+use super::frame::feature_bits::{FEATURE_COPIED, FEATURE_DISK, FEATURE_FETCH, FEATURE_SESSIONS};
 use super::node_id::NodeId;
 use super::routing::snapshot::AssemblyError;
 
@@ -224,14 +224,19 @@ impl Link {
         self.may_have(FEATURE_SESSIONS)
     }
 
-    /// Whether the peer's persistent sessions survive its restart.
+    /// Whether the peer's persistent sessions survive its end: on its disk, or at a standby that has not yet taken its
+    /// messages.
     pub(super) fn keeps_sessions(&self) -> bool {
-        self.has(FEATURE_DISK)
+        let awaits_adopter = || {
+            !self.queue.is_adopted.load(Ordering::Acquire)
+                || self.queue.read(|queue| queue.spool.has_unshared())
+        };
+        self.has(FEATURE_DISK) || self.has(FEATURE_COPIED) && awaits_adopter()
     }
 
     /// Whether the peer's persistent sessions survive its restart. Assumed true before the first handshake.
     pub(super) fn may_keep_sessions(&self) -> bool {
-        self.may_have(FEATURE_DISK)
+        self.version().is_none() || self.keeps_sessions()
     }
 
     /// Whether the peer keeps only the retained messages that were published there.

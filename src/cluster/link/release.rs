@@ -3,8 +3,8 @@
 use super::channel::Cipher;
 use super::handshake::Versions;
 use crate::cluster::frame::feature_bits::{
-    FEATURE_AES, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH, FEATURE_QUESTIONS,
-    FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
+    FEATURE_AES, FEATURE_COPIED, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH,
+    FEATURE_QUESTIONS, FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
 };
 use crate::cluster::settings::Settings;
 
@@ -30,5 +30,6 @@ pub(in crate::cluster) fn features_wanted(settings: &Settings) -> u64 {
     let fetch = if settings.retained_fetch { u64::MAX } else { !FEATURE_FETCH };
     let disk = if settings.keeps_sessions { u64::MAX } else { !FEATURE_DISK };
     let aes = if Cipher::has_fast_aes() { u64::MAX } else { !FEATURE_AES };
-    FEATURES & sessions & fetch & disk & aes
+    let copied = if 1 < settings.copies { u64::MAX } else { !FEATURE_COPIED };
+    FEATURES & copied & sessions & fetch & disk & aes
 }

@@ -17,7 +17,7 @@ pub(in crate::session) struct Spilled {
     /// Position in the session's journal.
     pub(in crate::session) place: u64,
     /// The compact message id from the session's history.
-    pub(super) name: Name,
+    pub(in crate::session) name: Name,
     /// The size charged to the queue.
     bytes: u32,
     aside: Option<Box<Aside>>,
@@ -100,6 +100,12 @@ impl Rest {
 
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Spilled> {
         self.entries.iter().flat_map(|entries| entries.iter())
+    }
+
+    /// The stubs behind this position.
+    pub(super) fn after(&self, place: u64) -> impl Iterator<Item = &Spilled> {
+        let from = move |entries: &VecDeque<Spilled>| entries.partition_point(|it| it.place <= place);
+        self.entries.iter().flat_map(move |entries| entries.range(from(entries)..))
     }
 
     pub(super) fn push_front(&mut self, spilled: Spilled) {

@@ -9,7 +9,7 @@ use crate::session::changes::Change;
 use crate::session::outbox::Outbox;
 use crate::session::shared::Returned;
 use crate::session::snapshot::Queued;
-use crate::session::spilling::ReadCopy;
+use crate::session::spilling::{Page, ReadCopy};
 use crate::topic::SubscriptionFilter;
 
 /// Memory overhead of one queue entry, doubled because the queue's capacity can be twice its length.
@@ -67,6 +67,45 @@ impl Outbound {
             is_next.then_some(spilled.place)
         });
         sizes.collect()
+    }
+
+    /// Appends the in-flight deliveries as changes, and returns the positions of the queued ones.
+    pub(in crate::session) fn restate(&self, changes: &mut Vec<Change>) -> Vec<u64> {
+        changes.extend(self.inflight.iter().map(|entry| {
+            let (place, id) = (entry.place, entry.id);
+            match entry.pending() {
+                Some(pending) => Change::Kept { place, copy: self.copy_of(pending), id: Some(id) },
+                None => Change::Released { place, id, message: None },
+            }
+        }));
+        let spilled = self.spilled.iter().map(|spilled| spilled.place);
+        self.queue.iter().map(|pending| pending.place).chain(spilled).collect()
+    }
+
+    /// Returns about `bytes_max` of the messages behind a position, and at least one if there is one.
+    pub(in crate::session) fn page(&self, after: u64, bytes_max: usize) -> Page {
+        let mut page = Page { through: after, ..Page::default() };
+        let sent = self.inflight.iter().filter_map(|entry| entry.pending()).filter(|it| after < it.place);
+        let queued = self.queue.range(self.queue.partition_point(|pending| pending.place <= after)..);
+        let add = |page: &mut Page, pending: &Pending| {
+            page.add(pending.place, pending.bytes() + ENTRY_BYTES);
+            page.here.push((pending.place, self.copy_of(pending)));
+        };
+        sent.for_each(|pending| add(&mut page, pending));
+        for pending in queued {
+            if bytes_max <= page.bytes {
+                return page;
+            }
+            add(&mut page, pending);
+        }
+        for spilled in self.spilled.after(after) {
+            if bytes_max <= page.bytes {
+                return page;
+            }
+            page.add(spilled.place, spilled.bytes() + ENTRY_BYTES);
+            page.on_disk.push(spilled.place);
+        }
+        page
     }
 
     /// Puts messages read from disk back into the queue, ignoring any that were removed meanwhile. `may_have`

@@ -169,6 +169,25 @@ impl Snapshot {
         before - self.inflight.len() - self.queue.len()
     }
 
+    /// The ids of the messages in memory, sent or not.
+    pub fn message_ids(&self) -> impl Iterator<Item = MessageId> {
+        let sent = self.inflight.iter().filter_map(|entry| entry.copy.as_ref());
+        sent.chain(&self.queue).filter_map(|copy| copy.id)
+    }
+
+    /// Leaves out the messages with these ids, which the receiver has or has delivered.
+    pub fn leave_out(&mut self, ids: &BTreeSet<MessageId>) {
+        let stays = |id: Option<MessageId>| id.is_none_or(|id| !ids.contains(&id));
+        self.inflight.retain(|entry| entry.copy.as_ref().is_none_or(|copy| stays(copy.id)));
+        self.queue.retain(|copy| stays(copy.id));
+        self.spilled.retain(|spilled| stays(self.history.id(spilled.name)));
+    }
+
+    /// Adds later acknowledgements to the deduplication window.
+    pub fn add_acknowledged(&mut self, later: &History) {
+        self.history.note_all(later.acknowledged());
+    }
+
     /// Creates a snapshot with only a Will.
     #[must_use]
     pub fn of_will(will: &Will) -> Self {
@@ -295,6 +314,16 @@ impl Snapshot {
     #[must_use]
     pub fn is_widened(&self) -> bool {
         self.history.is_widened()
+    }
+
+    /// The time until the session ends if its client stays away; `None` if it never does.
+    #[must_use]
+    pub fn lasts(&self) -> Option<Duration> {
+        self.ends_in.or(match self.expiry {
+            Expiry::AtClose => Some(Duration::ZERO),
+            Expiry::After(time) => Some(time),
+            Expiry::Never => None,
+        })
     }
 
     /// Whether this is a whole session rather than a tail. Only persistent sessions move.

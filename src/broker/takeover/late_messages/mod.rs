@@ -22,10 +22,9 @@ use crate::broker::subscribe::SubscribeHandler;
 use crate::cluster::{MoveId, NodeId, Stamp};
 use crate::message::{MessageId, Publication};
 use crate::metrics::DropReason;
-use crate::session::{Snapshot, Subscription};
+use crate::session::{ClientId, Snapshot, Subscription};
 pub(in crate::broker) use dedup_window::DedupWindow;
-pub(in crate::broker) use moved_sessions::LateQueues;
-use moved_sessions::MovedSessions;
+pub(in crate::broker) use moved_sessions::{LateQueues, MovedSessions};
 
 /// Collects messages for sessions that have moved to other nodes.
 pub(in crate::broker) struct LateMessages {
@@ -105,6 +104,18 @@ impl LateMessages {
             self.moved.note(client.id(), (epoch, user), subscriptions, missing, room);
         }
         self.collected(id, true)
+    }
+
+    /// Notes a session that another node has adopted, for the messages that the `missing` peers still have for it.
+    pub(in crate::broker) fn note_moved(
+        &self,
+        client: &ClientId,
+        epoch: Stamp,
+        session: Snapshot,
+        missing: &BTreeSet<NodeId>,
+    ) {
+        let room = self.clients.away_limits().queue_len_max;
+        self.moved.note(client, (epoch, session.user), session.subscriptions, missing.clone(), room);
     }
 
     /// The peers that may still have messages for moved sessions.

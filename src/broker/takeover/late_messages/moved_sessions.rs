@@ -17,7 +17,9 @@ const NOTES_MAX: usize = 1 << 17;
 
 /// The records of all sessions that await late messages.
 #[derive(Default)]
-pub(super) struct MovedSessions {
+pub(in crate::broker) struct MovedSessions {
+    /// Whether [`NOTES_MAX`] does not apply.
+    is_unlimited: bool,
     notes: Mutex<Notes>,
     /// Number of records, for a lock-free emptiness check.
     count: AtomicUsize,
@@ -48,12 +50,17 @@ pub(in crate::broker) type LateQueues = BTreeMap<ClientId, LateQueue>;
 pub(in crate::broker) type LateQueue = (Stamp, Option<Arc<str>>, Vec<Queued>);
 
 impl MovedSessions {
+    /// For sessions whose number is limited elsewhere.
+    pub(in crate::broker) fn unlimited() -> Self {
+        Self { is_unlimited: true, ..Self::default() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.count.load(Ordering::Acquire) == 0
     }
 
     /// A session has left, and these peers may have messages for it.
-    pub(super) fn note(
+    pub(in crate::broker) fn note(
         &self,
         client: &ClientId,
         (epoch, user): (Stamp, Option<Arc<str>>),
@@ -66,7 +73,10 @@ impl MovedSessions {
             subscriptions.into_iter().filter(|it| it.filter.share().is_none()).collect();
         let mut notes = self.notes.lock();
         missing.extend(notes.remove(client));
-        if !subscriptions.is_empty() && !missing.is_empty() && notes.by_client.len() < NOTES_MAX {
+        if !subscriptions.is_empty()
+            && !missing.is_empty()
+            && (self.is_unlimited || notes.by_client.len() < NOTES_MAX)
+        {
             for (place, subscription) in subscriptions.iter().enumerate() {
                 let wanted = notes.wanted.get_or_insert_with(&subscription.filter.filter, BTreeSet::new);
                 wanted.insert((client.clone(), place));
@@ -81,7 +91,7 @@ impl MovedSessions {
 
     /// Adds a copy of a peer's message for each matching session that has moved away. Returns the number of
     /// copies that did not fit.
-    pub(super) fn follow(
+    pub(in crate::broker) fn follow(
         &self,
         from: NodeId,
         id: MessageId,

@@ -1,6 +1,7 @@
 //! Forwarding: one copy of a publish for each peer that has a matching route.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
 
@@ -15,7 +16,7 @@ use crate::cluster::retained::frame::{Retain, RetainMoved};
 use crate::cluster::routing::table::NodeSet;
 use crate::cluster::shared::RemoteGroup;
 use crate::cluster::stamp::Stamp;
-use crate::message::{DurabilityWait, MessageId, Publication, Qos};
+use crate::message::{DurabilityWait, Keep, MessageId, Publication, Qos};
 use crate::metrics::{DropReason, Metrics};
 use crate::net::clock::now;
 use crate::topic::TopicRef;
@@ -202,6 +203,9 @@ impl ForwardingDriver {
             let is_live = is_wanted || touched.live.contains(node);
 
             touched.nodes.remove(node);
+            if link.queue.is_adopted.load(Ordering::Acquire) {
+                continue;
+            }
             let message = message.get_or_insert_with(|| publication.to_message());
             let claim = is_live.then_some(touched.claim);
             if self.spool(link, id, purpose.clone(), message, claim, &mut touched.durability_wait) {
@@ -219,6 +223,9 @@ impl ForwardingDriver {
         touched.durable = durable;
         for peer in std::mem::take(&mut touched.offline) {
             let link = self.context.links.get_or_create(peer);
+            if link.queue.is_adopted.load(Ordering::Acquire) {
+                continue;
+            }
             let message = message.get_or_insert_with(|| publication.to_message());
             if self.spool(&link, id, purpose.clone(), message, None, &mut touched.durability_wait) {
                 (copies, wanted) = (copies + 1, wanted + 1);
@@ -294,12 +301,17 @@ impl ForwardingDriver {
             if kept.is_empty() {
                 let _: Result<(), FrameError> = retain.encode(&mut kept);
             }
-            if kept.is_empty() || link.queue.push(&kept, touched.claim).is_err() {
+            let pushed = (!kept.is_empty()).then(|| link.queue.push(&kept, touched.claim).ok()).flatten();
+            let Some(number) = pushed else {
                 if is_wanted {
                     link.queue.volatile_congestion.on_dropped();
                     dropped += 1;
                 }
                 continue;
+            };
+            // A standby's own table of retained messages is the second copy.
+            if publication.qos != Qos::AtMostOnce && link.queue.is_standby.load(Ordering::Relaxed) {
+                touched.durability_wait.add(Arc::clone(&link.queue.received) as Arc<dyn Keep>, number);
             }
             copies += 1;
             wanted += usize::from(is_wanted);

@@ -89,6 +89,30 @@ impl ForwardingDriver {
         inbound.when_written(ticket, Box::new(written));
     }
 
+    /// The first messages for an adopted peer's sessions that may be sent: about `bytes_max`.
+    pub(in crate::cluster) fn spooled_for_sessions(
+        &self,
+        peer: NodeId,
+        bytes_max: usize,
+    ) -> Vec<SpooledMessage> {
+        let Some(queue) = self.context.queues.get(peer) else { return Vec::new() };
+        queue.read(|it| {
+            it.spool.unshared(bytes_max).take_while(|it| !self.is_held(&queue, it)).cloned().collect()
+        })
+    }
+
+    /// Removes the messages of [`Self::spooled_for_sessions`] that the adopter has stored.
+    pub(in crate::cluster) fn on_adopter_stored(&self, peer: NodeId, through: LogPosition) {
+        if let Some(queue) = self.context.queues.get(peer) {
+            self.change(&queue, |entries| entries.spool.on_adopter_stored(through));
+        }
+    }
+
+    /// Whether the spools outlive this process on its disk.
+    fn has_disk(&self) -> bool {
+        self.context.spool_store().is_some_and(|spool_store| spool_store.has_disk())
+    }
+
     /// Drops the spool of a peer that is no longer expected.
     pub(in crate::cluster) fn forget_queue(&self, peer: NodeId) {
         let queue = self.context.queues.retire(peer);
@@ -98,7 +122,7 @@ impl ForwardingDriver {
     /// Drops the spool when a peer without a disk stops, since its persistent sessions are gone. A spool
     /// recovered for a peer not met yet is kept, as its sessions may return.
     pub(in crate::cluster) fn on_life_over(&self, link: &Link) {
-        let may_return = link.version().is_none() && self.context.spool_store().is_some();
+        let may_return = link.version().is_none() && self.has_disk();
         if !link.keeps_sessions() && !may_return {
             self.empty_queue(&link.queue, DropReason::PeerDown);
         }
@@ -107,7 +131,7 @@ impl ForwardingDriver {
     /// Handles this incarnation being forgotten by the cluster. The next incarnation sends the persisted
     /// spool; without a disk the spool is dropped.
     pub(in crate::cluster) fn on_parted(&self, peer: NodeId) {
-        if self.context.spool_store().is_none() {
+        if !self.has_disk() {
             self.empty_queue(&self.context.queues.get_or_create(peer), DropReason::PeerDown);
         }
     }
@@ -176,11 +200,16 @@ impl ForwardingDriver {
         }
     }
 
-    /// At shutdown, persists the messages that peers have not stored yet. Without a disk they are lost.
-    pub(in crate::cluster) fn leave_queues(&self) {
+    /// Persists all messages that peers have not stored yet.
+    pub(in crate::cluster) fn store_spools(&self) {
         let now = now();
         self.look_after_queues(now, Some(now), true);
-        if self.context.spool_store().is_some() {
+    }
+
+    /// Persists the spools at shutdown. Without a disk or a standby they are lost.
+    pub(in crate::cluster) fn leave_queues(&self, has_standby: bool) {
+        self.store_spools();
+        if self.has_disk() || has_standby {
             return;
         }
         let queues = self.context.queues.all();

@@ -11,6 +11,7 @@
 //! | `bye` | `1` when the node leaves gracefully, else empty |
 //! | `x1` | address for MQTT clients, or `-` while the node is draining |
 //! | `x2` | hash of all positions, in hex |
+//! | `x3` | the record of adopted nodes, base64 |
 //! | `x0` | forgotten nodes: 24 bytes each (id, last refused incarnation, big-endian), base64 |
 
 use base64::Engine;
@@ -77,6 +78,7 @@ pub(super) fn values(advertised: &Advertised, round: usize) -> Vec<(&'static str
     }
     values.extend(advertised.digest.map(|digest| ("rt", digest_text(digest))));
     values.extend(advertised.summary.map(|summary| ("x2", format!("{summary:x}"))));
+    values.extend(advertised.adoptions.as_ref().map(|bytes| ("x3", BASE64.encode(bytes))));
     if advertised.leaving {
         values.push(leaving());
     }
@@ -149,6 +151,7 @@ impl Parsed {
             }
             "x1" => keep(&mut advertised.clients, address(value)),
             "x2" => keep(&mut advertised.summary, u64::from_str_radix(value, 16).ok()),
+            "x3" => keep(&mut advertised.adoptions, decode(value)),
             "bye" => {
                 advertised.leaving = value == "1";
                 advertised.leaving || value.is_empty()
@@ -237,6 +240,7 @@ mod tests {
             clients: Some("[2001:db8::1]:1883".to_owned()),
             draining: false,
             leaving: false,
+            adoptions: Some(vec![0, 0]),
             forgotten: (0..peers).map(|n| (NodeId::new(n << 64), u64::MAX - n as u64)).collect(),
         }
     }
@@ -331,6 +335,7 @@ mod tests {
             ("d3", "A".to_owned()),
             ("x1", String::new()),
             ("x1", "--".to_owned()),
+            ("x3", "!".to_owned()),
             ("bye", "yes".to_owned()),
         ] {
             let parsed = parse(&[(key.to_owned(), value.clone())]);
@@ -340,6 +345,6 @@ mod tests {
 
     #[test]
     fn keys_of_a_later_version_do_no_harm() {
-        assert_eq!(parse(&[("x3".to_owned(), "\u{1f426}".to_owned())]), Parsed::default());
+        assert_eq!(parse(&[("x4".to_owned(), "\u{1f426}".to_owned())]), Parsed::default());
     }
 }

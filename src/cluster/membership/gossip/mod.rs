@@ -70,6 +70,8 @@ pub struct Advertised {
     pub draining: bool,
     /// The node is leaving gracefully, so peers need not wait for a heartbeat timeout. Never reset.
     pub leaving: bool,
+    /// The node's record of adopted nodes, encoded. Never reset to `None`.
+    pub adoptions: Option<Vec<u8>>,
 }
 
 /// One node, as gossip knows it.

@@ -103,21 +103,25 @@ impl Rounds {
     }
 
     /// Runs until the cluster stops.
-    pub(in crate::cluster) async fn run(&self, on_round: impl Fn(&[Member])) {
+    pub(in crate::cluster) async fn run(
+        &self,
+        on_round: impl Fn(&[Member]),
+        adoptions: impl Fn() -> Option<Vec<u8>>,
+    ) {
         let mut rounds = interval(self.context.settings.gossip_interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = rounds.tick() => self.run_one(&on_round).await,
+                _ = rounds.tick() => self.run_one(&on_round, &adoptions).await,
                 () = self.context.stop.cancelled() => return,
             }
         }
     }
 
-    async fn run_one(&self, on_round: impl Fn(&[Member])) {
+    async fn run_one(&self, on_round: impl Fn(&[Member]), adoptions: impl Fn() -> Option<Vec<u8>>) {
         let members = self.gossip.members().await;
         on_round(&members);
-        self.gossip.advertise(self.advertised()).await;
+        self.gossip.advertise(self.advertised(adoptions())).await;
         if !self.seeds_are_known() {
             self.resolve_seeds().await;
             self.look_for_seeds(&members);
@@ -126,7 +130,7 @@ impl Rounds {
         let _: bool = self.is_caught_up();
     }
 
-    fn advertised(&self) -> Advertised {
+    fn advertised(&self, adoptions: Option<Vec<u8>>) -> Advertised {
         let me = self.context.me();
         let have = {
             let routes = self.routing.table();
@@ -147,6 +151,7 @@ impl Rounds {
             clients: self.context.settings.server_reference.clone(),
             draining: self.membership.is_draining(),
             leaving: self.membership.is_leaving(),
+            adoptions,
         }
     }
 

@@ -84,6 +84,7 @@ fn advertised(n: u64) -> Advertised {
         clients: None,
         draining: false,
         leaving: false,
+        adoptions: Some(vec![n as u8]),
     }
 }
 

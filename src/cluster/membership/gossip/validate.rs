@@ -29,7 +29,7 @@ use crate::cluster::node_id::NodeId;
 pub(super) const NODES_MAX: usize = 512;
 /// Longest value of a key.
 pub(super) const VALUE_BYTES_MAX: usize = 1_024;
-/// All keys that nodes advertise. `x3` is accepted but reserved for a later version.
+/// All keys that nodes advertise. A node of 325ddfb refuses any other.
 const KEYS: [&str; 15] =
     ["name", "mesh", "http", "ver", "rt", "vv", "d0", "d1", "d2", "d3", "bye", "x0", "x1", "x2", "x3"];
 /// Size of chitchat's zstd blocks before compression.

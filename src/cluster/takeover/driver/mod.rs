@@ -151,6 +151,14 @@ impl TakeoverDriver {
         }
     }
 
+    /// Like [`Self::announce_session`], for many sessions with their epochs.
+    pub(in crate::cluster) fn announce_sessions(&self, sessions: &[(ClientId, Stamp)]) {
+        for link in self.context.links.all() {
+            link.session_sender.send_list(SessionFrame::held(sessions.to_vec()));
+            link.wake_control();
+        }
+    }
+
     /// Starts draining, irreversibly. The node reports not ready, peers send it no sessions or clients, and a
     /// claim for a session that has moved is redirected to the new node.
     pub fn start_draining(&self) {
@@ -299,10 +307,12 @@ impl TakeoverDriver {
                     self.wills.on_claim(client, *epoch, from);
                 }
                 let is_request = matches!(frame, SessionFrame::Req { .. });
+                // Its standby adopts the sessions of a leaving node, which must not fetch them back.
+                let is_adoption = matches!(frame, SessionFrame::Held(_)) && 1 < self.context.settings.copies;
                 self.drive(|takeover, out| {
                     // A leaving node ignores requests. The requester is about to receive the goodbye and then
                     // proceeds.
-                    if !(is_request && self.membership.is_leaving()) {
+                    if !((is_request || is_adoption) && self.membership.is_leaving()) {
                         takeover.on_frame(now(), from, frame, out);
                     }
                 });

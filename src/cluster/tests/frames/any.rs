@@ -9,6 +9,7 @@ use crate::cluster::membership::frame::MemberFrame;
 use crate::cluster::retained::frame::{RetainedData, RetainedFrame};
 use crate::cluster::routing::frame::RouteFrame;
 use crate::cluster::shared::frame::{SharedData, SharedFrame};
+use crate::cluster::standby::frame::StandbyFrame;
 use crate::cluster::takeover::frame::SessionFrame;
 use crate::cluster::takeover::session_registry::frame::RegistryFrame;
 use crate::cluster::wills::frame::WillFrame;
@@ -43,6 +44,7 @@ any_frame!(Control, decode_control, CONTROL_FRAME_LEN_MAX, {
     Directory(RegistryFrame),
     Will(WillFrame),
     Question(QueryFrame),
+    Standby(StandbyFrame),
 });
 
 any_frame!(Data<'a>, decode_data, DATA_FRAME_LEN_MAX, {
@@ -60,6 +62,7 @@ impl Control {
             Self::Retained(frame) => frame.encode(out),
             Self::Shared(frame) => frame.encode(out),
             Self::Bans(frame) => frame.encode(out),
+            Self::Standby(frame) => frame.encode(out),
             Self::Session(frame) => frame.encode(out),
             Self::Directory(frame) => frame.encode(out),
             Self::Will(frame) => frame.encode(out),

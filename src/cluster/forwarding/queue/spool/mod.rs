@@ -11,9 +11,11 @@ use std::time::Instant;
 use super::{Claim, Full};
 use crate::cluster::forwarding::frame::{Entrust, EntrustShared};
 use crate::cluster::frame::publish::Publish;
+use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::log_position::LogPosition;
 use crate::message::{Message, Qos};
+use crate::session_log::{self, Spooled};
 use crate::topic::SubscriptionFilter;
 
 /// The action that the peer takes on a spooled message.
@@ -64,6 +66,23 @@ pub struct SpooledMessage {
 }
 
 impl SpooledMessage {
+    /// The message as the store and the session log have it.
+    #[must_use]
+    pub fn to_logged(&self, peer: NodeId) -> Spooled {
+        Spooled {
+            peer: peer.as_u128(),
+            place: self.position,
+            seq: self.seq,
+            stamp: self
+                .purpose
+                .stamp()
+                .map(|it| session_log::Stamp { time: it.time, node: it.node.as_u128() }),
+            share: self.purpose.share().map(Arc::clone),
+            until: self.until,
+            message: Arc::clone(&self.message),
+        }
+    }
+
     fn cost(&self) -> usize {
         let share = self.purpose.share().map_or(0, |share| share.text_len());
         size_of::<Self>() + self.message.bytes() + share
@@ -353,6 +372,33 @@ impl Spool {
         self.entries.range(from..self.stored).map(|entry| &entry.message)
     }
 
+    /// The persisted messages behind a position: about `bytes_max`, and at least one.
+    pub(in crate::cluster) fn stored_after(
+        &self,
+        position: LogPosition,
+        bytes_max: usize,
+    ) -> impl Iterator<Item = &SpooledMessage> {
+        let from = self.entries.partition_point(|entry| entry.message.position <= position).min(self.stored);
+        first_bytes(self.entries.range(from..self.stored), bytes_max)
+    }
+
+    /// The first messages that are not for shared subscriptions: about `bytes_max`, and at least one.
+    pub(in crate::cluster) fn unshared(&self, bytes_max: usize) -> impl Iterator<Item = &SpooledMessage> {
+        first_bytes(self.entries.iter().filter(|entry| entry.message.purpose.share().is_none()), bytes_max)
+    }
+
+    /// Whether any message is not for a shared subscription.
+    pub(in crate::cluster) fn has_unshared(&self) -> bool {
+        self.unshared(0).next().is_some()
+    }
+
+    /// Removes the messages of [`Spool::unshared`] up to this position, which the peer's adopter has stored.
+    pub(in crate::cluster) fn on_adopter_stored(&mut self, through: LogPosition) {
+        let before = self.entries.len();
+        self.retain(|entry| through < entry.message.position || entry.message.purpose.share().is_some());
+        self.flow.stored += before - self.entries.len();
+    }
+
     /// Recomputes the age limits and expiry times of messages recovered from an earlier incarnation.
     pub(in crate::cluster) fn plan_anew(
         &mut self,
@@ -477,6 +523,17 @@ impl Spool {
         let bytes = self.bytes + size_of::<SpooledMessage>() + size_of::<Message>() + topic_len;
         self.bytes_max < bytes && (self.bytes_max / 2 < self.bytes || self.bytes_max == 0)
     }
+}
+
+fn first_bytes<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    bytes_max: usize,
+) -> impl Iterator<Item = &'a SpooledMessage> {
+    entries.scan(0, move |bytes, entry| {
+        let is_next = *bytes <= bytes_max;
+        *bytes += entry.message.cost();
+        is_next.then_some(&entry.message)
+    })
 }
 
 fn uncount(shared: &mut BTreeMap<Arc<SubscriptionFilter>, usize>, message: &SpooledMessage) {

@@ -1,0 +1,59 @@
+//! Handles a data directory whose sessions another node has adopted, so that nothing comes twice and nothing that has
+//! ended returns.
+
+use tracing::info;
+
+use super::Recovery;
+use crate::broker::context::cluster_stamp;
+use crate::cluster::{NodeId, Stamp, Verdict};
+use crate::log_position::LogPosition;
+use crate::storage::{Coverage, Recovered, Store, Write};
+
+impl Recovery {
+    /// Asks the cluster whether the sessions in `recovered` are still this node's, and drops them if not. Starts the
+    /// log for standbys. Call before [`Recovery::recover`], and before the cluster starts.
+    pub async fn settle_ownership(&self, recovered: &mut Recovered) {
+        let Some(store) = &self.context.store else { return };
+        let mut verdict = None;
+        if let Some(cluster) = &self.context.cluster {
+            cluster.standby().recover(&recovered.adoptions);
+            if let Some(Coverage { life, from: Some(seq) }) = recovered.coverage {
+                verdict = cluster.standby().await_verdict(LogPosition { incarnation: life, seq }).await;
+            }
+        }
+        let _transaction = self.context.transaction();
+        match self.context.cluster.as_ref().filter(|cluster| 1 < cluster.copies()) {
+            Some(cluster) => store.replicate(cluster.identity().incarnation),
+            // From now on the disk has things that no replica has.
+            None => recovered
+                .coverage
+                .iter()
+                .for_each(|it| _ = store.push(Write::Coverage(Coverage { from: None, ..*it }))),
+        }
+        if let Some(verdict) = verdict {
+            self.drop_adopted(store, recovered, verdict);
+        }
+    }
+
+    fn drop_adopted(&self, store: &Store, recovered: &mut Recovered, verdict: Verdict) {
+        let Verdict { spooled_through, peers } = verdict;
+        let (sessions, delayed) = (recovered.sessions.len(), recovered.delayed.len());
+        for session in recovered.sessions.drain(..) {
+            store.push(Write::Ended { session: session.number });
+            // Below the adopter's epoch, so that its session fetches the late messages.
+            let epoch = cluster_stamp(session.epoch);
+            let epoch = Stamp { node: NodeId::new(0), ..epoch };
+            self.late_messages.note_moved(&session.client, epoch, session.snapshot, &peers);
+        }
+        for (serial, ..) in recovered.delayed.drain(..) {
+            store.push(Write::Undelayed { serial });
+        }
+        for spooled in recovered.spooled.extract_if(.., |spooled| spooled_through < spooled.place) {
+            store.push(Write::Unspooled { peer: spooled.peer, place: spooled.place });
+        }
+        info!(
+            sessions,
+            delayed, "another node has adopted the sessions of the data directory: they are dropped here"
+        );
+    }
+}

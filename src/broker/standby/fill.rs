@@ -1,0 +1,95 @@
+//! Restates the delayed messages and the sessions in the log, for a standby that lacks its start.
+
+use std::sync::Arc;
+
+use crate::broker::clients::{Client, ReadSlot};
+use crate::broker::publish::{DelayedMessages, DueKey};
+use crate::cluster::{FillStep, Filler};
+use crate::session::Page;
+use crate::session_log::{Entry, Log as _};
+use crate::storage::Store;
+
+/// The cost of a session without messages, in bytes of a step.
+const SESSION_BYTES: usize = 256;
+
+/// A fill in progress.
+pub(super) struct Fill {
+    store: Option<Arc<Store>>,
+    /// The delayed messages and the last one restated; `None` after all.
+    delayed: Option<(Arc<DelayedMessages>, Option<DueKey>)>,
+    clients: Vec<Arc<Client>>,
+    current: Option<Current>,
+}
+
+/// A session whose queue is being supplied.
+struct Current {
+    client: Arc<Client>,
+    number: u64,
+    /// The last position supplied or asked of the disk.
+    through: u64,
+    reading: Option<ReadSlot>,
+}
+
+impl Fill {
+    pub(super) fn new(
+        store: Option<Arc<Store>>,
+        delayed: &Arc<DelayedMessages>,
+        clients: Vec<Arc<Client>>,
+    ) -> Self {
+        Self { store, delayed: Some((Arc::clone(delayed), None)), clients, current: None }
+    }
+}
+
+impl Filler for Fill {
+    fn step(&mut self, bytes_max: usize) -> FillStep {
+        let Some(store) = &self.store else { return FillStep::Done };
+        if let Some((delayed, after)) = self.delayed.take() {
+            self.delayed = delayed.restate(after, bytes_max).map(|last| (delayed, Some(last)));
+            return FillStep::More;
+        }
+        let mut bytes = 0;
+        while bytes < bytes_max {
+            let Some(current) = &mut self.current else {
+                let Some(client) = self.clients.pop() else { return FillStep::Done };
+                let number = client.with_state(|state| state.restate());
+                self.current = number.map(|number| Current { client, number, through: 0, reading: None });
+                bytes += SESSION_BYTES;
+                continue;
+            };
+            if let Some(reading) = &current.reading {
+                let Some(read) = reading.lock().take() else { return FillStep::Waiting };
+                let copies = read.into_iter().filter_map(|(place, copy)| Some((place, copy.ok()?))).collect();
+                store.append(Entry::Supplied(current.number, copies));
+                current.reading = None;
+                return FillStep::More;
+            }
+            match current.supply(store, bytes_max - bytes) {
+                0 => self.current = None,
+                more => bytes += more,
+            }
+        }
+        FillStep::More
+    }
+}
+
+impl Current {
+    /// Supplies the next messages, or asks the disk for them. Returns their size; 0 after the last.
+    fn supply(&mut self, store: &Store, bytes_max: usize) -> usize {
+        // Under the client's lock, so that the entry has its place among the session's changes.
+        self.client.with_state(|state| {
+            if state.stored().is_none_or(|(_, number)| number != self.number) {
+                return 0;
+            }
+            let Page { here, on_disk, bytes, through } = state.session.page(self.through, bytes_max);
+            self.through = through;
+            if !here.is_empty() {
+                store.append(Entry::Supplied(self.number, here));
+            }
+            if !on_disk.is_empty() {
+                let slot = Arc::clone(self.reading.insert(ReadSlot::default()));
+                store.read(self.number, on_disk, move |copies| *slot.lock() = Some(copies));
+            }
+            bytes
+        })
+    }
+}

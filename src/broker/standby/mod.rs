@@ -1,0 +1,164 @@
+//! The broker's side of standbys: restates this node's sessions for a new standby, and adopts those of another node.
+
+mod fill;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use self::fill::Fill;
+use super::clients::{Client, Clients};
+use super::context::{Context, cluster_stamp};
+use super::publish::{DelayedMessages, DueKey};
+use super::takeover::{LateQueues, MovedSessions, Takeover};
+use crate::cluster::{Filler, NodeId, Stamp, StandbyHost, adopted_epoch};
+use crate::message::{Message, MessageId};
+use crate::metrics::DropReason;
+use crate::session::{ClientId, Snapshot};
+use crate::session_log::{Later, Log, SessionCopy};
+use crate::storage::Write;
+
+/// This node as an owner with standbys, and as an adopter.
+pub(super) struct Standby {
+    context: Context,
+    clients: Arc<Clients>,
+    delayed: Arc<DelayedMessages>,
+    takeover: Arc<Takeover>,
+    adoptions: Mutex<BTreeMap<NodeId, Arc<Adoption>>>,
+}
+
+/// The sessions and delayed messages of one adopted node.
+struct Adoption {
+    /// The sessions that collect messages and cannot be claimed yet. Held while one of them gets messages or is
+    /// admitted, so that nothing falls between the two.
+    collecting: Mutex<BTreeMap<ClientId, Arc<Client>>>,
+    /// The sessions' subscriptions, for the messages that were spooled for the owner.
+    subscribers: MovedSessions,
+    delayed: Mutex<Vec<DueKey>>,
+}
+
+impl Standby {
+    pub(super) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        delayed: &Arc<DelayedMessages>,
+        takeover: &Arc<Takeover>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            delayed: Arc::clone(delayed),
+            takeover: Arc::clone(takeover),
+            adoptions: Mutex::default(),
+        }
+    }
+
+    fn adoption(&self, owner: NodeId) -> Option<Arc<Adoption>> {
+        self.adoptions.lock().get(&owner).cloned()
+    }
+}
+
+impl StandbyHost for Standby {
+    fn log(&self) -> Option<Arc<dyn Log>> {
+        self.context.store.clone().filter(|store| store.is_replicated()).map(|store| store as Arc<dyn Log>)
+    }
+
+    fn begin_fill(&self) -> Box<dyn Filler> {
+        // A session goes from an adoption to the table, so look in this order.
+        let adoptions: Vec<Arc<Adoption>> = self.adoptions.lock().values().cloned().collect();
+        let mut clients = Vec::new();
+        adoptions.iter().for_each(|adoption| clients.extend(adoption.collecting.lock().values().cloned()));
+        clients.extend(self.clients.all());
+        Box::new(Fill::new(self.context.store.clone(), &self.delayed, clients))
+    }
+
+    fn begin_adoption(&self, owner: NodeId, delayed: Vec<(Instant, Later)>) -> u64 {
+        let _transaction = self.context.transaction();
+        self.takeover.inheritance().forget(owner);
+        let adoption = Adoption {
+            collecting: Mutex::default(),
+            subscribers: MovedSessions::unlimited(),
+            delayed: Mutex::new(self.delayed.adopt(delayed)),
+        };
+        self.adoptions.lock().insert(owner, Arc::new(adoption));
+        self.context.ticket().number()
+    }
+
+    fn collect(&self, now: Instant, owner: NodeId, sessions: Vec<SessionCopy>) -> u64 {
+        let Some((adoption, cluster)) = self.adoption(owner).zip(self.context.cluster.as_ref()) else {
+            return 0;
+        };
+        let _transaction = self.context.transaction();
+        let mut collecting = adoption.collecting.lock();
+        for SessionCopy { client: id, epoch, clean_since, snapshot } in sessions {
+            // The newest session of a client comes first. An older one had moved away from the owner.
+            if collecting.contains_key(&id) {
+                continue;
+            }
+            let epoch =
+                adopted_epoch(cluster.context().recover_stamp(cluster_stamp(epoch)), cluster.identity().id);
+            let (user, subscriptions) = (snapshot.user.clone(), snapshot.subscriptions.clone());
+            let room = self.clients.away_limits().queue_len_max;
+            adoption.subscribers.note(&id, (epoch, user), subscriptions, BTreeSet::from([owner]), room);
+            self.takeover.inheritance().note(owner, &id, epoch, snapshot.message_ids().collect());
+            let client = self.takeover.adopt(now, &id, epoch, clean_since.map(cluster_stamp), snapshot);
+            collecting.insert(id, client);
+        }
+        self.context.ticket().number()
+    }
+
+    fn deliver(&self, now: Instant, owner: NodeId, messages: &[(MessageId, Arc<Message>)]) -> u64 {
+        let Some((adoption, cluster)) = self.adoption(owner).zip(self.context.cluster.as_ref()) else {
+            return 0;
+        };
+        let mut queues = LateQueues::new();
+        for (id, message) in messages {
+            let left_out = adoption.subscribers.follow(owner, *id, &message.publication(), &mut queues);
+            self.context.metrics.dropped(DropReason::QueueFull).inc_by(left_out as u64);
+        }
+        let _transaction = self.context.transaction();
+        for (id, (epoch, user, queue)) in queues {
+            let tail = Snapshot::of_queue(queue).of_user(user);
+            let collecting = adoption.collecting.lock();
+            if let Some(client) = collecting.get(&id) {
+                self.takeover.add_adopted_tail(now, client, tail);
+                continue;
+            }
+            drop(collecting);
+            if let Some(tail) = self.takeover.add_late(now, &id, epoch, tail) {
+                cluster.takeover().send_late_messages(id, epoch, tail);
+            }
+        }
+        self.context.ticket().number()
+    }
+
+    fn admit(&self, now: Instant, owner: NodeId, count_max: usize) -> Vec<(ClientId, Stamp)> {
+        let Some(adoption) = self.adoption(owner) else { return Vec::new() };
+        let _transaction = self.context.transaction();
+        let mut collecting = adoption.collecting.lock();
+        let clients = std::iter::from_fn(|| collecting.pop_first()).take(count_max);
+        clients.map(|(id, client)| (id, self.takeover.admit(now, &client))).collect()
+    }
+
+    fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
+        self.takeover.inheritance().set_owner_alive(owner, is_alive);
+        if let Some(adoption) = self.adoption(owner).filter(|_| is_alive) {
+            let delayed = std::mem::take(&mut *adoption.delayed.lock());
+            self.delayed.give_back(&delayed);
+        }
+    }
+
+    fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool) {
+        let _adoption = self.adoptions.lock().remove(&owner);
+        let sessions = self.takeover.inheritance().forget(owner);
+        for (client, epoch) in sessions.into_iter().filter(|_| is_superseded) {
+            self.takeover.end_unused(now, &client, epoch);
+        }
+    }
+
+    fn keep_adoptions(&self, bytes: Vec<u8>) {
+        self.context.disk().inspect(|disk| _ = disk.push(Write::Adoptions(bytes)));
+    }
+}

@@ -1,0 +1,191 @@
+//! Installs the sessions of an adopted node. Each arrives like a moved session, but enters the table of clients only
+//! when it has its tail: until then no claim and no CONNECT can get it without its older messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use super::Takeover;
+use crate::broker::clients::{Burst, Client, ClientState};
+use crate::cluster::{NodeId, Sessions as _, Stamp};
+use crate::message::MessageId;
+use crate::metrics::DropReason;
+use crate::session::{ClientId, Place, Snapshot};
+
+/// The messages that adopted sessions got from their owners' logs. An owner that turns out to be alive has delivered
+/// these or still has them, so they do not go back with the session.
+#[derive(Default)]
+pub(in crate::broker) struct Inheritance(Mutex<BTreeMap<NodeId, Inherited>>);
+
+#[derive(Default)]
+struct Inherited {
+    is_owner_alive: bool,
+    /// Each session's epoch at the adoption, and its messages.
+    sessions: BTreeMap<ClientId, (Stamp, Vec<MessageId>)>,
+}
+
+impl Inheritance {
+    pub(in crate::broker) fn note(
+        &self,
+        owner: NodeId,
+        client: &ClientId,
+        epoch: Stamp,
+        messages: Vec<MessageId>,
+    ) {
+        self.0.lock().entry(owner).or_default().sessions.insert(client.clone(), (epoch, messages));
+    }
+
+    pub(in crate::broker) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
+        self.0.lock().entry(owner).or_default().is_owner_alive = is_alive;
+    }
+
+    /// Forgets an owner, and returns its sessions with their epochs at the adoption.
+    pub(in crate::broker) fn forget(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
+        let inherited = self.0.lock().remove(&owner).unwrap_or_default();
+        inherited.sessions.into_iter().map(|(client, (epoch, _))| (client, epoch)).collect()
+    }
+
+    /// The messages of a session that a running owner answers for, if no client has used the session since.
+    pub(super) fn of_living_owner(&self, client: &ClientId, epoch: Stamp) -> BTreeSet<MessageId> {
+        let all = self.0.lock();
+        let sessions = all.values().filter(|it| it.is_owner_alive).filter_map(|it| it.sessions.get(client));
+        sessions.filter(|(adopted, _)| *adopted == epoch).flat_map(|(_, messages)| messages.clone()).collect()
+    }
+}
+
+impl Takeover {
+    pub(in crate::broker) fn inheritance(&self) -> &Inheritance {
+        &self.inheritance
+    }
+
+    /// Creates a session that is stored, has its routes and collects messages, outside the table of clients.
+    pub(in crate::broker) fn adopt(
+        &self,
+        now: Instant,
+        id: &ClientId,
+        epoch: Stamp,
+        clean_since: Option<Stamp>,
+        mut snapshot: Snapshot,
+    ) -> Arc<Client> {
+        let (subscriptions, outstanding) =
+            (snapshot.subscriptions.clone(), std::mem::take(&mut snapshot.outstanding));
+        let client = self.arrive(now, id, epoch, snapshot);
+        client.with_state(|state| {
+            // The owner may have used Packet Identifiers that its log does not have.
+            state.session.stay();
+            state.clean_since = clean_since.map(Box::new);
+            state.pin(true);
+            state.on_listed();
+        });
+        self.context.metrics.sessions.inc();
+        self.subscribe.subscribe_again(&client, &subscriptions);
+        self.replayer.resume(now, &client, outstanding);
+        client
+    }
+
+    /// Puts messages that were spooled for the owner before those that have come directly.
+    pub(in crate::broker) fn add_adopted_tail(&self, now: Instant, client: &Arc<Client>, tail: Snapshot) {
+        self.join(now, client, tail, Place::Behind);
+    }
+
+    /// Gives late messages to the session that was adopted with this epoch. Returns them if it is not here.
+    pub(in crate::broker) fn add_late(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        epoch: Stamp,
+        late: Snapshot,
+    ) -> Option<Snapshot> {
+        if self.has_ended_before(client, epoch) {
+            self.context.metrics.dropped(DropReason::SessionEnded).inc_by(late.queue.len() as u64);
+            return None;
+        }
+        self.add_tail(now, client, late)
+    }
+
+    /// Enters an adopted session into the table, or merges it with the one that is there. Returns the epoch of the
+    /// session that results.
+    pub(in crate::broker) fn admit(&self, now: Instant, adopted: &Arc<Client>) -> Stamp {
+        let (id, epoch) = (adopted.id(), adopted.with_state(|state| state.epoch));
+        while !self.clients.insert(adopted) {
+            let Some(known) = self.clients.find(id) else { continue };
+            let is_older = |state: &ClientState| {
+                state.epoch < epoch && !state.is_connected() && !state.session.has_spilled()
+            };
+            // A session that has ended or is withdrawn leaves the table in a moment.
+            if known.with_state(|state| !state.is_here()) {
+                self.clients.remove(&known);
+            } else if let Some((older, snapshot)) = self.dissolve(now, &known, is_older) {
+                let is_foreign = adopted.with_state(|state| {
+                    self.access.is_kept_from(snapshot.user.as_ref(), state.session.user().map(|user| &**user))
+                });
+                match is_foreign || adopted.with_state(|state| state.has_ended_before(older)) {
+                    true => self.count_ended(&snapshot),
+                    false => self.join(now, adopted, snapshot, Place::Before),
+                }
+            } else {
+                if let Some((_, snapshot)) = self.dissolve(now, adopted, |_| true) {
+                    self.merge_into_known(now, id, epoch, snapshot);
+                }
+                return known.with_state(|state| state.epoch);
+            }
+        }
+        self.end_arrival(id, true);
+        adopted.with_state(|state| state.pin(false));
+        if let Some(cluster) = &self.context.cluster {
+            cluster.session_registry().note_session(id, epoch);
+        }
+        self.clients.set_timers(adopted, adopted.generation());
+        self.wills.replicate(now, id);
+        epoch
+    }
+
+    fn merge_into_known(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) {
+        snapshot.leave_out(&self.inheritance.of_living_owner(id, epoch));
+        let is_merged = !self.has_ended_before(id, epoch)
+            && self.install_session(now, id, epoch, vec![(epoch, snapshot.clone())]).is_ok();
+        if !is_merged {
+            self.count_ended(&snapshot);
+        }
+    }
+
+    fn count_ended(&self, snapshot: &Snapshot) {
+        self.context.metrics.dropped(DropReason::SessionEnded).inc_by(snapshot.message_ids().count() as u64);
+    }
+
+    /// Ends a session without a connection if `is_meant`, and returns its epoch and contents.
+    fn dissolve(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        is_meant: impl FnOnce(&ClientState) -> bool,
+    ) -> Option<(Stamp, Snapshot)> {
+        let (epoch, snapshot, generation) = client.with_state(|state| {
+            is_meant(state).then(|| {
+                let snapshot = state.session.snapshot();
+                state.hand_over(0);
+                self.wills.take_pending(state);
+                (state.epoch, snapshot, state.generation)
+            })
+        })?;
+        let mut burst = Burst::default();
+        self.lifecycle.end_session(now, client, generation, &mut burst);
+        burst.flush(&self.context);
+        Some((epoch, snapshot))
+    }
+
+    /// Ends an adopted session that still has this epoch, because its owner runs and has not asked for it.
+    pub(in crate::broker) fn end_unused(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+        let Some(client) = self.clients.find(client) else { return };
+        let _transaction = self.context.transaction();
+        let is_unused =
+            |state: &ClientState| state.epoch == epoch && state.is_at_rest() && !state.is_connected();
+        if let Some(generation) = client.with_state(|state| is_unused(state).then_some(state.generation)) {
+            let mut burst = Burst::default();
+            self.lifecycle.end_session(now, &client, generation, &mut burst);
+            burst.flush(&self.context);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The record of adopted nodes, which travels by gossip: a node reads it before it opens any link, to learn whether
+//! the sessions on its disk are still its own.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::node_id::NodeId;
+use crate::log_position::LogPosition;
+
+/// The most that fits into one value of gossip.
+const BYTES_MAX: usize = 750;
+/// Most owners that are named as pending.
+const PENDING_MAX: usize = 8;
+
+/// A completed adoption of a node that has a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Adopted {
+    /// The adopted node.
+    pub owner: NodeId,
+    /// Its incarnation, and the last batch of its log that the adopter had.
+    pub position: LogPosition,
+    /// The highest position of a spooled message in that log.
+    pub spooled_through: LogPosition,
+    /// The time of the adoption, in seconds since 1970. The oldest records are forgotten first.
+    pub unix_seconds: u64,
+}
+
+/// One node's knowledge of adoptions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Board {
+    /// The incarnations that this node would adopt or is adopting.
+    pub(super) pending: Vec<(NodeId, u64)>,
+    /// The latest adoption of each node, newest first.
+    adopted: Vec<Adopted>,
+}
+
+impl Board {
+    /// Reads a peer's board. A malformed one is empty.
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        postcard::take_from_bytes(bytes).map(|(board, _)| board).unwrap_or_default()
+    }
+
+    /// Encodes the records, with these owners as pending.
+    pub(super) fn encode(&self, mut pending: Vec<(NodeId, u64)>) -> Vec<u8> {
+        pending.truncate(PENDING_MAX);
+        let mut board = Self { pending, adopted: self.adopted.clone() };
+        loop {
+            let bytes = postcard::to_stdvec(&board).unwrap_or_default();
+            if bytes.len() <= BYTES_MAX || board.adopted.pop().is_none() {
+                return bytes;
+            }
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.adopted.is_empty()
+    }
+
+    pub(super) fn get(&self, owner: NodeId) -> Option<Adopted> {
+        self.adopted.iter().find(|it| it.owner == owner).copied()
+    }
+
+    /// Takes the records that are later than the known ones. Returns true if anything has changed.
+    pub(super) fn merge(&mut self, other: &Self) -> bool {
+        other.adopted.iter().fold(false, |is_changed, adopted| self.add(*adopted) | is_changed)
+    }
+
+    /// Returns true if the record is new, and recent enough to be kept.
+    pub(super) fn add(&mut self, adopted: Adopted) -> bool {
+        if self.get(adopted.owner).is_some_and(|known| adopted.position <= known.position) {
+            return false;
+        }
+        let before = self.adopted.clone();
+        self.adopted.retain(|known| known.owner != adopted.owner);
+        self.adopted.push(adopted);
+        self.adopted.sort_by_key(|it| std::cmp::Reverse((it.unix_seconds, it.owner)));
+        self.adopted = Self::decode(&self.encode(Vec::new())).adopted;
+        self.adopted != before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn adopted(owner: u128, seq: u64, unix_seconds: u64) -> Adopted {
+        let position = LogPosition { incarnation: 1_800_000_000_000, seq };
+        Adopted { owner: NodeId::new(u128::MAX - owner), position, spooled_through: position, unix_seconds }
+    }
+
+    #[test]
+    fn board_keeps_the_latest_adoption_of_each_node() {
+        let mut board = Board::default();
+        assert!(
+            board.add(adopted(1, 5, 10)) && !board.add(adopted(1, 5, 11)) && !board.add(adopted(1, 4, 12))
+        );
+        assert!(board.add(adopted(1, 6, 9)));
+        let mut other = Board::default();
+        assert!(other.merge(&board) && !other.merge(&board));
+        assert_eq!(other.get(adopted(1, 0, 0).owner), Some(adopted(1, 6, 9)));
+        assert_eq!(Board::decode(b"\xff"), Board::default());
+    }
+
+    #[test]
+    fn full_board_forgets_the_oldest_and_fits_into_gossip() {
+        let mut board = Board::default();
+        (0..100).for_each(|owner| assert!(board.add(adopted(owner, 1 << 30, 1_800_000_000 + owner as u64))));
+        assert!(!board.add(adopted(0, 1 << 30, 1_800_000_000)), "a forgotten record is no news");
+        assert!(board.get(adopted(88, 0, 0).owner).is_some());
+        let pending = vec![(NodeId::new(u128::MAX), u64::MAX); 20];
+        let bytes = board.encode(pending);
+        assert!(bytes.len() <= BYTES_MAX);
+        assert!(Board::decode(&bytes).get(adopted(99, 0, 0).owner).is_some());
+    }
+}

@@ -1,0 +1,447 @@
+//! Adopts the sessions of an owner that is gone. One task runs each adoption, from the vote among the standbys until
+//! the owner is back or forgotten.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use super::questions::{Questions, Reply};
+use super::records::Records;
+use super::relay::{Relay, id_of};
+use super::replicas::{Life, Replicas};
+use crate::cluster::context::Context;
+use crate::cluster::frame::feature_bits::FEATURE_DISK;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::peers::PeerState;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::driver::RoutingDriver;
+use crate::cluster::standby::StandbyHost;
+use crate::cluster::standby::board::Adopted;
+use crate::cluster::standby::frame::{Answer, Question, Redirect};
+use crate::cluster::takeover::driver::TakeoverDriver;
+use crate::log_position::LogPosition;
+use crate::net::clock::{now, unix_ms};
+use crate::seeded_bugs::{self, Bug};
+use crate::session::ClientId;
+use crate::session_log::{Contents, Replica, Spooled};
+
+/// Sessions that are installed before other tasks get their turn.
+const SESSIONS_PER_TURN: usize = 256;
+/// Pauses between two votes, between two questions for the peers' spools, and between two reminders.
+const VOTE_PAUSE: Duration = Duration::from_millis(100);
+const COLLECT_PAUSE: Duration = Duration::from_millis(10);
+const REMINDER_PAUSE: Duration = Duration::from_secs(1);
+/// Time without moves after which a returned owner has taken back every session that it has.
+const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
+/// Time for which an adoption is kept after its owner is forgotten or has started anew.
+const LINGER: Duration = Duration::from_secs(60);
+
+/// The adopter's driver.
+pub(super) struct Adopter {
+    pub(super) context: Arc<Context>,
+    pub(super) membership: Arc<MembershipDriver>,
+    pub(super) routing: Arc<RoutingDriver>,
+    pub(super) takeover: Arc<TakeoverDriver>,
+    pub(super) questions: Arc<Questions>,
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) relay: Arc<Relay>,
+    pub(super) records: Arc<Records>,
+    /// Lock order: after the replicas.
+    pub(super) state: Mutex<Adoptions>,
+}
+
+#[derive(Default)]
+pub(super) struct Adoptions {
+    /// The owners whose replicas are being voted on.
+    voting: BTreeSet<Life>,
+    by_owner: BTreeMap<NodeId, Adoption>,
+}
+
+struct Adoption {
+    /// The owner's incarnation, and the last batch of its log.
+    position: LogPosition,
+    /// The clients whose sessions cannot be claimed yet.
+    collecting: BTreeSet<ClientId>,
+    /// The clients whose Wills other nodes may still hold.
+    with_will: BTreeSet<ClientId>,
+    /// The last position taken from each node's spool for the owner; `None` until the sessions exist.
+    taken: Option<BTreeMap<u128, LogPosition>>,
+    /// The ticket of everything that the adoption has written.
+    ticket: u64,
+    /// The last time that messages arrived.
+    progressed_at: Instant,
+    is_done: bool,
+}
+
+impl Adopter {
+    /// Starts an adoption for each full replica whose owner is gone, and drops the other replicas of such owners.
+    pub(super) fn on_tick(self: &Arc<Self>) {
+        for (owner, through) in self.replicas.owners() {
+            if !self.is_gone(owner) {
+                continue;
+            }
+            if through.is_none() {
+                self.replicas.discard(owner);
+            } else if self.may_adopt() && self.state.lock().voting.insert(owner) {
+                let this = Arc::clone(self);
+                self.context.tasks.spawn("mesh-adoption", async move {
+                    this.context.stop.run_until_cancelled(this.run(owner)).await;
+                });
+            }
+        }
+    }
+
+    fn may_adopt(&self) -> bool {
+        !self.membership.is_leaving() && !self.membership.is_forgotten()
+    }
+
+    fn is_gone(&self, (owner, life): Life) -> bool {
+        self.membership.with_peers(|it| {
+            it.get(owner).is_none_or(|peer| life < peer.incarnation || peer.state().is_gone())
+        })
+    }
+
+    fn is_heard(&self, (owner, life): Life) -> bool {
+        let now = now();
+        self.membership.with_peers(|it| {
+            it.get(owner).is_some_and(|it| it.incarnation == life && self.questions.is_heard(now, it))
+        })
+    }
+
+    async fn run(&self, owner: Life) {
+        let (heard_at, has_left) = self.membership.with_peers(|peers| {
+            let peer = peers.get(owner.0).filter(|peer| peer.incarnation == owner.1);
+            peer.map_or((now(), false), |peer| (peer.last_sign, peer.state() == PeerState::Left))
+        });
+        let has_disk = self.context.links.get(owner.0).is_none_or(|link| link.has(FEATURE_DISK));
+        let is_chosen = self.vote(owner).await;
+        let began = now();
+        let announce = |replica: &Replica, seq| {
+            let adoption = Adoption {
+                position: LogPosition { incarnation: owner.1, seq },
+                collecting: replica.clients().cloned().collect(),
+                with_will: BTreeSet::new(),
+                taken: None,
+                ticket: 0,
+                progressed_at: began,
+                is_done: false,
+            };
+            self.state.lock().by_owner.insert(owner.0, adoption);
+        };
+        let taken = is_chosen.then(|| self.replicas.take(owner, announce)).flatten();
+        self.state.lock().voting.remove(&owner);
+        let Some(((mut replica, seq), host)) = taken.zip(self.context.standby_host()) else { return };
+        let position = LogPosition { incarnation: owner.1, seq };
+        let sessions = replica.sessions();
+        let Contents { delayed, spooled, spooled_through, taken } = replica.take_contents();
+        info!(owner = %owner.0.short(), sessions, delayed = delayed.len(), "adopting the sessions of a node that is gone");
+        let ticket = host.begin_adoption(owner.0, delayed);
+        let ticket = ticket.max(self.install(host, owner.0, replica, heard_at, has_left).await);
+        self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
+        self.relay.inherit(owner.0, spooled);
+
+        let routes = self.routing.position();
+        let redirect = |is_done| {
+            let age_ms =
+                u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
+            Question::Redirect(Redirect { owner: owner.0, position, routes, age_ms, is_done })
+        };
+        self.await_spools(owner.0, || redirect(false)).await;
+        self.admit(host, owner).await;
+        if has_disk {
+            let unix_seconds = unix_ms() / 1_000;
+            self.records.add(Adopted { owner: owner.0, position, spooled_through, unix_seconds });
+        }
+        self.change(owner.0, |adoption| adoption.is_done = true);
+        self.context.metrics.copies.adoptions.inc();
+        self.context.metrics.copies.adopted_sessions.inc_by(sessions as u64);
+        info!(owner = %owner.0.short(), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
+        self.stand_in(host, owner, position, began, || redirect(true)).await;
+    }
+
+    /// Returns true once this node is the one to adopt, and false if nobody needs to any more.
+    async fn vote(&self, owner: Life) -> bool {
+        let (me, question) = (self.context.me(), Question::Standing(owner.0, owner.1));
+        let (settings, mut adopter_heard_at) = (&self.context.settings, now());
+        let given_up_at = now() + settings.session_timeout;
+        loop {
+            let mut peers = self.questions.audience();
+            peers.retain(|node| ![me, owner.0].contains(node) && !seeded_bugs::has(Bug::StaleAdopter));
+            let answers = self.questions.ask(&peers, &question, settings.forward_timeout).await;
+            let Some(own) = self.replicas.through(owner).filter(|_| self.is_gone(owner) && self.may_adopt())
+            else {
+                return false;
+            };
+            let is_as_long = |log: LogPosition| log.incarnation == owner.1 && own <= log.seq;
+            let earlier = self.relay.adoption_of(owner.0).filter(|(_, it)| is_as_long(it.position));
+            let is_done =
+                |answer: &Option<Answer>| matches!(answer, Some(Answer::Adopted(other)) if own <= *other);
+            if earlier.is_some_and(|(_, it)| it.is_done) || answers.iter().any(|(_, answer)| is_done(answer))
+            {
+                self.replicas.discard(owner);
+                return false;
+            }
+            let is_obstacle = |(node, answer): &(NodeId, Option<Answer>)| match answer {
+                Some(Answer::Replica(other)) => (own, me) < (*other, *node),
+                Some(Answer::Adopting(other)) => own <= *other,
+                Some(Answer::OwnerAlive) => true,
+                Some(_) => false,
+                None => now() < given_up_at,
+            };
+            let is_busy = self.state.lock().by_owner.get(&owner.0).is_some_and(|earlier| !earlier.is_done);
+            // An adopter that has died has the better sessions, so its own adoption comes first.
+            let adopter = earlier.map(|(adopter, _)| adopter).filter(|it| !self.relay.is_adopted(*it));
+            let has_answered =
+                answers.iter().any(|(node, answer)| Some(*node) == adopter && answer.is_some());
+            if has_answered {
+                adopter_heard_at = now();
+            }
+            let is_awaited = adopter.is_some()
+                && !has_answered
+                && now() < adopter_heard_at + settings.dead_after + settings.session_timeout;
+            if !is_busy && !is_awaited && !answers.iter().any(is_obstacle) {
+                return true;
+            }
+            sleep(VOTE_PAUSE).await;
+        }
+    }
+
+    /// Answers the vote of another standby.
+    pub(super) fn standing(&self, owner: Life) -> Answer {
+        if self.is_heard(owner) {
+            return Answer::OwnerAlive;
+        }
+        if let Some(through) = self.replicas.through(owner).filter(|_| self.may_adopt()) {
+            return Answer::Replica(through);
+        }
+        match self.state.lock().by_owner.get(&owner.0).filter(|it| it.position.incarnation == owner.1) {
+            Some(Adoption { position, is_done: false, .. }) => Answer::Adopting(position.seq),
+            Some(Adoption { position, .. }) => Answer::Adopted(position.seq),
+            None => Answer::No,
+        }
+    }
+
+    /// Creates the sessions. Returns the ticket of their writes.
+    async fn install(
+        &self,
+        host: &dyn StandbyHost,
+        owner: NodeId,
+        mut replica: Replica,
+        heard_at: Instant,
+        has_left: bool,
+    ) -> u64 {
+        let mut ticket = 0;
+        while 0 < replica.sessions() {
+            let (now, mut sessions, mut with_will) = (now(), Vec::new(), Vec::new());
+            for session in std::iter::from_fn(|| replica.take_session(now, heard_at)).take(SESSIONS_PER_TURN)
+            {
+                match session {
+                    Ok(mut session) => {
+                        // Other nodes hold the Wills of a node that has died. One that has left has released them.
+                        if !has_left && session.snapshot.will.take().is_some() {
+                            with_will.push(session.client.clone());
+                        }
+                        sessions.push(session);
+                    }
+                    Err(error) => {
+                        error!(owner = %owner.short(), %error, "a session of a replica is lost");
+                        self.context.count_rejected("mesh_log");
+                    }
+                }
+            }
+            ticket = ticket.max(host.collect(now, owner, sessions));
+            self.change(owner, |adoption| adoption.with_will.extend(with_will));
+            tokio::task::yield_now().await;
+        }
+        ticket
+    }
+
+    /// Waits until the nodes that answer have passed on their spools for the owner, and have got the owner's own.
+    async fn await_spools(&self, owner: NodeId, redirect: impl Fn() -> Question) {
+        let (settings, mut done) = (&self.context.settings, BTreeSet::from([owner]));
+        loop {
+            let mut nodes = self.questions.audience();
+            nodes.retain(|node| !done.contains(node));
+            let answers = self.questions.ask(&nodes, &redirect(), settings.forward_timeout).await;
+            let is_done = |answer: &Option<Answer>| matches!(answer, Some(Answer::Done | Answer::No));
+            done.extend(answers.iter().filter(|(_, answer)| is_done(answer)).map(|(node, _)| *node));
+            if nodes.iter().all(|node| done.contains(node)) && !self.relay.is_passing_on(Some(owner)) {
+                return;
+            }
+            if self
+                .change(owner, |it| it.progressed_at)
+                .is_none_or(|at| at + settings.session_timeout <= now())
+            {
+                warn!(owner = %owner.short(), "messages for adopted sessions are late, and will follow newer ones");
+                return;
+            }
+            sleep(COLLECT_PAUSE).await;
+        }
+    }
+
+    /// Lets clients have their sessions, and waits until these are as safe as this node's others.
+    async fn admit(&self, host: &dyn StandbyHost, owner: Life) {
+        // The owner may have come back before the sessions were there to be told.
+        host.set_owner_alive(owner.0, self.is_heard(owner));
+        loop {
+            let sessions = host.admit(now(), owner.0, SESSIONS_PER_TURN);
+            if sessions.is_empty() {
+                break;
+            }
+            self.change(owner.0, |it| {
+                sessions.iter().for_each(|(client, _)| _ = it.collecting.remove(client))
+            });
+            // Another node may have a session of the same client.
+            self.takeover.announce_sessions(&sessions);
+            tokio::task::yield_now().await;
+        }
+        let ticket = self.change(owner.0, |adoption| {
+            adoption.collecting.clear();
+            adoption.ticket
+        });
+        if let Some((inbound, ticket)) = self.context.inbound().zip(ticket) {
+            let (tell, told) = oneshot::channel();
+            inbound.when_written(ticket, Box::new(move || _ = tell.send(())));
+            _ = told.await; // Fails only when the node stops.
+        }
+    }
+
+    /// Takes the owner's messages from nodes that come later, until the owner is back or forgotten.
+    async fn stand_in(
+        &self,
+        host: &dyn StandbyHost,
+        owner: Life,
+        position: LogPosition,
+        began: Instant,
+        redirect: impl Fn() -> Question,
+    ) {
+        let (mut needed_at, mut moved_at) = (now(), now());
+        loop {
+            let now = now();
+            if self.change(owner.0, |adoption| adoption.position) != Some(position) {
+                return; // A later adoption has taken this one's place.
+            }
+            let is_alive = self.is_heard(owner);
+            if !self.relay.has_met_since(owner.0, began) {
+                self.questions.tell(&self.questions.audience(), &redirect());
+            }
+            if self.is_gone(owner) {
+                host.set_owner_alive(owner.0, false);
+            }
+            if !is_alive || self.takeover.is_moving_sessions() || !self.takeover.hears_everybody(now) {
+                moved_at = now;
+            }
+            let is_awaited = |life| life == owner.1 || !self.relay.has_met_since(owner.0, began);
+            if self
+                .membership
+                .with_peers(|peers| peers.get(owner.0).map(|it| it.incarnation))
+                .is_some_and(is_awaited)
+            {
+                needed_at = now;
+            }
+            let is_superseded = moved_at + TAKEN_BACK_AFTER <= now;
+            if is_superseded || needed_at + LINGER <= now {
+                let mut state = self.state.lock();
+                if state.by_owner.get(&owner.0).is_some_and(|adoption| adoption.position == position) {
+                    // The entry blocks a new adoption until the broker has forgotten this one.
+                    state.by_owner.entry(owner.0).and_modify(|adoption| adoption.is_done = false);
+                    drop(state);
+                    host.end_adoption(now, owner.0, is_superseded);
+                    self.state.lock().by_owner.remove(&owner.0);
+                }
+                return;
+            }
+            sleep(REMINDER_PAUSE).await;
+        }
+    }
+
+    fn change<T>(&self, owner: NodeId, act: impl FnOnce(&mut Adoption) -> T) -> Option<T> {
+        self.state.lock().by_owner.get_mut(&owner).map(act)
+    }
+
+    /// Tells the broker if an adopted incarnation runs after all. Must precede the comparison of sessions.
+    pub(super) fn on_handshake(&self, peer: NodeId) {
+        let Some(life) = self.change(peer, |adoption| adoption.position.incarnation) else { return };
+        if self.membership.with_peers(|peers| peers.get(peer).is_some_and(|it| it.incarnation == life)) {
+            self.context.standby_host().inspect(|host| host.set_owner_alive(peer, true));
+        }
+    }
+
+    /// Delivers messages that another node had spooled for an adopted one.
+    pub(super) fn take(&self, origin: NodeId, owner: NodeId, messages: &[Spooled], reply: Reply) {
+        let Some((inbound, host)) = self.context.inbound().zip(self.context.standby_host()) else {
+            return reply(Answer::Wait);
+        };
+        let now = now();
+        let is_full = self.context.spool_store().is_some_and(|store| store.is_full());
+        let before = self.change(owner, |adoption| {
+            let taken = adoption.taken.as_mut().filter(|_| !is_full)?.entry(origin.as_u128()).or_default();
+            adoption.progressed_at = now;
+            Some(std::mem::replace(taken, messages.last().map_or(*taken, |last| last.place.max(*taken))))
+        });
+        let before = match before {
+            Some(Some(before)) => before,
+            Some(None) => return reply(Answer::Wait),
+            None => return reply(Answer::No),
+        };
+        let (mut plain, mut burst) = (Vec::new(), inbound.burst());
+        for spooled in messages.iter().filter(|spooled| before < spooled.place) {
+            let id = id_of(origin, spooled);
+            match &spooled.share {
+                Some(share) => burst.on_spooled_for_group(now, id, share, &spooled.message.publication()),
+                None => plain.push((id, Arc::clone(&spooled.message))),
+            }
+        }
+        let ticket = burst.ticket().max(host.deliver(now, owner, &plain));
+        drop(burst);
+        let ticket = self.change(owner, |adoption| {
+            adoption.ticket = adoption.ticket.max(ticket);
+            adoption.ticket
+        });
+        inbound.when_written(ticket.unwrap_or_default(), Box::new(move || reply(Answer::Done)));
+    }
+
+    /// Tells a node whose claim has found nothing whether the client's session is here or on its way.
+    pub(super) fn find(&self, client: &ClientId, waited: Duration) -> Answer {
+        // A session goes from a replica to an adoption to the broker, so look in this order.
+        let owners = self.replicas.owners_of(client);
+        let is_collecting = self.state.lock().by_owner.values().any(|it| it.collecting.contains(client));
+        if self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or_default() {
+            return Answer::Done;
+        }
+        let asked_at = now().checked_sub(waited);
+        let has_spoken = |(owner, life): &Life| {
+            let spoke_at = self.membership.with_peers(|peers| {
+                peers.get(*owner).filter(|it| it.incarnation == *life && it.link_up).map(|it| it.last_sign)
+            });
+            !waited.is_zero() && asked_at < spoke_at && self.is_heard((*owner, *life))
+        };
+        match () {
+            () if is_collecting => Answer::Wait,
+            () if owners.is_empty() => Answer::No,
+            () if owners.iter().all(has_spoken) => Answer::OwnerAlive,
+            () => Answer::Wait,
+        }
+    }
+
+    /// Whether other nodes may hold a Will from before this client's session was adopted. True only once.
+    pub(super) fn takes_will(&self, client: &ClientId) -> bool {
+        self.state.lock().by_owner.values_mut().fold(false, |had, it| it.with_will.remove(client) | had)
+    }
+
+    /// The incarnations that are being adopted.
+    pub(super) fn running(&self) -> Vec<Life> {
+        let state = self.state.lock();
+        state
+            .by_owner
+            .iter()
+            .filter(|(_, it)| !it.is_done)
+            .map(|(id, it)| (*id, it.position.incarnation))
+            .collect()
+    }
+}

@@ -1,0 +1,382 @@
+//! Drives standbys: composes the owner's, the standby's and the adopter's drivers, and hands each frame to one of them.
+
+mod adopter;
+mod questions;
+mod records;
+mod relay;
+mod replicas;
+mod sender;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tracing::warn;
+
+use self::adopter::Adopter;
+use self::questions::{Questions, Reply, Respondent};
+use self::records::Records;
+pub use self::records::Verdict;
+use self::relay::{MetAt, Relay};
+use self::replicas::Replicas;
+use self::sender::LogSender;
+use super::CopiesStatus;
+use super::frame::{Answer, FEATURE_STANDBY, Progress, Question, StandbyFrame};
+use crate::cluster::context::{Context, come_true};
+use crate::cluster::feature::{ControlWriter, Feature};
+use crate::cluster::forwarding::driver::ForwardingDriver;
+use crate::cluster::forwarding::queue::spool::SpooledMessage;
+use crate::cluster::frame::feature_bits::{FEATURE_COPIED, FEATURE_DISK};
+use crate::cluster::frame::{ControlFrame, Kinds};
+use crate::cluster::link::handshake::Hello;
+use crate::cluster::link::{Link, LinkError};
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::gossip::{Member, Membership};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::routing::driver::RoutingDriver;
+use crate::cluster::stamp::Stamp;
+use crate::cluster::takeover::driver::TakeoverDriver;
+use crate::cluster::wills::driver::WillDriver;
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+use crate::session::ClientId;
+use crate::session_log::{Entry, Replica};
+
+const TICK: Duration = Duration::from_millis(20);
+/// Pauses between the questions for a session that is on its way: the first, and the longest.
+const INQUIRY_PAUSES: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(200));
+/// Longest time for which a stopping node waits until other nodes have what it alone has.
+const RETIRE_MAX: Duration = Duration::from_secs(10);
+/// Operator advice while copies are missing.
+const SHORT_ADVICE: &str = "the sessions of this node have fewer copies than sessions.copies asks for: start more \
+nodes, upgrade older ones, or raise their sessions.max_copy_bytes";
+
+/// Keeps this node's sessions at other nodes, and theirs here.
+pub struct StandbyDriver {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    forwarding: Arc<ForwardingDriver>,
+    wills: Arc<WillDriver>,
+    questions: Arc<Questions>,
+    sender: LogSender,
+    replicas: Arc<Replicas>,
+    relay: Arc<Relay>,
+    records: Arc<Records>,
+    adopter: Arc<Adopter>,
+    /// Whether any peer has ever wanted standbys. Until then claims and ticks cost nothing.
+    is_used: AtomicBool,
+    is_retiring: AtomicBool,
+}
+
+impl StandbyDriver {
+    pub(in crate::cluster) fn new(
+        context: &Arc<Context>,
+        gossip: Arc<dyn Membership>,
+        membership: &Arc<MembershipDriver>,
+        routing: &Arc<RoutingDriver>,
+        forwarding: &Arc<ForwardingDriver>,
+        takeover: &Arc<TakeoverDriver>,
+        wills: &Arc<WillDriver>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this: &Weak<Self>| {
+            let questions = Questions::new(context, membership, this.clone());
+            let (replicas, records) = (Replicas::new(context), Records::new(context, gossip));
+            let relay = Relay::new(context, membership, routing, forwarding, &questions);
+            let adopter = Arc::new(Adopter {
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                routing: Arc::clone(routing),
+                takeover: Arc::clone(takeover),
+                questions: Arc::clone(&questions),
+                replicas: Arc::clone(&replicas),
+                relay: Arc::clone(&relay),
+                records: Arc::clone(&records),
+                state: parking_lot::Mutex::default(),
+            });
+            Self {
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                forwarding: Arc::clone(forwarding),
+                wills: Arc::clone(wills),
+                questions,
+                sender: LogSender::new(context, membership),
+                replicas,
+                relay,
+                records,
+                adopter,
+                is_used: AtomicBool::new(false),
+                is_retiring: AtomicBool::new(false),
+            }
+        })
+    }
+
+    /// Runs until the cluster stops.
+    pub(in crate::cluster) async fn run(&self) {
+        if let Some(log) = self.context.standby_host().and_then(|host| host.log()) {
+            self.sender.start(log);
+        }
+        let ticks = async {
+            loop {
+                let is_used = self.is_used.load(Ordering::Relaxed);
+                let is_idle = !is_used && self.context.settings.copies == 1;
+                tokio::time::sleep(if is_idle { self.context.settings.heartbeat_interval } else { TICK })
+                    .await;
+                let now = now();
+                self.sender.on_tick(now);
+                if is_used {
+                    self.adopter.on_tick();
+                    self.relay.on_tick(now);
+                    self.replicas.update_metrics();
+                }
+            }
+        };
+        self.context.stop.run_until_cancelled(async { tokio::join!(ticks, self.sender.run_fills()) }).await;
+    }
+
+    /// Restores the record of adopted nodes. Call before [`crate::cluster::Cluster::start`].
+    pub fn recover(&self, adoptions: &[u8]) {
+        self.records.recover(adoptions);
+    }
+
+    /// Finds out whether a replica of this node with at least this position has been adopted. Call before
+    /// [`crate::cluster::Cluster::start`].
+    pub async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
+        self.records.await_verdict(covered_from).await
+    }
+
+    /// Whether a claim that has found no session may have missed one: its node is silent, or has just been adopted.
+    #[must_use]
+    pub fn is_in_doubt(&self) -> bool {
+        if !self.is_used.load(Ordering::Relaxed) {
+            return false;
+        }
+        let now = now();
+        let silent: Vec<NodeId> = self.membership.with_peers(|peers| {
+            peers.iter().filter(|(_, peer)| !self.questions.is_heard(now, peer)).map(|(id, _)| id).collect()
+        });
+        let may_be_copied =
+            |peer: NodeId| self.context.links.get(peer).is_none_or(|link| link.may_have(FEATURE_COPIED));
+        self.relay.has_fresh_adoption(now)
+            || silent.into_iter().any(|peer| may_be_copied(peer) && !self.relay.is_adopted(peer))
+    }
+
+    /// Whether any node may have standbys.
+    #[must_use]
+    pub fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Relaxed)
+    }
+
+    /// Waits while a standby has the client's session and its owner is silent. Returns true if another claim would
+    /// find the session.
+    pub async fn await_session(&self, client: &ClientId) -> bool {
+        let (settings, began) = (&self.context.settings, now());
+        let (mut pause, mut waited_ms) = (INQUIRY_PAUSES.0, 0);
+        loop {
+            let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
+            let answers =
+                self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
+            let has = |wanted| answers.iter().any(|(_, answer)| *answer == Some(wanted));
+            if has(Answer::Done) || !has(Answer::Wait) {
+                return has(Answer::Done) || has(Answer::OwnerAlive);
+            }
+            if began + settings.dead_after + 2 * settings.session_timeout <= now() {
+                warn!(%client, "the session of a client has not been adopted in time: it gets a new one, and both merge");
+                return false;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(INQUIRY_PAUSES.1);
+            waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
+        }
+    }
+
+    /// Cancels the Will that other nodes hold for a client that has connected to its adopted session.
+    pub fn note_connected(&self, client: &ClientId, epoch: Stamp) {
+        if self.is_used() && self.adopter.takes_will(client) {
+            self.questions
+                .tell(&self.questions.audience(), &Question::Connected(client.as_str().to_owned(), epoch));
+        }
+    }
+
+    /// The copies of this node's sessions.
+    #[must_use]
+    pub fn status(&self) -> CopiesStatus {
+        self.sender.status()
+    }
+
+    /// Operator advice if copies have been missing for a while; otherwise empty.
+    #[must_use]
+    pub fn advice(&self) -> &'static str {
+        if self.sender.is_short() { SHORT_ADVICE } else { "" }
+    }
+
+    pub(in crate::cluster) fn on_round(&self, members: &[Member]) {
+        self.records.on_members(members);
+    }
+
+    /// The record of adoptions for gossip.
+    pub(in crate::cluster) fn advertised(&self) -> Option<Vec<u8>> {
+        let full = self.replicas.owners().into_iter().filter_map(|(owner, through)| through.map(|_| owner));
+        let mut pending: Vec<_> = full.chain(self.adopter.running()).collect();
+        pending.retain(|(owner, _)| self.context.links.get(*owner).is_none_or(|link| link.has(FEATURE_DISK)));
+        self.records.advertised(pending)
+    }
+
+    /// Handles a peer that was down and shows signs of life.
+    pub(in crate::cluster) fn on_peer_back(&self, peer: NodeId) {
+        self.relay.on_returned(peer);
+    }
+
+    /// Prepares this node's end: waits until its owners have other standbys and its own have everything.
+    pub(in crate::cluster) async fn retire(&self) {
+        if !self.is_used() && self.context.settings.copies == 1 {
+            return;
+        }
+        self.is_retiring.store(true, Ordering::Release);
+        self.context.links.wake_control();
+        let is_spare = || {
+            let audience = self.questions.audience();
+            self.replicas.owners().iter().all(|((owner, _), _)| !audience.contains(owner))
+                && self.adopter.running().is_empty()
+                && !self.relay.is_passing_on(None)
+                && self.sender.is_complete()
+        };
+        if tokio::time::timeout(RETIRE_MAX, come_true(is_spare)).await.is_err() {
+            warn!("stopping although some sessions lack a copy without this node");
+        }
+    }
+
+    /// Gives the standbys the last entries. From now on nothing is acknowledged without them.
+    pub(in crate::cluster) async fn hand_over(&self) {
+        if self.context.settings.copies == 1 {
+            return;
+        }
+        self.sender.make_final();
+        self.forwarding.store_spools();
+        come_true(|| self.sender.flush()).await;
+    }
+}
+
+impl Respondent for StandbyDriver {
+    fn on_question(&self, from: NodeId, question: Question, reply: Reply) {
+        // A node that has never met the owner learns of standbys from its adopter.
+        self.is_used.store(true, Ordering::Relaxed);
+        let client = |text: &str| ClientId::parse(text, usize::MAX).ok();
+        match question {
+            Question::Standing(owner, life) => reply(self.adopter.standing((owner, life))),
+            Question::Redirect(redirect) => reply(self.relay.on_redirect(from, redirect)),
+            Question::Session { client: text, waited_ms } => {
+                let waited = Duration::from_millis(waited_ms);
+                reply(client(&text).map_or(Answer::No, |client| self.adopter.find(&client, waited)));
+            }
+            Question::Connected(text, epoch) => {
+                if let Some(client) = client(&text).filter(|_| self.context.observe(from, epoch)) {
+                    self.wills.on_claim(&client, epoch, from);
+                }
+            }
+            Question::Messages { origin, target, batch } => {
+                let mut replica = Replica::default();
+                if replica.apply(now(), &batch).is_err() {
+                    self.context.count_rejected("mesh_log");
+                    return reply(Answer::Wait);
+                }
+                let messages = replica.take_contents().spooled;
+                match target == self.context.me() {
+                    true => self.relay.take(origin, &messages, reply),
+                    false => self.adopter.take(origin, target, &messages, reply),
+                }
+            }
+        }
+    }
+}
+
+impl Feature for StandbyDriver {
+    fn kinds(&self) -> &'static [Kinds] {
+        super::frame::KINDS
+    }
+
+    fn on_control(&self, link: &Link, from: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
+        let owner = (from.node, from.incarnation);
+        match StandbyFrame::decode(kind, body)? {
+            StandbyFrame::Log { stream, before, piece } => {
+                if self.replicas.on_piece(owner, stream, before, piece)? {
+                    link.wake_control();
+                }
+            }
+            StandbyFrame::Progress(progress) => {
+                self.sender.on_progress(from.node, from.incarnation, progress)
+            }
+            StandbyFrame::Dismiss => self.replicas.discard(owner),
+            StandbyFrame::Question(piece) => self.questions.on_piece(link, piece)?,
+            StandbyFrame::Answer(number, answer) => self.questions.on_answer(from.node, number, answer),
+        }
+        Ok(())
+    }
+
+    fn control_writer<'a>(&'a self, link: &'a Link, peer: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {
+        if peer.features & self.context.endpoint.features() & FEATURE_STANDBY == 0 {
+            return None;
+        }
+        self.questions.set_open(link, true);
+        self.sender.on_connection(link.peer);
+        let is_used = 1 < self.context.settings.copies || peer.features & FEATURE_COPIED != 0;
+        Some(Box::new(StandbyWriter {
+            driver: self,
+            link,
+            life: peer.incarnation,
+            is_used,
+            told: None,
+            is_dismissed: false,
+        }))
+    }
+
+    fn on_handshake(&self, peer: NodeId) {
+        let Some(link) = self.context.links.get(peer) else { return };
+        *link.state::<MetAt>().0.lock() = Some(now());
+        self.is_used
+            .fetch_or(link.has(FEATURE_COPIED) || 1 < self.context.settings.copies, Ordering::Relaxed);
+        self.relay.on_returned(peer);
+        self.adopter.on_handshake(peer);
+    }
+}
+
+/// Writes the frames of standbys to one connection.
+struct StandbyWriter<'a> {
+    driver: &'a StandbyDriver,
+    link: &'a Link,
+    /// The peer's incarnation.
+    life: u64,
+    /// Whether either end wants standbys.
+    is_used: bool,
+    told: Option<Progress>,
+    is_dismissed: bool,
+}
+
+impl ControlWriter for StandbyWriter<'_> {
+    fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
+        let Self { driver, link, life, .. } = *self;
+        if self.is_used {
+            let is_retiring = driver.is_retiring.load(Ordering::Acquire);
+            let progress = Progress { is_retiring, ..driver.replicas.progress((link.peer, life)) };
+            if self.told.replace(progress) != Some(progress) {
+                StandbyFrame::Progress(progress).encode(out)?;
+            }
+            if let Some(is_spare) = driver.sender.write(link.peer, life, out)?
+                && !std::mem::replace(&mut self.is_dismissed, is_spare)
+                && is_spare
+            {
+                StandbyFrame::Dismiss.encode(out)?;
+            }
+        }
+        Ok(Questions::write(link, out)?)
+    }
+}
+
+impl Drop for StandbyWriter<'_> {
+    fn drop(&mut self) {
+        self.driver.questions.set_open(self.link, false);
+    }
+}
+
+fn spooled_entry(peer: NodeId, message: &SpooledMessage) -> Entry {
+    Entry::Spooled(Box::new(message.to_logged(peer)))
+}

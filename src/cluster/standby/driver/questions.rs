@@ -1,0 +1,202 @@
+//! Questions and answers between nodes. A question that is lost with its connection has no answer.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::cluster::context::Context;
+use crate::cluster::frame::{ControlFrame, DATA_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, get};
+use crate::cluster::link::Link;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::peers::Peer;
+use crate::cluster::node_id::{NodeId, first_number};
+use crate::cluster::standby::frame::{Answer, Assembly, Piece, Question, StandbyFrame};
+use crate::net::clock::now;
+
+/// Most questions, and most answers, that wait for one connection.
+const WAITING_MAX: usize = 1 << 16;
+/// The longest question: a batch of messages that ends with the longest one.
+const QUESTION_BYTES_MAX: usize = DATA_FRAME_LEN_MAX + (2 << 20);
+
+/// Takes the answer to one question.
+pub(super) type Reply = Box<dyn FnOnce(Answer) + Send>;
+
+/// Answers the questions of peers, and of this node itself.
+pub(super) trait Respondent: Send + Sync {
+    fn on_question(&self, from: NodeId, question: Question, reply: Reply);
+}
+
+/// Asks questions.
+pub(super) struct Questions {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    respondent: Weak<dyn Respondent>,
+    last_number: AtomicU64,
+    open: Mutex<BTreeMap<(NodeId, u64), oneshot::Sender<Answer>>>,
+}
+
+/// The questions and answers of one link.
+#[derive(Default)]
+struct Exchange {
+    outgoing: Mutex<Outgoing>,
+    incoming: Mutex<Assembly>,
+}
+
+#[derive(Default)]
+struct Outgoing {
+    is_open: bool,
+    answers: VecDeque<(u64, Answer)>,
+    questions: VecDeque<(u64, Bytes)>,
+    /// The bytes of the first question that have been sent.
+    offset: usize,
+}
+
+/// A question that was sent. Dropping it forgets the question.
+struct Asked<'a> {
+    questions: &'a Questions,
+    key: (NodeId, u64),
+    told: oneshot::Receiver<Answer>,
+}
+
+impl Questions {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        respondent: Weak<dyn Respondent>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            respondent,
+            last_number: AtomicU64::new(first_number(context.identity.incarnation)),
+            open: Mutex::default(),
+        })
+    }
+
+    /// Whether the peer has a link and has not missed two heartbeats.
+    pub(super) fn is_heard(&self, now: Instant, peer: &Peer) -> bool {
+        let silence = now.saturating_duration_since(peer.last_sign);
+        peer.link_up && !peer.state().is_gone() && silence < self.context.settings.heartbeat_interval * 5 / 2
+    }
+
+    /// This node, and the peers from which an answer can be expected.
+    pub(super) fn audience(&self) -> Vec<NodeId> {
+        let now = now();
+        let mut nodes: Vec<NodeId> = self.membership.with_peers(|peers| {
+            peers.iter().filter(|(_, peer)| self.is_heard(now, peer)).map(|(id, _)| id).collect()
+        });
+        nodes.retain(|peer| self.can_ask(*peer));
+        nodes.push(self.context.me());
+        nodes
+    }
+
+    pub(super) fn can_ask(&self, node: NodeId) -> bool {
+        let is_open = |link: Arc<Link>| link.state::<Exchange>().outgoing.lock().is_open;
+        node == self.context.me() || self.context.links.get(node).is_some_and(is_open)
+    }
+
+    /// Asks these nodes at once. A node that does not answer within `patience` yields `None`.
+    pub(super) async fn ask(
+        &self,
+        nodes: &[NodeId],
+        question: &Question,
+        patience: Duration,
+    ) -> Vec<(NodeId, Option<Answer>)> {
+        let deadline = now() + patience;
+        let bytes = Bytes::from(postcard::to_stdvec(question).unwrap_or_default());
+        let asked: Vec<Asked<'_>> = nodes.iter().map(|node| self.send(*node, question, &bytes)).collect();
+        let mut answers = Vec::with_capacity(asked.len());
+        for mut asked in asked {
+            let answer = tokio::time::timeout_at(deadline.into(), &mut asked.told).await;
+            answers.push((asked.key.0, answer.ok().and_then(Result::ok)));
+        }
+        answers
+    }
+
+    /// Sends a question whose answer does not matter.
+    pub(super) fn tell(&self, nodes: &[NodeId], question: &Question) {
+        let bytes = Bytes::from(postcard::to_stdvec(question).unwrap_or_default());
+        nodes.iter().for_each(|node| drop(self.send(*node, question, &bytes)));
+    }
+
+    fn send(&self, node: NodeId, question: &Question, bytes: &Bytes) -> Asked<'_> {
+        let key = (node, self.last_number.fetch_add(1, Ordering::Relaxed));
+        let (tell, told) = oneshot::channel();
+        if node == self.context.me() {
+            let reply = Box::new(move |answer| _ = tell.send(answer));
+            self.respondent.upgrade().inspect(|it| it.on_question(node, question.clone(), reply));
+        } else if let Some(link) = self.context.links.get(node) {
+            let mut outgoing = link.state::<Exchange>().outgoing.lock();
+            if outgoing.is_open && outgoing.questions.len() < WAITING_MAX {
+                self.open.lock().insert(key, tell);
+                outgoing.questions.push_back((key.1, bytes.clone()));
+                link.wake_control();
+            }
+        }
+        Asked { questions: self, key, told }
+    }
+
+    /// Opens or closes the way to a peer. Whatever waited is lost.
+    pub(super) fn set_open(&self, link: &Link, is_open: bool) {
+        let mut outgoing = link.state::<Exchange>().outgoing.lock();
+        *outgoing = Outgoing { is_open, ..Outgoing::default() };
+        self.open.lock().retain(|(peer, _), _| *peer != link.peer);
+    }
+
+    /// Appends the waiting answers, and about one piece of questions.
+    pub(super) fn write(link: &Link, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        let outgoing = &mut *link.state::<Exchange>().outgoing.lock();
+        outgoing
+            .answers
+            .drain(..)
+            .try_for_each(|(number, it)| StandbyFrame::Answer(number, it).encode(out))?;
+        let until = out.len() + PIECE_BYTES_MAX;
+        while let Some((number, bytes)) = outgoing.questions.front().filter(|_| out.len() < until) {
+            let piece = Piece::of(*number, bytes, outgoing.offset);
+            outgoing.offset += piece.bytes.len();
+            if piece.is_last {
+                outgoing.questions.pop_front();
+                outgoing.offset = 0;
+            }
+            StandbyFrame::Question(piece).encode(out)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_piece(&self, link: &Link, piece: Piece) -> Result<(), FrameError> {
+        if QUESTION_BYTES_MAX < piece.offset {
+            return Err(FrameError::Body("too long a question"));
+        }
+        let number = piece.number;
+        let Some(bytes) = link.state::<Exchange>().incoming.lock().add(piece)? else { return Ok(()) };
+        let (context, peer) = (Arc::clone(&self.context), link.peer);
+        let reply = move |answer| {
+            let Some(link) = context.links.get(peer) else { return };
+            let mut outgoing = link.state::<Exchange>().outgoing.lock();
+            if outgoing.is_open && outgoing.answers.len() < WAITING_MAX {
+                outgoing.answers.push_back((number, answer));
+                link.wake_control();
+            }
+        };
+        let question = get(&bytes)?;
+        self.respondent.upgrade().inspect(|it| it.on_question(peer, question, Box::new(reply)));
+        Ok(())
+    }
+
+    pub(super) fn on_answer(&self, peer: NodeId, number: u64, answer: Answer) {
+        if let Some(tell) = self.open.lock().remove(&(peer, number)) {
+            _ = tell.send(answer); // The asker may have given up.
+        }
+    }
+}
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        self.questions.open.lock().remove(&self.key);
+    }
+}

@@ -1,0 +1,117 @@
+//! Spreads and stores the record of adopted nodes, and reads it for a node that starts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::replicas::Life;
+use crate::cluster::context::Context;
+use crate::cluster::membership::gossip::{Advertised, Member, Membership};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::standby::board::{Adopted, Board};
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+
+/// Longest time for which a starting node waits for its standby to finish the adoption.
+const ADOPTION_MAX: Duration = Duration::from_secs(30);
+/// Fewest rounds of gossip after which a starting node assumes that it has heard of every running node.
+const ROUNDS_MIN: u32 = 8;
+
+/// The news that this node's previous incarnation was adopted with everything that it had acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// Spooled messages beyond this position were never acknowledged or sent.
+    pub spooled_through: LogPosition,
+    /// The nodes that gossip knows. They may still have messages for this node.
+    pub peers: BTreeSet<NodeId>,
+}
+
+/// This node's board.
+pub(super) struct Records {
+    context: Arc<Context>,
+    gossip: Arc<dyn Membership>,
+    board: Mutex<Board>,
+    /// Whether gossip has a value, which must be overwritten from then on.
+    is_advertised: Mutex<bool>,
+}
+
+impl Records {
+    pub(super) fn new(context: &Arc<Context>, gossip: Arc<dyn Membership>) -> Arc<Self> {
+        let (board, is_advertised) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { context: Arc::clone(context), gossip, board, is_advertised })
+    }
+
+    pub(super) fn recover(&self, bytes: &[u8]) {
+        self.board.lock().merge(&Board::decode(bytes));
+    }
+
+    pub(super) fn add(&self, adopted: Adopted) {
+        self.change(|board| board.add(adopted));
+    }
+
+    pub(super) fn on_members(&self, members: &[Member]) {
+        for bytes in members.iter().filter_map(|member| member.advertised.adoptions.as_ref()) {
+            self.change(|board| board.merge(&Board::decode(bytes)));
+        }
+    }
+
+    fn change(&self, is_changed: impl FnOnce(&mut Board) -> bool) {
+        let mut board = self.board.lock();
+        if is_changed(&mut board) {
+            self.context.standby_host().inspect(|host| host.keep_adoptions(board.encode(Vec::new())));
+        }
+    }
+
+    /// The value for gossip; `None` as long as there has been nothing to say.
+    pub(super) fn advertised(&self, pending: Vec<Life>) -> Option<Vec<u8>> {
+        let (board, mut is_advertised) = (self.board.lock(), self.is_advertised.lock());
+        *is_advertised |= !pending.is_empty() || !board.is_empty();
+        is_advertised.then(|| board.encode(pending))
+    }
+
+    /// Asks gossip whether a replica of this node with at least this position has been adopted. Waits while a running
+    /// node has such a replica, since this start makes it adopt.
+    pub(super) async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
+        let (settings, me, began) = (&self.context.settings, self.context.me(), now());
+        let least = settings.join_grace.max(ROUNDS_MIN * settings.gossip_interval);
+        self.gossip
+            .advertise(Advertised { adoptions: self.advertised(Vec::new()), ..Advertised::default() })
+            .await;
+        let (mut heartbeats, mut heard) = (BTreeMap::new(), BTreeMap::new());
+        loop {
+            let (members, now) = (self.gossip.members().await, now());
+            let mut is_pending = false;
+            for member in &members {
+                let life = (member.id, member.incarnation);
+                if heartbeats.insert(life, member.heartbeat).is_some_and(|known| known < member.heartbeat) {
+                    heard.insert(life, now);
+                }
+                let board = Board::decode(member.advertised.adoptions.as_deref().unwrap_or_default());
+                self.board.lock().merge(&board);
+                let is_running = heard.get(&life).is_some_and(|at| now < *at + settings.dead_after);
+                is_pending |= is_running && board.pending.contains(&(me, covered_from.incarnation));
+            }
+            let is_enough = |it: &Adopted| {
+                it.position.incarnation == covered_from.incarnation && covered_from <= it.position
+            };
+            let adopted = self.board.lock().get(me).filter(is_enough);
+            if let Some(Adopted { spooled_through, .. }) = adopted {
+                let peers = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
+                return Some(Verdict { spooled_through, peers });
+            }
+            if began + ADOPTION_MAX <= now {
+                warn!(
+                    "a standby has not finished adopting this node's sessions: both go on, and the sessions merge"
+                );
+                return None;
+            }
+            if !is_pending && began + least <= now {
+                return None;
+            }
+            tokio::time::sleep(settings.gossip_interval / 4).await;
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! Passes spooled messages on when a node is gone: those that waited for it go to its adopter, and those that waited
+//! at it go from its adopter to their targets. Each keeps its origin's position, by which its receiver knows a repetition.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::questions::{Questions, Reply};
+use super::spooled_entry;
+use crate::cluster::context::Context;
+use crate::cluster::forwarding::driver::ForwardingDriver;
+use crate::cluster::frame::feature_bits::FEATURE_DISK;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::membership::peers::PeerState;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::retained::Arrival;
+use crate::cluster::routing::driver::RoutingDriver;
+use crate::cluster::stamp::Stamp;
+use crate::cluster::standby::frame::{Answer, Question, Redirect};
+use crate::log_position::LogPosition;
+use crate::message::MessageId;
+use crate::metrics::DropReason;
+use crate::net::clock::now;
+use crate::session_log::{self, Entry, Spooled};
+
+/// Bytes of messages in one question, beside its last message.
+const BATCH_BYTES: usize = 1 << 20;
+/// Pause after a batch that was not stored.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Time after an adoption in which a claim may have missed its sessions.
+const FRESH_MAX: Duration = Duration::from_secs(15);
+
+/// The messages that this node passes on.
+pub(super) struct Relay {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    routing: Arc<RoutingDriver>,
+    forwarding: Arc<ForwardingDriver>,
+    questions: Arc<Questions>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The adopter of each adopted node, and its last word.
+    adopters: BTreeMap<NodeId, (NodeId, Redirect)>,
+    /// The messages of adopted nodes, by target and origin.
+    inherited: BTreeMap<(NodeId, NodeId), VecDeque<Spooled>>,
+    /// The targets for which a task is sending.
+    sending: BTreeSet<NodeId>,
+    /// The last time at which this node heard of an adoption in progress, or of a recent one.
+    adopted_at: Option<Instant>,
+}
+
+/// The time of the last handshake with a peer.
+#[derive(Default)]
+pub(super) struct MetAt(pub(super) Mutex<Option<Instant>>);
+
+impl Relay {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        routing: &Arc<RoutingDriver>,
+        forwarding: &Arc<ForwardingDriver>,
+        questions: &Arc<Questions>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            routing: Arc::clone(routing),
+            forwarding: Arc::clone(forwarding),
+            questions: Arc::clone(questions),
+            state: Mutex::default(),
+        })
+    }
+
+    /// Whether this node has had a handshake with the peer since then.
+    pub(super) fn has_met_since(&self, peer: NodeId, since: Instant) -> bool {
+        let met_at = self.context.links.get(peer).and_then(|link| *link.state::<MetAt>().0.lock());
+        met_at.is_some_and(|at| since <= at)
+    }
+
+    /// Stops spooling for an adopted node, once the adopter's routes stand in for its own.
+    pub(super) fn on_redirect(self: &Arc<Self>, adopter: NodeId, redirect: Redirect) -> Answer {
+        let (now, Redirect { owner, position, routes, age_ms, is_done }) = (now(), redirect);
+        let began = now.checked_sub(Duration::from_millis(age_ms));
+        {
+            let adopted_at = &mut self.state.lock().adopted_at;
+            *adopted_at = (*adopted_at).max(if is_done { began } else { Some(now) });
+        }
+        let has_returned = match began {
+            Some(began) => self.has_met_since(owner, began),
+            None => self.context.links.get(owner).is_some_and(|link| link.is_greeted()),
+        };
+        if owner == self.context.me() || has_returned {
+            return Answer::No;
+        }
+        let (is_gone, present) = self.membership.with_peers(|peers| {
+            let is_gone = peers.get(owner).is_none_or(|peer| {
+                peer.state().is_gone()
+                    || position.incarnation < peer.incarnation && peer.state() != PeerState::Live
+            });
+            (is_gone, peers.present().chain([self.context.me()]).collect::<BTreeSet<_>>())
+        });
+        let has_routes =
+            routes.seq == 0 || self.routing.table().position(adopter).is_some_and(|it| routes <= it);
+        if !is_gone || !has_routes {
+            return Answer::Wait;
+        }
+        {
+            let mut state = self.state.lock();
+            let is_outdone = |(other, known): &(NodeId, Redirect)| {
+                (position, adopter) < (known.position, *other) && present.contains(other)
+            };
+            if state.adopters.get(&owner).is_some_and(is_outdone) {
+                return Answer::No;
+            }
+            state.adopters.insert(owner, (adopter, redirect));
+            // Under the lock, so that the owner's return cannot come in between.
+            self.context.queues.get(owner).inspect(|queue| queue.is_adopted.store(true, Ordering::Release));
+        }
+        // Also messages that are not yet ready to be sent: newer ones would overtake them.
+        if self.context.queues.get(owner).is_some_and(|queue| queue.read(|it| it.spool.has_unshared()))
+            || self.next_batch(owner, 0).is_some()
+        {
+            self.start_sending(owner);
+            return Answer::Wait;
+        }
+        if self.context.links.get(owner).is_some_and(|link| link.is_greeted() && !link.has(FEATURE_DISK)) {
+            self.routing.drop_offline_interest(owner); // Such a node never returns.
+            self.routing.forget_wanted(owner, LogPosition::MAX);
+        }
+        Answer::Done
+    }
+
+    /// Spools for a node again, because it has shown itself.
+    pub(super) fn on_returned(&self, peer: NodeId) {
+        let mut state = self.state.lock();
+        state.adopters.remove(&peer);
+        self.context.queues.get(peer).inspect(|queue| queue.is_adopted.store(false, Ordering::Release));
+    }
+
+    /// The node's adopter, and its last word.
+    pub(super) fn adoption_of(&self, peer: NodeId) -> Option<(NodeId, Redirect)> {
+        self.state.lock().adopters.get(&peer).copied()
+    }
+
+    /// Whether the node's sessions can be claimed at its adopter.
+    pub(super) fn is_adopted(&self, peer: NodeId) -> bool {
+        self.adoption_of(peer).is_some_and(|(_, redirect)| redirect.is_done)
+    }
+
+    pub(super) fn has_fresh_adoption(&self, now: Instant) -> bool {
+        self.state.lock().adopted_at.is_some_and(|at| now < at + FRESH_MAX)
+    }
+
+    /// Takes over the messages that waited at an adopted node.
+    pub(super) fn inherit(self: &Arc<Self>, origin: NodeId, messages: Vec<Spooled>) {
+        {
+            let mut state = self.state.lock();
+            state.inherited.retain(|(_, from), _| *from != origin);
+            for message in messages {
+                state.inherited.entry((NodeId::new(message.peer), origin)).or_default().push_back(message);
+            }
+        }
+        self.on_tick(now());
+    }
+
+    /// Whether messages of this origin, or of any, wait for a node that can take them.
+    pub(super) fn is_passing_on(&self, origin: Option<NodeId>) -> bool {
+        let keys: Vec<(NodeId, NodeId)> = self.state.lock().inherited.keys().copied().collect();
+        keys.iter()
+            .any(|(target, from)| origin.is_none_or(|it| it == *from) && self.receiver(*target).is_some())
+    }
+
+    /// Drops messages that are too old, and sends those whose way has opened.
+    pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
+        let is_fresh = self.has_fresh_adoption(now);
+        let (targets, too_old) = {
+            let State { adopters, inherited, .. } = &mut *self.state.lock();
+            // A standby that is still voting needs the record, even of an owner that has been replaced.
+            adopters.retain(|owner, _| {
+                is_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()
+            });
+            let mut too_old = 0;
+            inherited.retain(|_, messages| {
+                while messages.pop_front_if(|message| message.until <= now).is_some() {
+                    too_old += 1;
+                }
+                !messages.is_empty()
+            });
+            (
+                inherited
+                    .keys()
+                    .map(|(target, _)| *target)
+                    .chain(adopters.keys().copied())
+                    .collect::<Vec<_>>(),
+                too_old,
+            )
+        };
+        if 0 < too_old {
+            warn!(messages = too_old, "messages of an adopted node have waited too long for their target");
+            self.context.metrics.dropped(DropReason::SpoolTooOld).inc_by(too_old);
+        }
+        for target in targets {
+            if self.receiver(target).is_some() && self.next_batch(target, 0).is_some() {
+                self.start_sending(target);
+            }
+        }
+    }
+
+    /// The node that takes the target's messages now, if it can be reached.
+    fn receiver(&self, target: NodeId) -> Option<NodeId> {
+        let receiver = self.state.lock().adopters.get(&target).map_or(target, |(adopter, _)| *adopter);
+        self.questions.can_ask(receiver).then_some(receiver)
+    }
+
+    /// The next messages for a target: their origin, the last position, and about `bytes_max` of entries.
+    fn next_batch(&self, target: NodeId, bytes_max: usize) -> Option<(NodeId, LogPosition, Vec<Entry>)> {
+        let state = self.state.lock();
+        let mut inherited = state.inherited.range((target, NodeId::new(0))..);
+        if let Some(((_, origin), messages)) = inherited.next().filter(|((to, _), _)| *to == target) {
+            let mut bytes = 0;
+            let batch: Vec<&Spooled> = messages
+                .iter()
+                .take_while(|it| {
+                    let is_next = bytes <= bytes_max;
+                    bytes += it.message.bytes();
+                    is_next
+                })
+                .collect();
+            let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
+            return Some((*origin, batch.last()?.place, entries));
+        }
+        state.adopters.get(&target)?;
+        drop(state);
+        let messages = self.forwarding.spooled_for_sessions(target, bytes_max);
+        let entries = messages.iter().map(|message| spooled_entry(target, message)).collect();
+        Some((self.context.me(), messages.last()?.position, entries))
+    }
+
+    fn start_sending(self: &Arc<Self>, target: NodeId) {
+        if !self.state.lock().sending.insert(target) {
+            return;
+        }
+        let this = Arc::clone(self);
+        self.context.tasks.spawn("mesh-relay", async move {
+            this.context.stop.run_until_cancelled(this.send_all(target)).await;
+            this.state.lock().sending.remove(&target);
+        });
+    }
+
+    async fn send_all(&self, target: NodeId) {
+        while let Some(receiver) = self.receiver(target)
+            && let Some((origin, through, entries)) = self.next_batch(target, BATCH_BYTES)
+        {
+            let batch = session_log::encode(&entries, now());
+            let patience = self.forwarding.patience(batch.len());
+            let question = Question::Messages { origin, target, batch };
+            match self
+                .questions
+                .ask(&[receiver], &question, patience)
+                .await
+                .pop()
+                .and_then(|(_, answer)| answer)
+            {
+                Some(Answer::Done) => self.on_stored(target, origin, through),
+                // The adopter has restarted, and no longer knows the subscriptions of the adopted sessions.
+                Some(Answer::No) => return self.on_returned(target),
+                _ => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    fn on_stored(&self, target: NodeId, origin: NodeId, through: LogPosition) {
+        if origin == self.context.me() {
+            return self.forwarding.on_adopter_stored(target, through);
+        }
+        let inherited = &mut self.state.lock().inherited;
+        if let Some(messages) = inherited.get_mut(&(target, origin)) {
+            while messages.pop_front_if(|message| message.place <= through).is_some() {}
+        }
+        inherited.retain(|_, messages| !messages.is_empty());
+    }
+
+    /// Delivers messages that an adopted node had spooled for this one, as if they came from that node.
+    pub(super) fn take(&self, origin: NodeId, messages: &[Spooled], reply: Reply) {
+        let Some(inbound) = self.context.inbound() else { return reply(Answer::Wait) };
+        if self.context.spool_store().is_some_and(|store| store.is_full()) {
+            return reply(Answer::Wait);
+        }
+        let (now, incoming) = (now(), Arc::clone(&self.context.queues.get_or_create(origin).incoming));
+        let mut burst = inbound.burst();
+        for spooled in messages.iter().filter(|it| incoming.takes(it.place, LogPosition::NONE)) {
+            let (id, publication) = (id_of(origin, spooled), spooled.message.publication());
+            let stamp = spooled.stamp.map(|it| Stamp { time: it.time, node: NodeId::new(it.node) });
+            burst.on_spooled(origin, spooled.place, spooled.share.is_none());
+            match (&spooled.share, stamp.filter(|stamp| self.context.observe(origin, *stamp))) {
+                (Some(share), _) => burst.on_spooled_for_group(now, id, share, &publication),
+                (None, Some(stamp)) => burst.on_retain(now, origin, id, Arrival::Live, stamp, &publication),
+                (None, None) => burst.on_publish(now, origin, id, &publication),
+            }
+        }
+        let ticket = burst.ticket();
+        drop(burst);
+        let (_, kept) = incoming.watermarks();
+        if ticket == 0 && messages.last().is_some_and(|last| kept < last.place) && incoming.is_waiting() {
+            return reply(Answer::Wait); // An earlier copy is on its way to the disk.
+        }
+        let broker = Arc::clone(inbound);
+        incoming.on_taken(ticket, Arc::new(move |ticket, then| broker.when_written(ticket, then)));
+        inbound.when_written(ticket, Box::new(move || reply(Answer::Done)));
+    }
+}
+
+pub(super) fn id_of(origin: NodeId, spooled: &Spooled) -> MessageId {
+    MessageId { node: origin.as_u128(), incarnation: spooled.place.incarnation, seq: spooled.seq }
+}

@@ -1,0 +1,315 @@
+//! Sends this node's log to its standbys, and fills new ones.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tracing::{info, warn};
+
+use super::{TICK, spooled_entry};
+use crate::cluster::context::Context;
+use crate::cluster::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
+use crate::cluster::link::Link;
+use crate::cluster::membership::driver::MembershipDriver;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::standby::frame::{FEATURE_STANDBY, Progress};
+use crate::cluster::standby::streams::{CopiesStatus, Patience, Settled, Streams};
+use crate::cluster::standby::{FillStep, Filler};
+use crate::log_position::LogPosition;
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+use crate::session_log::{self, Entry, Log};
+
+/// Bytes that a fill restates before clients get their turn.
+const FILL_STEP_BYTES: usize = 256 << 10;
+/// Longest pause of a fill that waits for the disk or for room.
+const FILL_PAUSE: Duration = Duration::from_millis(5);
+/// `cluster.link_buffer` times this is the memory for one standby's unconfirmed batches.
+const BUFFERS_PER_STANDBY: usize = 4;
+
+/// The owner's driver.
+pub(super) struct LogSender {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    log: OnceLock<Arc<dyn Log>>,
+    streams: Mutex<Streams>,
+    /// Keeps batches in order. Held while the log waits for transactions, so nothing in one may need it.
+    batching: Mutex<()>,
+    /// The links to the standbys, for the log's waker.
+    links: Arc<ArcSwap<Vec<Arc<Link>>>>,
+    /// Wakes the fill when a standby is added or confirms.
+    progressed: Notify,
+    /// The time since which copies are missing, and whether that has been logged.
+    short_since: Mutex<Option<(Instant, bool)>>,
+}
+
+impl LogSender {
+    pub(super) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Self {
+        let settings = &context.settings;
+        let ticks =
+            |time: Duration| u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX).max(2);
+        let patience = Patience {
+            silent_ticks: ticks(settings.forward_timeout),
+            lost_ticks: ticks(settings.forward_timeout + settings.dead_after),
+            bytes_max: settings.link_buffer_bytes.saturating_mul(BUFFERS_PER_STANDBY),
+        };
+        let streams = Streams::new(context.me(), context.identity.incarnation, settings.copies, patience);
+        Self {
+            context: Arc::clone(context),
+            membership: Arc::clone(membership),
+            log: OnceLock::new(),
+            streams: Mutex::new(streams),
+            batching: Mutex::default(),
+            links: Arc::default(),
+            progressed: Notify::new(),
+            short_since: Mutex::default(),
+        }
+    }
+
+    pub(super) fn start(&self, log: Arc<dyn Log>) {
+        let links = Arc::clone(&self.links);
+        log.set_waker(Box::new(move || links.load().iter().for_each(|link| link.wake_control())));
+        self.log.get_or_init(|| log);
+    }
+
+    /// Changes the streams, and lets the log follow.
+    fn drive<T>(&self, act: impl FnOnce(&mut Streams) -> T) -> T {
+        let mut streams = self.streams.lock();
+        let result = act(&mut streams);
+        let Settled { is_uncovered, is_covered, released } = streams.settle();
+        let Some(log) = self.log.get() else { return result };
+        if is_uncovered {
+            log.on_uncovered();
+        }
+        if is_covered {
+            log.on_covered();
+        }
+        drop(streams);
+        released.inspect(|through| log.on_copied(*through));
+        result
+    }
+
+    /// Gives the waiting entries to the streams as one batch.
+    fn close_batch(&self) {
+        let Some(log) = self.log.get() else { return };
+        let batching = self.batching.lock();
+        let Some((number, entries)) = log.take_batch() else { return };
+        let bytes = Bytes::from(session_log::encode(&entries, now()));
+        self.context.metrics.copies.log_bytes.inc_by(bytes.len() as u64);
+        self.streams.lock().push(number, &bytes);
+        drop(batching);
+        self.drive(|_| ());
+        if seeded_bugs::has(Bug::EarlyAck) {
+            log.on_copied(number);
+        }
+    }
+
+    pub(super) fn on_tick(&self, now: Instant) {
+        let Some(log) = self.log.get() else { return };
+        // A writer that is blocked on its socket closes no batches.
+        self.close_batch();
+        self.links.load().iter().filter(|_| !self.is_flushed()).for_each(|link| link.wake_control());
+        let reachable = self.reachable(now);
+        let (standbys, has_changed) = self.drive(|streams| {
+            let was_complete = streams.is_complete();
+            streams.on_tick(now, &reachable);
+            (streams.peers().collect::<Vec<_>>(), was_complete != streams.is_complete())
+        });
+        if log.is_logging() == standbys.is_empty() {
+            log.set_logging(!standbys.is_empty());
+        }
+        let links: Vec<Arc<Link>> =
+            standbys.iter().filter_map(|peer| self.context.links.get(*peer)).collect();
+        let before = self.links.load();
+        if has_changed || !links.iter().map(Arc::as_ptr).eq(before.iter().map(Arc::as_ptr)) {
+            before.iter().for_each(|link| link.queue.is_standby.store(false, Ordering::Relaxed));
+            links.iter().for_each(|link| link.queue.is_standby.store(true, Ordering::Relaxed));
+            self.links.store(Arc::new(links));
+            self.context.links.wake_control();
+        }
+        self.progressed.notify_one();
+        self.report(now);
+    }
+
+    /// The peers that can be standbys. There are none while a peer cannot pass its spool on to an adopter.
+    fn reachable(&self, now: Instant) -> Vec<(NodeId, u64)> {
+        let peers: Vec<(NodeId, u64, bool)> = self.membership.with_peers(|peers| {
+            let expected = peers.expected_back(now).filter_map(|id| Some((id, peers.get(id)?)));
+            expected.map(|(id, peer)| (id, peer.incarnation, peer.link_up)).collect()
+        });
+        let mut reachable = Vec::with_capacity(peers.len());
+        for (peer, life, is_linked) in peers {
+            let Some(link) = self.context.links.get(peer) else { continue };
+            if is_linked && link.may_move_sessions() && !link.has(FEATURE_STANDBY) {
+                return Vec::new();
+            }
+            if link.has(FEATURE_STANDBY) && (is_linked || self.streams.lock().has(peer)) {
+                reachable.push((peer, life));
+            }
+        }
+        reachable
+    }
+
+    /// Updates the metrics, and logs a lasting lack of copies and its end.
+    fn report(&self, now: Instant) {
+        let CopiesStatus { wanted, present, standbys } = self.status();
+        let metrics = &self.context.metrics.copies;
+        metrics.wanted.set(wanted as i64);
+        metrics.present.set(present as i64);
+        metrics.lag_bytes.set(standbys.iter().map(|it| it.lag_bytes).max().unwrap_or_default() as i64);
+        let mut short_since = self.short_since.lock();
+        if wanted <= present {
+            if short_since.take().is_some_and(|(_, is_told)| is_told) {
+                info!(copies = present, "sessions have all their copies again");
+            }
+            return;
+        }
+        let (since, is_told) = short_since.get_or_insert((now, false));
+        if !*is_told && *since + 2 * self.context.settings.dead_after <= now && !self.membership.is_leaving()
+        {
+            *is_told = true;
+            warn!(wanted, present, "sessions have fewer copies than sessions.copies asks for");
+        }
+    }
+
+    /// Whether copies have been missing for longer than a replacement takes.
+    pub(super) fn is_short(&self) -> bool {
+        self.short_since.lock().is_some_and(|(_, is_told)| is_told)
+    }
+
+    pub(super) fn status(&self) -> CopiesStatus {
+        self.streams.lock().status()
+    }
+
+    pub(super) fn on_connection(&self, peer: NodeId) {
+        self.streams.lock().rewind(peer);
+    }
+
+    /// Appends about one piece of the log for this incarnation of a peer. Returns whether the peer should drop a
+    /// replica that it has; `None` while it must keep it for lack of a better one.
+    pub(super) fn write(
+        &self,
+        peer: NodeId,
+        life: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<bool>, FrameError> {
+        if self.log.get().is_none() {
+            return Ok(None);
+        }
+        if self.streams.lock().has(peer) {
+            self.close_batch();
+        }
+        let (mut streams, until) = (self.streams.lock(), out.len() + PIECE_BYTES_MAX);
+        while out.len() < until
+            && let Some(frame) = streams.next_frame(peer, life)
+        {
+            frame.encode(out)?;
+        }
+        Ok(if streams.has(peer) { Some(false) } else { streams.is_complete().then_some(true) })
+    }
+
+    pub(super) fn on_progress(&self, peer: NodeId, life: u64, progress: Progress) {
+        let is_filling = self.drive(|streams| {
+            streams.on_progress(now(), peer, life, progress);
+            streams.has_room_to_fill().is_some()
+        });
+        if is_filling {
+            self.progressed.notify_one();
+        }
+    }
+
+    /// Whether every node that should be a standby is a full one.
+    pub(super) fn is_complete(&self) -> bool {
+        self.log.get().is_none() || self.streams.lock().is_complete()
+    }
+
+    pub(super) fn make_final(&self) {
+        self.streams.lock().make_final();
+    }
+
+    /// Whether the standbys have confirmed everything that has been written.
+    pub(super) fn flush(&self) -> bool {
+        self.close_batch();
+        self.is_flushed()
+    }
+
+    fn is_flushed(&self) -> bool {
+        self.streams.lock().is_flushed()
+    }
+
+    /// Fills new standbys, until the task is dropped.
+    pub(super) async fn run_fills(&self) {
+        let Some(log) = self.log.get() else { return std::future::pending().await };
+        let mut fill: Option<(SpoolFiller, Box<dyn Filler>)> = None;
+        loop {
+            // The log collects entries only after the tick that has added a first standby.
+            if log.is_logging() && self.streams.lock().take_needs_fill() {
+                log.append(Entry::FillBegun);
+                let spools = SpoolFiller::new(&self.context, &**log);
+                fill = self.context.standby_host().map(|host| (spools, host.begin_fill()));
+            }
+            let room = self.streams.lock().has_room_to_fill();
+            let step = match (&mut fill, room) {
+                (Some((spools, sessions)), Some(true)) => match spools.step(&self.context, &**log) {
+                    FillStep::Done => sessions.step(FILL_STEP_BYTES),
+                    step => step,
+                },
+                (Some(_), Some(false)) => FillStep::Waiting,
+                (None, _) | (_, None) => {
+                    fill = None;
+                    self.progressed.notified().await;
+                    continue;
+                }
+            };
+            if step == FillStep::Done {
+                log.append(Entry::FillEnded);
+                fill = None;
+            }
+            self.close_batch();
+            match step {
+                FillStep::Waiting => _ = tokio::time::timeout(FILL_PAUSE, self.progressed.notified()).await,
+                FillStep::More | FillStep::Done => tokio::task::yield_now().await,
+            }
+        }
+    }
+}
+
+/// Restates the watermarks in the peers' spools, and the stored entries of this node's own.
+struct SpoolFiller {
+    /// The peers that are left, each with the last position restated.
+    left: Vec<(NodeId, LogPosition)>,
+}
+
+impl SpoolFiller {
+    fn new(context: &Context, log: &dyn Log) -> Self {
+        let queues = context.queues.all();
+        for queue in &queues {
+            log.append(Entry::Taken(queue.peer.as_u128(), queue.incoming.watermarks().0));
+        }
+        Self { left: queues.iter().map(|queue| (queue.peer, LogPosition::NONE)).collect() }
+    }
+
+    fn step(&mut self, context: &Context, log: &dyn Log) -> FillStep {
+        while let Some((peer, after)) = self.left.last_mut() {
+            let before = *after;
+            // Under the queue's lock, so that an entry's removal cannot come first.
+            context.queues.get(*peer).inspect(|queue| {
+                queue.read(|queue| {
+                    for message in queue.spool.stored_after(before, FILL_STEP_BYTES) {
+                        log.append(spooled_entry(*peer, message));
+                        *after = message.position;
+                    }
+                });
+            });
+            if before < *after {
+                return FillStep::More;
+            }
+            self.left.pop();
+        }
+        FillStep::Done
+    }
+}

@@ -1,0 +1,59 @@
+//! The broker's side of standbys: the calls that the drivers make.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
+use crate::message::{Message, MessageId};
+use crate::session::ClientId;
+use crate::session_log::{Later, Log, SessionCopy};
+
+/// This node's sessions, as owner and as adopter. Implemented by the broker. A ticket names writes of the store.
+pub trait StandbyHost: Send + Sync {
+    /// The log for this node's standbys; `None` if it wants none.
+    fn log(&self) -> Option<Arc<dyn Log>>;
+
+    /// Starts to restate the delayed messages and the sessions in the log.
+    fn begin_fill(&self) -> Box<dyn Filler>;
+
+    /// Starts an adoption with the owner's delayed messages, in place of any earlier one. Returns a ticket.
+    fn begin_adoption(&self, owner: NodeId, delayed: Vec<(Instant, Later)>) -> u64;
+
+    /// Creates the sessions and advertises their routes. They collect messages, but nobody can claim them yet.
+    /// Returns a ticket.
+    fn collect(&self, now: Instant, owner: NodeId, sessions: Vec<SessionCopy>) -> u64;
+
+    /// Gives the adopted sessions messages that were spooled for their owner. Returns a ticket.
+    fn deliver(&self, now: Instant, owner: NodeId, messages: &[(MessageId, Arc<Message>)]) -> u64;
+
+    /// Makes some of the collecting sessions this node's own, and returns them; none after the last.
+    fn admit(&self, now: Instant, owner: NodeId, count_max: usize) -> Vec<(ClientId, Stamp)>;
+
+    /// Reports whether the adopted incarnation runs after all, with everything that its log had.
+    fn set_owner_alive(&self, owner: NodeId, is_alive: bool);
+
+    /// Forgets an adoption. With `is_superseded`, the owner has taken back what it wants, and the sessions that no
+    /// client has used since end.
+    fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool);
+
+    /// Stores the record of adopted nodes.
+    fn keep_adoptions(&self, bytes: Vec<u8>);
+}
+
+/// A fill in progress.
+pub trait Filler: Send {
+    /// Restates about `bytes_max` more.
+    fn step(&mut self, bytes_max: usize) -> FillStep;
+}
+
+/// The state of a fill after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FillStep {
+    /// The next step can follow at once.
+    More,
+    /// Messages are being read from the disk.
+    Waiting,
+    /// Everything has been restated.
+    Done,
+}

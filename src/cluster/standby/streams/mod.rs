@@ -1,0 +1,327 @@
+//! The owner's side: the choice of standbys, the batches on their way to each, and the watermark for
+//! acknowledgements.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::frame::{Piece, Progress, StandbyFrame};
+use crate::cluster::hash::ring_position;
+use crate::cluster::node_id::NodeId;
+
+/// Time for which a node is not asked again after it had no memory for the replica.
+const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+/// Time for which other nodes are preferred to one that stayed silent.
+const SILENT_PAUSE: Duration = Duration::from_secs(10);
+/// Unconfirmed bytes up to which a fill goes on.
+const FILL_WINDOW_BYTES: usize = 1 << 20;
+
+/// The limits of the streams. Times are counted in ticks, so that a pause of this node is not held against others.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Patience {
+    /// Ticks without progress after which acknowledgements stop waiting for a standby.
+    pub(super) silent_ticks: u32,
+    /// Ticks without progress after which the standby is replaced.
+    pub(super) lost_ticks: u32,
+    /// Unconfirmed bytes, beside the oldest batch, at which the standby is filled anew.
+    pub(super) bytes_max: usize,
+}
+
+/// The copies of this node's sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct CopiesStatus {
+    /// `sessions.copies`.
+    pub wanted: usize,
+    /// The nodes that have everything acknowledged, this one included.
+    pub present: usize,
+    /// The standbys.
+    pub standbys: Vec<StandbyStatus>,
+}
+
+/// One standby, as its owner sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct StandbyStatus {
+    /// The standby's id.
+    pub id: NodeId,
+    /// `full`, `filling`, or `behind` if acknowledgements have gone on without it.
+    pub state: &'static str,
+    /// Bytes of the log that it has not confirmed.
+    pub lag_bytes: usize,
+}
+
+/// The steps that the log must take after a change, in this order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Settled {
+    /// A replica may come to lack something acknowledged.
+    pub(super) is_uncovered: bool,
+    /// Every standby has everything acknowledged again.
+    pub(super) is_covered: bool,
+    /// Acknowledgements need not wait for batches up to this one, if it is new.
+    pub(super) released: Option<u64>,
+}
+
+/// All standbys of this node.
+#[derive(Debug)]
+pub(super) struct Streams {
+    me: NodeId,
+    life: u64,
+    copies: usize,
+    patience: Patience,
+    streams: BTreeMap<NodeId, Stream>,
+    last_stream: u64,
+    last_batch: u64,
+    released: u64,
+    is_covered: bool,
+    /// A standby has been removed or has fallen silent since the last [`Streams::settle`].
+    has_lost: bool,
+    /// Every node that should be a standby is a full one.
+    is_complete: bool,
+    /// This node is leaving, so nothing is acknowledged without its standbys.
+    is_final: bool,
+    needs_fill: bool,
+    refused: BTreeMap<NodeId, Instant>,
+    shunned: BTreeMap<NodeId, Instant>,
+    retiring: BTreeSet<(NodeId, u64)>,
+}
+
+/// The log on its way to one standby.
+#[derive(Debug, Default)]
+struct Stream {
+    id: u64,
+    /// The standby's incarnation.
+    life: u64,
+    unconfirmed: VecDeque<Batch>,
+    bytes: usize,
+    /// The last batch that was added, and the last that was confirmed.
+    last: u64,
+    confirmed: u64,
+    /// The next piece for the current connection: the index of its batch, and its offset.
+    next: (usize, usize),
+    is_full: bool,
+    idle_ticks: u32,
+    is_silent: bool,
+}
+
+#[derive(Debug)]
+struct Batch {
+    before: u64,
+    number: u64,
+    bytes: Bytes,
+}
+
+impl Streams {
+    pub(super) fn new(me: NodeId, life: u64, copies: usize, patience: Patience) -> Self {
+        Self {
+            me,
+            life,
+            copies,
+            patience,
+            streams: BTreeMap::new(),
+            last_stream: 0,
+            last_batch: 0,
+            released: 0,
+            is_covered: false,
+            has_lost: false,
+            is_complete: false,
+            is_final: false,
+            needs_fill: false,
+            refused: BTreeMap::new(),
+            shunned: BTreeMap::new(),
+            retiring: BTreeSet::new(),
+        }
+    }
+
+    /// Notices silence and chooses the standbys. `reachable` are the peers that can be one, with their incarnations.
+    pub(super) fn on_tick(&mut self, now: Instant, reachable: &[(NodeId, u64)]) {
+        if self.is_final {
+            return;
+        }
+        self.refused.retain(|_, until| now < *until);
+        self.shunned.retain(|_, until| now < *until);
+        self.retiring.retain(|retiring| reachable.contains(retiring));
+        let mut lost = Vec::new();
+        for (peer, stream) in &mut self.streams {
+            let oldest = stream.unconfirmed.front().map(|batch| batch.bytes.len());
+            stream.idle_ticks = oldest.map_or(0, |_| stream.idle_ticks.saturating_add(1));
+            if self.patience.silent_ticks <= stream.idle_ticks && !stream.is_silent {
+                (stream.is_silent, self.has_lost) = (true, true);
+            }
+            // Each MiB of a long batch gets as much time as a short batch.
+            let oldest = oldest.unwrap_or_default();
+            let ticks_max =
+                self.patience.lost_ticks as usize + self.patience.silent_ticks as usize * (oldest >> 20);
+            if ticks_max <= stream.idle_ticks as usize || self.patience.bytes_max < stream.bytes - oldest {
+                self.shunned.insert(*peer, now + SILENT_PAUSE);
+                lost.push(*peer);
+            } else if !reachable.contains(&(*peer, stream.life)) {
+                lost.push(*peer);
+            }
+        }
+        lost.into_iter().for_each(|peer| self.remove(peer));
+        let wanted = self.choose(reachable);
+        for (peer, life) in &wanted {
+            self.streams.entry(*peer).or_insert_with(|| {
+                self.last_stream += 1;
+                self.needs_fill = true;
+                Stream { id: self.last_stream, life: *life, ..Stream::default() }
+            });
+        }
+        // A standby that is no longer the first choice stays until its successor has everything.
+        self.is_complete =
+            wanted.iter().all(|(peer, _)| self.streams.get(peer).is_some_and(|it| self.covers(it)));
+        let is_spare = |peer: &NodeId, stream: &Stream| {
+            wanted.iter().all(|(wanted, _)| wanted != peer) && (self.is_complete || !stream.is_full)
+        };
+        let spare: Vec<NodeId> =
+            self.streams.iter().filter(|(peer, it)| is_spare(peer, it)).map(|it| *it.0).collect();
+        spare.into_iter().for_each(|peer| self.remove(peer));
+    }
+
+    /// The next nodes on the ring that are willing and able.
+    fn choose(&self, reachable: &[(NodeId, u64)]) -> Vec<(NodeId, u64)> {
+        let is_willing =
+            |it: &(NodeId, u64)| !self.retiring.contains(it) && !self.refused.contains_key(&it.0);
+        let mut willing: Vec<(NodeId, u64)> = reachable.iter().copied().filter(is_willing).collect();
+        let own = ring_position(self.me);
+        willing.sort_by_key(|(peer, _)| {
+            (self.shunned.contains_key(peer), ring_position(*peer).wrapping_sub(own))
+        });
+        willing.truncate(self.copies - 1);
+        willing
+    }
+
+    fn remove(&mut self, peer: NodeId) {
+        if self.streams.remove(&peer).is_some() {
+            self.has_lost = true;
+        }
+    }
+
+    /// Adds a batch for every standby.
+    pub(super) fn push(&mut self, number: u64, bytes: &Bytes) {
+        self.last_batch = number;
+        for stream in self.streams.values_mut() {
+            let before = std::mem::replace(&mut stream.last, number);
+            stream.bytes += bytes.len();
+            stream.unconfirmed.push_back(Batch { before, number, bytes: bytes.clone() });
+        }
+    }
+
+    /// Starts a new connection to a peer with the first batch that it has not confirmed.
+    pub(super) fn rewind(&mut self, peer: NodeId) {
+        self.streams.entry(peer).and_modify(|stream| stream.next = (0, 0));
+    }
+
+    /// The next frame for this incarnation of a peer.
+    pub(super) fn next_frame(&mut self, peer: NodeId, life: u64) -> Option<StandbyFrame> {
+        let stream = self.streams.get_mut(&peer).filter(|stream| stream.life == life)?;
+        let (index, offset) = stream.next;
+        let batch = stream.unconfirmed.get(index)?;
+        let piece = Piece::of(batch.number, &batch.bytes, offset);
+        stream.next = if piece.is_last { (index + 1, 0) } else { (index, offset + piece.bytes.len()) };
+        Some(StandbyFrame::Log { stream: stream.id, before: batch.before, piece })
+    }
+
+    /// Handles the report of this incarnation of a peer.
+    pub(super) fn on_progress(&mut self, now: Instant, peer: NodeId, life: u64, progress: Progress) {
+        if progress.is_retiring {
+            self.retiring.insert((peer, life));
+        }
+        let stream = self.streams.get_mut(&peer).filter(|it| it.life == life && progress.life == self.life);
+        let Some(stream) = stream else { return };
+        if progress.stream != stream.id || progress.is_refused {
+            let is_refused = progress.stream == stream.id;
+            if is_refused {
+                self.refused.insert(peer, now + REFUSED_PAUSE);
+            }
+            // A report from before the stream's first batch says nothing.
+            if (is_refused || 0 < stream.confirmed) && !self.is_final {
+                self.remove(peer);
+            }
+            return;
+        }
+        while let Some(batch) = stream.unconfirmed.pop_front_if(|batch| batch.number <= progress.through) {
+            stream.bytes -= batch.bytes.len();
+            stream.next = stream.next.0.checked_sub(1).map_or((0, 0), |index| (index, stream.next.1));
+            (stream.confirmed, stream.idle_ticks, stream.is_silent) = (batch.number, 0, false);
+        }
+        stream.is_full |= progress.is_full;
+    }
+
+    /// Returns what the changes since the last call mean for the log.
+    pub(super) fn settle(&mut self) -> Settled {
+        let is_uncovered = std::mem::take(&mut self.has_lost) && std::mem::take(&mut self.is_covered);
+        let awaited = self.streams.values().filter(|stream| !stream.is_silent || self.is_final);
+        let through = awaited.map(|stream| self.through(stream)).min().unwrap_or(self.last_batch);
+        let released = (self.released < through).then_some(through);
+        self.released = self.released.max(through);
+        let is_covered =
+            !self.is_covered && !self.streams.is_empty() && self.streams.values().all(|it| self.covers(it));
+        self.is_covered |= is_covered;
+        Settled { is_uncovered, is_covered, released }
+    }
+
+    /// The last batch that the standby has, or does not need.
+    fn through(&self, stream: &Stream) -> u64 {
+        stream.unconfirmed.front().map_or(self.last_batch, |batch| batch.number - 1)
+    }
+
+    /// Whether the standby has everything acknowledged, and acknowledgements wait for it.
+    fn covers(&self, stream: &Stream) -> bool {
+        stream.is_full && !stream.is_silent && self.released <= self.through(stream)
+    }
+
+    /// From now on no standby is given up or replaced.
+    pub(super) fn make_final(&mut self) {
+        self.is_final = true;
+    }
+
+    pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.streams.keys().copied()
+    }
+
+    pub(super) fn has(&self, peer: NodeId) -> bool {
+        self.streams.contains_key(&peer)
+    }
+
+    /// Whether every node that should be a standby is a full one, as of the last tick.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Whether every standby has confirmed every batch.
+    pub(super) fn is_flushed(&self) -> bool {
+        self.streams.values().all(|stream| stream.unconfirmed.is_empty())
+    }
+
+    /// Whether a standby has been added since the last call, so that a fill must begin anew.
+    pub(super) fn take_needs_fill(&mut self) -> bool {
+        std::mem::take(&mut self.needs_fill)
+    }
+
+    /// Whether a fill may add more now; `None` if no standby needs it.
+    pub(super) fn has_room_to_fill(&self) -> Option<bool> {
+        let filling = self.streams.values().filter(|stream| !stream.is_full);
+        filling.map(|stream| stream.bytes < FILL_WINDOW_BYTES).min()
+    }
+
+    pub(super) fn status(&self) -> CopiesStatus {
+        let state = |stream: &Stream| match () {
+            () if self.covers(stream) => "full",
+            () if stream.is_full || stream.is_silent => "behind",
+            () => "filling",
+        };
+        let standbys = self.streams.iter();
+        CopiesStatus {
+            wanted: self.copies,
+            present: 1 + self.streams.values().filter(|stream| self.covers(stream)).count(),
+            standbys: standbys
+                .map(|(id, it)| StandbyStatus { id: *id, state: state(it), lag_bytes: it.bytes })
+                .collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+use super::*;
+use crate::net::clock::now;
+
+const LIFE: u64 = 7;
+const PATIENCE: Patience = Patience { silent_ticks: 3, lost_ticks: 6, bytes_max: 100 };
+
+/// An owner, and its peers in the order of the ring.
+struct Owner {
+    streams: Streams,
+    peers: Vec<NodeId>,
+    now: Instant,
+    last_batch: u64,
+}
+
+impl Owner {
+    /// Its standbys are full, and have confirmed batch 1.
+    fn new(copies: usize) -> Self {
+        let me = NodeId::new(1);
+        let mut peers: Vec<NodeId> = (2..6).map(NodeId::new).collect();
+        peers.sort_by_key(|peer| ring_position(*peer).wrapping_sub(ring_position(me)));
+        let streams = Streams::new(me, LIFE, copies, PATIENCE);
+        let mut owner = Self { streams, peers, now: now(), last_batch: 0 };
+        owner.tick();
+        assert!(owner.streams.take_needs_fill());
+        owner.push(1);
+        let settled = (0..copies - 1).map(|peer| owner.confirm(peer, 1)).last();
+        assert_eq!(settled, Some(Settled { is_uncovered: false, is_covered: true, released: Some(1) }));
+        owner
+    }
+
+    fn tick(&mut self) -> Settled {
+        let reachable = Vec::from_iter(self.peers.iter().map(|peer| (*peer, LIFE)));
+        self.streams.on_tick(self.now, &reachable);
+        self.streams.settle()
+    }
+
+    fn push(&mut self, bytes: usize) {
+        self.last_batch += 1;
+        self.streams.push(self.last_batch, &vec![0; bytes].into());
+    }
+
+    fn report(&mut self, peer: usize, progress: Progress) -> Settled {
+        let stream = self.streams.streams[&self.peers[peer]].id;
+        self.streams.on_progress(
+            self.now,
+            self.peers[peer],
+            LIFE,
+            Progress { life: LIFE, stream, ..progress },
+        );
+        self.streams.settle()
+    }
+
+    fn confirm(&mut self, peer: usize, through: u64) -> Settled {
+        self.report(peer, Progress { through, is_full: true, ..Progress::default() })
+    }
+
+    fn standbys(&self) -> Vec<usize> {
+        (0..self.peers.len()).filter(|peer| self.streams.has(self.peers[*peer])).collect()
+    }
+
+    /// The numbers of the batches that the connection to a peer takes now.
+    fn sent(&mut self, peer: usize) -> Vec<u64> {
+        let frames = std::iter::from_fn(|| self.streams.next_frame(self.peers[peer], LIFE));
+        let number = |frame| match frame {
+            StandbyFrame::Log { piece, .. } => piece.number,
+            other => panic!("{other:?}"),
+        };
+        frames.map(number).collect()
+    }
+}
+
+#[test]
+fn acknowledgements_wait_for_the_slowest_standby() {
+    let mut owner = Owner::new(3);
+    assert_eq!((owner.standbys(), owner.streams.status().present), (vec![0, 1], 3));
+    (0..3).for_each(|_| owner.push(1));
+    assert_eq!(owner.confirm(0, 4).released, None);
+    assert_eq!(owner.confirm(1, 3).released, Some(3));
+    assert_eq!(owner.confirm(1, 4).released, Some(4));
+}
+
+#[test]
+fn new_connection_gets_the_unconfirmed_batches_again() {
+    let mut owner = Owner::new(2);
+    (0..3).for_each(|_| owner.push(1));
+    assert_eq!(owner.sent(0), [2, 3, 4]);
+    owner.confirm(0, 2);
+    owner.push(1);
+    assert_eq!(owner.sent(0), [5]);
+    owner.streams.rewind(owner.peers[0]);
+    assert_eq!(owner.sent(0), [3, 4, 5]);
+}
+
+#[test]
+fn silent_standby_ends_the_coverage_until_it_has_caught_up() {
+    let mut owner = Owner::new(2);
+    (0..2).for_each(|_| owner.push(1));
+    assert_eq!([owner.tick(), owner.tick()], [Settled::default(); 2]);
+    assert_eq!(owner.tick(), Settled { is_uncovered: true, is_covered: false, released: Some(3) });
+    assert!(!owner.confirm(0, 2).is_covered, "it lacks an acknowledged batch");
+    assert_eq!((owner.streams.status().present, owner.streams.status().standbys[0].state), (1, "behind"));
+    assert!(owner.confirm(0, 3).is_covered);
+    assert_eq!(owner.streams.status().present, 2);
+}
+
+#[test]
+fn standby_is_replaced_if_it_is_lost_far_behind_or_out_of_room() {
+    let ways: [fn(&mut Owner); 3] = [
+        |owner| (1..PATIENCE.lost_ticks).for_each(|_| _ = owner.tick()),
+        |owner| owner.push(PATIENCE.bytes_max + 1),
+        |owner| _ = owner.report(0, Progress { is_refused: true, ..Progress::default() }),
+    ];
+    for way in ways {
+        let mut owner = Owner::new(2);
+        owner.push(1);
+        way(&mut owner);
+        owner.tick();
+        assert_eq!((owner.standbys(), owner.streams.status().present), (vec![1], 1));
+        assert!(owner.streams.take_needs_fill());
+    }
+}
+
+#[test]
+fn retiring_standby_stays_until_its_successor_is_full() {
+    let mut owner = Owner::new(2);
+    owner.report(0, Progress { through: 1, is_full: true, is_retiring: true, ..Progress::default() });
+    owner.tick();
+    owner.push(1);
+    owner.confirm(0, 2);
+    owner.tick();
+    assert_eq!((owner.standbys(), owner.streams.is_complete()), (vec![0, 1], false));
+    owner.confirm(1, 2);
+    owner.tick();
+    assert_eq!((owner.standbys(), owner.streams.status().present), (vec![1], 2));
+}
+
+#[test]
+fn leaving_owner_acknowledges_nothing_without_its_standbys() {
+    let mut owner = Owner::new(2);
+    owner.streams.make_final();
+    owner.push(1);
+    (0..2 * PATIENCE.lost_ticks).for_each(|_| assert_eq!(owner.tick().released, None));
+    assert_eq!(owner.confirm(0, 2).released, Some(2));
+}

@@ -1,0 +1,425 @@
+//! A standby's replica of another node's sessions, delayed messages and spools.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::entry::{Later, Spooled, Stamp};
+use super::record::{CopyRecord, Record};
+use crate::codec::{PublishProperties, Qos};
+use crate::log_position::LogPosition;
+use crate::message::{Message, MessageId, Publication};
+use crate::session::{ClientId, History, Queued, Snapshot};
+use crate::topic::{SubscriptionFilter, TopicRef};
+
+/// Estimated memory of a session and of a list entry, without their texts and messages.
+const SESSION_BYTES: usize = size_of::<Session>() + 96;
+const DELIVERY_BYTES: usize = 2 * size_of::<Delivery>();
+const FILTER_BYTES: usize = 96;
+
+/// A batch breaks the format; names the faulty part. The replica is unusable afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the log's {0} is malformed")]
+pub struct MalformedBatch(&'static str);
+
+/// The state of one owner, as far as its log has arrived.
+#[derive(Debug, Default)]
+pub struct Replica {
+    sessions: BTreeMap<u64, Box<Session>>,
+    /// The sessions of each client. A session that has moved away can linger beside a new one.
+    numbers: BTreeSet<(ClientId, u64)>,
+    delayed: BTreeMap<u64, (Instant, Later)>,
+    spooled: BTreeMap<(u128, LogPosition), Spooled>,
+    spooled_through: LogPosition,
+    taken: BTreeMap<u128, LogPosition>,
+    fill: Fill,
+    memory: Memory,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Fill {
+    #[default]
+    Awaited,
+    Running,
+    Done,
+}
+
+/// The estimated bytes of a replica. A message counts once, however many sessions have it.
+#[derive(Debug, Default)]
+struct Memory(usize);
+
+#[derive(Debug, Default)]
+struct Session {
+    head: Option<Head>,
+    /// Records of a snapshot by filter, in order. The flag marks an unfinished replay.
+    filters: Vec<(Box<str>, bool, Box<[u8]>)>,
+    unreleased: BTreeSet<u16>,
+    deliveries: BTreeMap<u64, Delivery>,
+    /// The messages that have ended since the head was written.
+    acknowledged: History,
+}
+
+#[derive(Debug)]
+struct Head {
+    client: ClientId,
+    epoch: (u64, u128),
+    clean_since: Option<Box<(u64, u128)>>,
+    /// The time from which the snapshot's deadlines count; `None` while the client is connected.
+    away_since: Option<Instant>,
+    snapshot: Box<[u8]>,
+}
+
+#[derive(Debug, Default)]
+struct Delivery {
+    /// `None` while the contents are awaited, and after the PUBREC.
+    copy: Option<Queued>,
+    packet: Option<u16>,
+    is_released: bool,
+}
+
+/// One session of a replica, ready to be installed.
+#[derive(Debug)]
+pub struct SessionCopy {
+    /// The session's client.
+    pub client: ClientId,
+    /// When and where the client connected last.
+    pub epoch: Stamp,
+    /// The epoch with which a Clean Start began the session.
+    pub clean_since: Option<Stamp>,
+    /// The session. Its deadlines count from now.
+    pub snapshot: Snapshot,
+}
+
+/// The parts of a replica other than its sessions.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// Delayed messages with their due times, in the order of their arrival.
+    pub delayed: Vec<(Instant, Later)>,
+    /// Messages that wait for other nodes, in order for each.
+    pub spooled: Vec<Spooled>,
+    /// The highest position of all spooled messages that the replica has ever had.
+    pub spooled_through: LogPosition,
+    /// The owner's watermarks in the spools of other nodes.
+    pub taken: BTreeMap<u128, LogPosition>,
+}
+
+impl Replica {
+    /// Whether the replica has everything that the owner had at the last batch.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.fill == Fill::Done
+    }
+
+    /// The estimated memory in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.memory.0
+    }
+
+    /// The number of sessions.
+    #[must_use]
+    pub fn sessions(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Whether the owner has a session of this client.
+    #[must_use]
+    pub fn has(&self, client: &ClientId) -> bool {
+        self.numbers.range((client.clone(), 0)..).next().is_some_and(|(found, _)| found == client)
+    }
+
+    /// The clients that have sessions.
+    pub fn clients(&self) -> impl Iterator<Item = &ClientId> {
+        self.numbers.iter().map(|(client, _)| client)
+    }
+
+    /// Applies the next batch.
+    ///
+    /// # Errors
+    /// The batch is malformed.
+    pub fn apply(&mut self, now: Instant, mut batch: &[u8]) -> Result<(), MalformedBatch> {
+        let (mut messages, mut selected) = (Vec::new(), None);
+        while !batch.is_empty() {
+            let (record, rest) = postcard::take_from_bytes(batch).map_err(|_| MalformedBatch("record"))?;
+            self.apply_record(now, record, &mut messages, &mut selected)?;
+            batch = rest;
+        }
+        messages.into_iter().for_each(|message| self.memory.release(&message));
+        Ok(())
+    }
+
+    fn apply_record(
+        &mut self,
+        now: Instant,
+        record: Record<'_>,
+        messages: &mut Vec<Arc<Message>>,
+        selected: &mut Option<u64>,
+    ) -> Result<(), MalformedBatch> {
+        let at = |left_ms| now.checked_add(Duration::from_millis(left_ms));
+        match record {
+            Record::Message { topic, publisher, qos, retain, left_ms, properties, payload } => {
+                let topic = TopicRef::parse(topic).map_err(|_| MalformedBatch("topic"))?;
+                PublishProperties::from_forwarded(properties).map_err(|_| MalformedBatch("properties"))?;
+                let (qos, expires_at) = (qos_of(qos)?, left_ms.and_then(at));
+                let message = Publication { topic, payload, qos, retain, properties, expires_at, publisher }
+                    .to_message();
+                self.memory.0 += message.bytes();
+                messages.push(message);
+            }
+            Record::Session(number) => *selected = Some(number),
+            Record::Restated(_) if self.is_full() => *selected = None,
+            Record::Begun(number) | Record::Restated(number) => {
+                self.end(number);
+                self.sessions.insert(number, Box::default());
+                self.memory.0 += SESSION_BYTES;
+                *selected = Some(number);
+            }
+            Record::Ended(number) => self.end(number),
+            Record::Delayed { serial, left_ms, message, author } => {
+                let later = Later { message: message_at(messages, message)?, author: author.map(Arc::from) };
+                let due = at(left_ms).ok_or(MalformedBatch("delay"))?;
+                self.delayed.entry(serial).or_insert((due, later));
+            }
+            Record::Undelayed(serial) => {
+                self.delayed.remove(&serial).inspect(|(_, later)| self.memory.release(&later.message));
+            }
+            Record::Spooled { peer, place, seq, stamp, share, left_ms, message } => {
+                let (message, share) = (message_at(messages, message)?, share_of(share.as_deref())?);
+                let (stamp, until) = (stamp.map(stamp_of), at(left_ms).ok_or(MalformedBatch("age"))?);
+                self.spooled_through = self.spooled_through.max(place);
+                let spooled = Spooled { peer, place, seq, stamp, share, until, message };
+                self.spooled.entry((peer, place)).or_insert(spooled);
+            }
+            Record::Unspooled(peer, place) => {
+                self.spooled.remove(&(peer, place)).inspect(|spooled| self.memory.release(&spooled.message));
+            }
+            Record::Watermark(from, place) => {
+                let taken = self.taken.entry(from).or_default();
+                *taken = place.max(*taken);
+            }
+            Record::FillBegun if self.fill == Fill::Awaited => self.fill = Fill::Running,
+            Record::FillEnded if self.fill == Fill::Running => self.fill = Fill::Done,
+            Record::FillBegun | Record::FillEnded => {}
+            // A session that is not here yet will be restated.
+            record => {
+                let Some(number) = *selected else { return Ok(()) };
+                let Some(session) = self.sessions.get_mut(&number) else { return Ok(()) };
+                let is_new = session.head.is_none();
+                session.apply(now, record, messages, &mut self.memory)?;
+                self.numbers
+                    .extend(session.head.iter().filter(|_| is_new).map(|it| (it.client.clone(), number)));
+            }
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, number: u64) {
+        let Some(session) = self.sessions.remove(&number) else { return };
+        let Session { head, filters, deliveries, .. } = *session;
+        self.memory.0 -= SESSION_BYTES;
+        if let Some(head) = head {
+            self.memory.0 -= head.bytes();
+            self.numbers.remove(&(head.client, number));
+        }
+        self.memory.0 -= filters.iter().map(|(_, _, record)| filter_bytes(record)).sum::<usize>();
+        deliveries.into_values().for_each(|delivery| self.memory.end(delivery));
+    }
+
+    /// Takes everything but the sessions out.
+    pub fn take_contents(&mut self) -> Contents {
+        Contents {
+            delayed: std::mem::take(&mut self.delayed).into_values().collect(),
+            spooled: std::mem::take(&mut self.spooled).into_values().collect(),
+            spooled_through: self.spooled_through,
+            taken: std::mem::take(&mut self.taken),
+        }
+    }
+
+    /// Takes the newest session out; `None` after the last. The timers of a client that was connected count from
+    /// `heard_at`, the owner's last sign of life.
+    pub fn take_session(
+        &mut self,
+        now: Instant,
+        heard_at: Instant,
+    ) -> Option<Result<SessionCopy, MalformedBatch>> {
+        let (_, session) = self.sessions.pop_last()?;
+        Some(session.into_copy(now, heard_at))
+    }
+}
+
+impl Session {
+    fn apply(
+        &mut self,
+        now: Instant,
+        record: Record<'_>,
+        messages: &[Arc<Message>],
+        memory: &mut Memory,
+    ) -> Result<(), MalformedBatch> {
+        match record {
+            Record::Head { client, epoch, clean_since, is_away, snapshot } => {
+                let client = match &self.head {
+                    Some(head) => head.client.clone(),
+                    None => ClientId::parse(client, usize::MAX).map_err(|_| MalformedBatch("client"))?,
+                };
+                let (clean_since, away_since) = (clean_since.map(Box::new), is_away.then_some(now));
+                let head = Head { client, epoch, clean_since, away_since, snapshot: snapshot.into() };
+                memory.0 += head.bytes();
+                memory.0 -= self.head.replace(head).map_or(0, |old| old.bytes());
+                self.acknowledged = History::default();
+            }
+            Record::Kept { place, copy, packet } => {
+                let delivery = self.delivery(place, memory);
+                delivery.copy.replace(copy_of(&copy, messages)?).inspect(|old| memory.release(&old.message));
+                delivery.packet = packet;
+            }
+            Record::Awaited(place) => _ = self.delivery(place, memory),
+            Record::Supplied { place, copy } => {
+                let awaited =
+                    self.deliveries.get_mut(&place).filter(|it| it.copy.is_none() && !it.is_released);
+                if let Some(delivery) = awaited {
+                    delivery.copy = Some(copy_of(&copy, messages)?);
+                }
+            }
+            Record::Moved { from, to } => {
+                let moved = self.deliveries.remove(&from);
+                let displaced = moved.and_then(|delivery| self.deliveries.insert(to, delivery));
+                displaced.into_iter().for_each(|delivery| memory.end(delivery));
+            }
+            Record::Sent { place, packet } => {
+                self.deliveries.entry(place).and_modify(|delivery| delivery.packet = Some(packet));
+            }
+            Record::Released { place, packet } => {
+                let delivery = self.delivery(place, memory);
+                (delivery.packet, delivery.is_released) = (Some(packet), true);
+                if let Some(copy) = delivery.copy.take() {
+                    self.acknowledged.note_all(copy.id);
+                    memory.release(&copy.message);
+                }
+            }
+            Record::Gone(place) => {
+                if let Some(delivery) = self.deliveries.remove(&place) {
+                    self.acknowledged.note_all(delivery.copy.as_ref().and_then(|copy| copy.id));
+                    memory.end(delivery);
+                }
+                if self.deliveries.is_empty() {
+                    self.deliveries = BTreeMap::new(); // An emptied map keeps its last node.
+                }
+            }
+            Record::Filter { filter, is_replay, record } => {
+                self.set_filter(filter, is_replay, record, memory)
+            }
+            Record::Taken(packet) => _ = self.unreleased.insert(packet),
+            Record::Finished(packet) => _ = self.unreleased.remove(&packet),
+            _ => return Err(MalformedBatch("record")),
+        }
+        Ok(())
+    }
+
+    fn delivery(&mut self, place: u64, memory: &mut Memory) -> &mut Delivery {
+        self.deliveries.entry(place).or_insert_with(|| {
+            memory.0 += DELIVERY_BYTES;
+            Delivery::default()
+        })
+    }
+
+    fn set_filter(&mut self, filter: &str, is_replay: bool, record: &[u8], memory: &mut Memory) {
+        let found =
+            self.filters.binary_search_by(|(known, kind, _)| (&**known, *kind).cmp(&(filter, is_replay)));
+        if let Ok(at) = found {
+            memory.0 -= filter_bytes(&self.filters.remove(at).2);
+        }
+        if !record.is_empty() {
+            memory.0 += filter_bytes(record);
+            // Most sessions have one or two subscriptions.
+            if self.filters.len() < 4 {
+                self.filters.reserve_exact(1);
+            }
+            self.filters.insert(found.unwrap_or_else(|at| at), (filter.into(), is_replay, record.into()));
+        }
+    }
+
+    fn into_copy(self, now: Instant, heard_at: Instant) -> Result<SessionCopy, MalformedBatch> {
+        let wrong = |_| MalformedBatch("session");
+        let head = self.head.ok_or(MalformedBatch("head"))?;
+        let mut snapshot = Snapshot::default();
+        snapshot.take_piece(now, &head.snapshot).map_err(wrong)?;
+        for (_, _, record) in &self.filters {
+            snapshot.take_piece(now, record).map_err(wrong)?;
+        }
+        let passed = now.saturating_duration_since(head.away_since.unwrap_or(heard_at));
+        snapshot.ends_in = snapshot.lasts().map(|left| left.saturating_sub(passed));
+        snapshot.will.iter_mut().for_each(|(_, left)| *left = left.saturating_sub(passed));
+        snapshot.widen_dedup_window();
+        snapshot.add_acknowledged(&self.acknowledged);
+        self.unreleased.into_iter().try_for_each(|packet| snapshot.add_unreleased(packet)).map_err(wrong)?;
+        for Delivery { copy, packet, is_released } in self.deliveries.into_values() {
+            match packet {
+                Some(packet) if copy.is_some() || is_released => {
+                    snapshot.add_unacknowledged(packet, copy).map_err(wrong)?;
+                }
+                // A message without contents is one that the owner could not read.
+                _ => snapshot.queue.extend(copy),
+            }
+        }
+        let (epoch, clean_since) = (stamp_of(head.epoch), head.clean_since.map(|since| stamp_of(*since)));
+        Ok(SessionCopy { client: head.client, epoch, clean_since, snapshot })
+    }
+}
+
+impl Head {
+    fn bytes(&self) -> usize {
+        self.client.as_str().len() + self.snapshot.len()
+    }
+}
+
+impl Memory {
+    /// Accounts for a reference to a message that is about to be dropped.
+    fn release(&mut self, message: &Arc<Message>) {
+        if Arc::strong_count(message) == 1 {
+            self.0 -= message.bytes();
+        }
+    }
+
+    fn end(&mut self, delivery: Delivery) {
+        self.0 -= DELIVERY_BYTES;
+        delivery.copy.inspect(|copy| self.release(&copy.message));
+    }
+}
+
+/// The record holds the filter's text a second time.
+fn filter_bytes(record: &[u8]) -> usize {
+    FILTER_BYTES + 2 * record.len()
+}
+
+fn copy_of(record: &CopyRecord<'_>, messages: &[Arc<Message>]) -> Result<Queued, MalformedBatch> {
+    let qos = qos_of(record.qos)?;
+    if qos == Qos::AtMostOnce {
+        return Err(MalformedBatch("quality of service"));
+    }
+    Ok(Queued {
+        message: message_at(messages, record.message)?,
+        qos,
+        retain: record.retain,
+        subscription_ids: (*record.subscription_ids).into(),
+        share: share_of(record.share.as_deref())?,
+        id: record.id.map(|(node, incarnation, seq)| MessageId { node, incarnation, seq }),
+    })
+}
+
+fn message_at(messages: &[Arc<Message>], index: usize) -> Result<Arc<Message>, MalformedBatch> {
+    messages.get(index).cloned().ok_or(MalformedBatch("message"))
+}
+
+fn share_of(text: Option<&str>) -> Result<Option<Arc<SubscriptionFilter>>, MalformedBatch> {
+    text.map(|text| SubscriptionFilter::parse(text).map(Arc::new))
+        .transpose()
+        .map_err(|_| MalformedBatch("share"))
+}
+
+fn qos_of(number: u8) -> Result<Qos, MalformedBatch> {
+    Qos::from_u8(number).ok_or(MalformedBatch("quality of service"))
+}
+
+fn stamp_of((time, node): (u64, u128)) -> Stamp {
+    Stamp { time, node }
+}

@@ -1,0 +1,236 @@
+//! The store's second reader: the entries that wait for standbys, and the record of which replicas can stand in for
+//! the disk.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+
+use serde::{Deserialize, Serialize};
+
+use super::Write;
+use super::store::{Open, Store};
+use crate::seeded_bugs::{self, Bug};
+use crate::session_log::{Entry, Log};
+
+/// The keys of [`Coverage`] and of the cluster's record of adopted nodes.
+pub(super) const COVERAGE: u8 = b'c';
+pub(super) const ADOPTIONS: u8 = b'a';
+
+/// The replicas that have everything that a store has acknowledged. If such a replica was adopted, the node must not
+/// bring its own sessions back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    /// The incarnation whose log is meant.
+    pub life: u64,
+    /// A full replica that has this batch has everything. `None` while the node acknowledges without a standby.
+    pub from: Option<u64>,
+}
+
+/// The entries that the standbys have not confirmed.
+#[derive(Default)]
+pub(super) struct Uncopied {
+    /// The entries of the open batch.
+    entries: Vec<Entry>,
+    /// The ticket of the first of them; also set if an empty batch is due.
+    since: Option<u64>,
+    /// The first ticket and the number of each closed batch.
+    closed: VecDeque<(u64, u64)>,
+    /// The commit that ends the coverage, and the last ticket that may be released before it.
+    barrier: Option<(u64, u64)>,
+}
+
+impl Uncopied {
+    /// Returns true if this is the first entry of the open batch.
+    pub(super) fn add(&mut self, ticket: u64, entry: Entry) -> bool {
+        self.entries.push(entry);
+        self.open_batch(ticket)
+    }
+
+    fn open_batch(&mut self, ticket: u64) -> bool {
+        let is_first = self.since.is_none();
+        self.since.get_or_insert(ticket);
+        is_first
+    }
+
+    /// The last ticket that need not wait for the standbys.
+    pub(super) fn copied_through(&self, committed: u64) -> u64 {
+        let first = self.closed.front().map(|(first, _)| *first).or(self.since);
+        let barrier = self.barrier.filter(|(commit, _)| committed < *commit);
+        first.map_or(u64::MAX, |first| first - 1).min(barrier.map_or(u64::MAX, |(_, last)| last))
+    }
+}
+
+impl Store {
+    /// Declares that the log of this incarnation goes to standbys. Call before anything else is written.
+    pub fn replicate(&self, life: u64) {
+        self.life.get_or_init(|| life);
+        self.push(Write::Coverage(Coverage { life, from: None }));
+    }
+
+    /// Whether the log goes to standbys, as far as there are any.
+    #[must_use]
+    pub fn is_replicated(&self) -> bool {
+        self.life.get().is_some()
+    }
+
+    pub(super) fn tell_entries(&self) {
+        self.on_entries.get().inspect(|call| call());
+    }
+
+    fn set_coverage(&self, open: &mut Open, from: Option<u64>) {
+        if let Some(life) = self.life.get().filter(|_| self.has_disk()) {
+            self.queue(open, Write::Coverage(Coverage { life: *life, from }));
+        }
+    }
+}
+
+impl Log for Store {
+    fn set_waker(&self, waker: Box<dyn Fn() + Send + Sync>) {
+        self.on_entries.get_or_init(|| waker);
+    }
+
+    fn set_logging(&self, is_on: bool) {
+        self.advance(|open| {
+            self.is_logging.store(is_on, Ordering::Relaxed);
+            if !is_on {
+                open.uncopied = Uncopied { barrier: open.uncopied.barrier, ..Uncopied::default() };
+                open.ticket += 1;
+            }
+        });
+    }
+
+    fn is_logging(&self) -> bool {
+        self.is_logging.load(Ordering::Relaxed)
+    }
+
+    fn append(&self, entry: Entry) {
+        if !self.is_logging() {
+            return;
+        }
+        let is_first = {
+            let open = &mut *self.open.lock();
+            self.is_logging() && open.uncopied.add(open.ticket, entry)
+        };
+        if is_first {
+            self.tell_entries();
+        }
+    }
+
+    fn take_batch(&self) -> Option<(u64, Vec<Entry>)> {
+        self.open.lock().uncopied.since?;
+        let _alone = self.turns.write();
+        let Open { ticket, uncopied, .. } = &mut *self.open.lock();
+        let (first, number) = (uncopied.since.take()?, *ticket);
+        *ticket += 1;
+        uncopied.closed.push_back((first, number));
+        let mut entries = std::mem::take(&mut uncopied.entries);
+        if seeded_bugs::has(Bug::TornEvent) && 1 < entries.len() {
+            entries
+                .split_off(entries.len() / 2)
+                .into_iter()
+                .for_each(|entry| _ = uncopied.add(*ticket, entry));
+        }
+        Some((number, entries))
+    }
+
+    fn on_copied(&self, through: u64) {
+        self.advance(
+            |open| {
+                while open.uncopied.closed.pop_front_if(|(_, number)| *number <= through).is_some() {}
+            },
+        );
+    }
+
+    fn on_uncovered(&self) {
+        let open = &mut *self.open.lock();
+        self.set_coverage(open, None);
+        // A crash between an acknowledgement and this record would make the node drop its only copy.
+        if self.is_synced() {
+            let last = open.uncopied.copied_through(self.committed()).min(open.ticket - 1);
+            open.uncopied.barrier = Some((open.ticket, last));
+        }
+    }
+
+    fn on_covered(&self) {
+        {
+            let open = &mut *self.open.lock();
+            self.set_coverage(open, Some(open.ticket));
+            open.uncopied.open_batch(open.ticket);
+        }
+        self.tell_entries();
+    }
+}
+
+impl Write {
+    /// The entry for standbys, if they need this write.
+    pub(super) fn to_entry(&self) -> Option<Entry> {
+        Some(match self {
+            Self::Head { session, head } => Entry::Head(*session, Box::new(head.clone())),
+            Self::Changes { session, changes } => Entry::Changes(*session, changes.clone()),
+            Self::Ended { session } => Entry::Ended(*session),
+            Self::Delayed { serial, due, later } => Entry::Delayed(*serial, *due, later.clone()),
+            Self::Undelayed { serial } => Entry::Undelayed(*serial),
+            Self::Spooled(spooled) => Entry::Spooled(Box::new(spooled.clone())),
+            Self::Unspooled { peer, place } => Entry::Unspooled(*peer, *place),
+            Self::Taken { from, place } => Entry::Taken(*from, *place),
+            // Every node has these by other means, or they concern only this node's disk.
+            Self::Retained { .. }
+            | Self::Wanted { .. }
+            | Self::Unwanted { .. }
+            | Self::Banned(_)
+            | Self::Unbanned { .. }
+            | Self::Will(_)
+            | Self::Coverage(_)
+            | Self::Adoptions(_) => return None,
+        })
+    }
+
+    /// Like [`Write::to_entry`], without a copy of the most frequent write.
+    pub(super) fn into_entry(self) -> Option<Entry> {
+        match self {
+            Self::Changes { session, changes } => Some(Entry::Changes(session, changes)),
+            write => write.to_entry(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::net::clock;
+    use crate::storage::Moment;
+
+    fn logging_store() -> Store {
+        let moment = || Moment { now: clock::now(), unix_ms: clock::unix_ms() };
+        let store = Store::in_memory(moment, Arc::default());
+        store.replicate(7);
+        store.set_logging(true);
+        store
+    }
+
+    #[test]
+    fn write_is_acknowledged_when_its_own_batch_is_copied() {
+        let store = logging_store();
+        let [first, second] = [1, 2].map(|session| {
+            let ticket = store.push(Write::Ended { session });
+            let (number, entries) = store.take_batch().unwrap();
+            assert!(matches!(entries[..], [Entry::Ended(ended)] if ended == session));
+            (ticket, number)
+        });
+        assert!(store.take_batch().is_none() && !store.has_written(first.0));
+        store.on_copied(first.1);
+        assert!(store.has_written(first.0) && !store.has_written(second.0));
+        store.on_copied(second.1);
+        assert!(store.has_written(second.0));
+    }
+
+    #[test]
+    fn nothing_waits_once_the_last_standby_is_gone() {
+        let store = logging_store();
+        let waiting = store.push(Write::Ended { session: 1 });
+        store.set_logging(false);
+        let later = store.push(Write::Ended { session: 2 });
+        assert!(store.has_written(waiting) && store.has_written(later) && store.take_batch().is_none());
+    }
+}

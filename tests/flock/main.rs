@@ -65,6 +65,8 @@ mod sessions;
 mod shared;
 mod spilling;
 mod spool;
+mod standbys;
+mod standbys_loaded;
 mod starting;
 mod storm;
 mod strangers;

@@ -397,7 +397,11 @@ impl Client {
 
     #[track_caller]
     pub(crate) fn send(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).expect("the broker reads what it is sent");
+        self.try_send(bytes).expect("the broker reads what it is sent");
+    }
+
+    pub(crate) fn try_send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stream.write_all(bytes)
     }
 
     #[track_caller]

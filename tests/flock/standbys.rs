@@ -1,0 +1,345 @@
+//! With `sessions.copies` above 1, persistent sessions and delayed messages outlive their node.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::network::{Network, Traffic};
+use crate::support::flock::Flock;
+use crate::support::inbox::Message;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::{Node, Spec};
+use crate::support::{PATIENCE, http, wait_until};
+
+pub(crate) fn with_copies(spec: &mut Spec, copies: usize) {
+    spec.auth_lines = format!("[sessions]\ncopies = {copies}\n");
+}
+
+/// Starts nodes and waits until each has its standbys.
+pub(crate) fn start(nodes: usize, copies: usize, in_memory: bool) -> Flock {
+    let flock = Flock::start_with(nodes, |_, spec| {
+        with_copies(spec, copies);
+        spec.in_memory = in_memory;
+    });
+    wait_copies(&flock, 0..nodes, copies);
+    flock
+}
+
+#[track_caller]
+pub(crate) fn wait_copies(flock: &Flock, nodes: impl IntoIterator<Item = usize>, copies: usize) {
+    for node in nodes.into_iter().map(|node| &flock.nodes[node]) {
+        let what = format!("the sessions of {} have {copies} copies", node.spec.name);
+        let is_settled = |now: &Value| {
+            let standbys = now["standbys"].as_array().expect("a list");
+            now["present"] == copies && standbys.len() == copies - 1
+        };
+        wait_until(&what, PATIENCE, || json(node, "/api/v1/cluster")["copies"].clone(), is_settled);
+    }
+}
+
+/// Kills a node and deletes its data directory.
+pub(crate) fn destroy(flock: &mut Flock, node: usize) {
+    flock.nodes[node].kill();
+    if !flock.nodes[node].spec.in_memory {
+        let directory = flock.directory().join(&flock.nodes[node].spec.name);
+        std::fs::remove_dir_all(directory).expect("the node had a data directory");
+    }
+}
+
+fn json(node: &Node, path: &str) -> Value {
+    serde_json::from_str(&http::get(node.http(), path).expect("an answer").body).expect("JSON")
+}
+
+fn total(flock: &Flock, nodes: &[usize], metric: &str) -> f64 {
+    nodes.iter().map(|node| flock.nodes[*node].metric(metric)).sum()
+}
+
+#[track_caller]
+fn wait_total(flock: &Flock, nodes: &[usize], metric: &str, expected: f64) {
+    wait_until(metric, PATIENCE, || total(flock, nodes, metric), |now| *now == expected);
+}
+
+fn client(flock: &Flock, node: usize, name: &str) -> Client {
+    Client::connect(flock.nodes[node].mqtt(), &Options::new(Version::V5, name))
+}
+
+/// Creates an offline persistent session that is subscribed to `post/#`.
+fn sleeper(flock: &Flock, node: usize) -> Options {
+    let options = Options::new(Version::V5, "sleeper").persistent();
+    let mut client = Client::connect(flock.nodes[node].mqtt(), &options);
+    client.subscribe("post/#", 2);
+    client.disconnect();
+    options
+}
+
+/// Publishes the numbers at QoS 2, to a topic of this node's own.
+fn publish(flock: &Flock, node: usize, numbers: Range<u32>) {
+    let mut publisher = client(flock, node, &format!("publisher{node}"));
+    for number in numbers {
+        publisher.publish(&format!("post/{node}"), number.to_string().as_bytes(), 2);
+    }
+    publisher.disconnect();
+}
+
+fn numbers(messages: &[Message]) -> Vec<u32> {
+    messages.iter().map(|it| String::from_utf8_lossy(&it.payload).parse().expect("a number")).collect()
+}
+
+/// Resumes the session, takes all its messages and disconnects. The end marker shows that the subscription works.
+#[track_caller]
+fn collect(flock: &Flock, node: usize, sleeper: &Options) -> Vec<u32> {
+    let mut subscriber = Client::connect(flock.nodes[node].mqtt(), sleeper);
+    assert!(subscriber.session_present);
+    client(flock, node, "end").publish("post/end", b"", 1);
+    let messages = subscriber.messages_before("post/end");
+    // The first round trip completes the exchanges at QoS 2.
+    subscriber.ping();
+    subscriber.ping();
+    subscriber.disconnect();
+    numbers(&messages)
+}
+
+fn sorted(mut numbers: Vec<u32>) -> Vec<u32> {
+    numbers.sort_unstable();
+    numbers
+}
+
+fn restart(flock: &mut Flock, nodes: &[usize]) {
+    nodes.iter().for_each(|node| flock.nodes[*node].restart());
+    nodes.iter().for_each(|node| flock.nodes[*node].wait_ready());
+    flock.wait_converged(flock.nodes.len());
+}
+
+/// The client connects before the death is detected, and waits for its session.
+#[test]
+fn session_outlives_its_node_and_its_disk() {
+    for in_memory in [false, true] {
+        let mut flock = start(3, 2, in_memory);
+        let sleeper = sleeper(&flock, 2);
+        publish(&flock, 2, 0..10);
+        publish(&flock, 0, 10..20);
+        destroy(&mut flock, 2);
+        publish(&flock, 0, 20..30);
+        assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..30), "in memory: {in_memory}");
+        assert_eq!(total(&flock, &[0, 1], "flockmq_adopted_sessions_total"), 1.0);
+    }
+}
+
+#[test]
+fn adopted_session_gets_a_new_standby_and_outlives_its_adopter() {
+    let mut flock = start(3, 2, false);
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 2, 0..10);
+    destroy(&mut flock, 2);
+    wait_total(&flock, &[0, 1], "flockmq_adoptions_total", 1.0);
+    wait_copies(&flock, [0, 1], 2);
+    let adopter = usize::from(flock.nodes[1].metric("flockmq_adoptions_total") == 1.0);
+    publish(&flock, adopter, 10..20);
+    destroy(&mut flock, adopter);
+    assert_eq!(collect(&flock, 1 - adopter, &sleeper), Vec::from_iter(0..20));
+}
+
+#[test]
+fn three_copies_outlive_two_nodes_that_die_together() {
+    let mut flock = start(3, 3, false);
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 1, 0..10);
+    publish(&flock, 2, 10..20);
+    destroy(&mut flock, 1);
+    destroy(&mut flock, 2);
+    assert_eq!(sorted(collect(&flock, 0, &sleeper)), Vec::from_iter(0..20));
+}
+
+/// The session exists before its standby does, and most of its queue is on the disk.
+#[test]
+fn new_standby_is_filled_with_the_sessions_that_exist() {
+    const MESSAGES: u32 = 5_000;
+    let mut flock = Flock::start_with(1, |_, spec| {
+        with_copies(spec, 2);
+        spec.listener_lines = format!("[listener.mqtt]\nmax_queue = {}\n", 2 * MESSAGES);
+    });
+    let sleeper = sleeper(&flock, 0);
+    client(&flock, 0, "publisher").publish_many("post/0", MESSAGES);
+    assert_eq!(json(&flock.nodes[0], "/health/ready")["below_copies"], true);
+    let Spec { seeds, auth_lines, listener_lines, .. } = flock.nodes[0].spec.clone();
+    let second = flock.spawn(Spec { seeds, auth_lines, listener_lines, ..Spec::new("node2") });
+    flock.nodes[second].wait_ready();
+    wait_copies(&flock, [0, 1], 2);
+    assert_eq!(json(&flock.nodes[0], "/health/ready")["below_copies"], false);
+    destroy(&mut flock, 0);
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..MESSAGES));
+}
+
+/// The disk still has the session and its first messages, which the client has since received elsewhere.
+#[test]
+fn node_that_returns_with_its_disk_repeats_nothing() {
+    let mut flock = start(3, 2, false);
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 2, 0..10);
+    flock.nodes[2].kill();
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..10));
+    publish(&flock, 1, 10..20);
+    restart(&mut flock, &[2]);
+    publish(&flock, 1, 20..30);
+    assert_eq!(collect(&flock, 2, &sleeper), Vec::from_iter(10..30));
+}
+
+#[test]
+fn node_that_restarts_at_once_loses_and_repeats_nothing() {
+    let mut flock = start(3, 2, false);
+    let sleeper = sleeper(&flock, 2);
+    for round in 0..3 {
+        wait_copies(&flock, 0..3, 2);
+        publish(&flock, 0, 10 * round..10 * round + 5);
+        flock.nodes[2].kill();
+        flock.nodes[2].restart();
+        publish(&flock, 0, 10 * round + 5..10 * round + 10);
+        flock.nodes[2].wait_ready();
+        flock.wait_converged(3);
+        assert_eq!(collect(&flock, 2, &sleeper), Vec::from_iter(10 * round..10 * round + 10));
+    }
+}
+
+/// Without data directories, only the standbys carry the session from one node to the next.
+#[test]
+fn rolling_restart_without_disks_keeps_a_session() {
+    let mut flock = start(3, 2, true);
+    let sleeper = sleeper(&flock, 0);
+    for node in 0..3 {
+        publish(&flock, node, 10 * node as u32..10 * node as u32 + 10);
+        flock.nodes[node].terminate();
+        assert!(flock.nodes[node].wait_exit().success());
+        restart(&mut flock, &[node]);
+    }
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..30));
+}
+
+#[test]
+fn sessions_return_from_the_disks_when_all_nodes_were_killed() {
+    let mut flock = start(3, 2, false);
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 0, 0..10);
+    // Stopped first, so that no node sees another one die.
+    flock.nodes.iter().for_each(Node::pause);
+    flock.nodes.iter_mut().for_each(Node::kill);
+    restart(&mut flock, &[0, 1, 2]);
+    publish(&flock, 0, 10..20);
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..20));
+}
+
+#[test]
+fn paused_node_that_was_adopted_repeats_nothing() {
+    let flock = start(3, 2, false);
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 0, 0..10);
+    flock.nodes[2].pause();
+    wait_total(&flock, &[0, 1], "flockmq_adoptions_total", 1.0);
+    publish(&flock, 0, 10..20);
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..20));
+    flock.nodes[2].resume();
+    flock.wait_converged(3);
+    wait_total(&flock, &[0, 1, 2], "flockmq_sessions", 1.0);
+    publish(&flock, 0, 20..30);
+    assert_eq!(collect(&flock, 2, &sleeper), Vec::from_iter(20..30));
+}
+
+/// The client stays connected to its node, which the other side takes for dead.
+#[test]
+fn partitioned_owner_keeps_its_client_and_gets_the_other_sides_messages() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        with_copies(spec, 2);
+    });
+    wait_copies(&flock, 0..3, 2);
+    let mut subscriber = Client::connect(flock.nodes[2].mqtt(), &sleeper(&flock, 2));
+    publish(&flock, 0, 0..10);
+    network.cut(Traffic::All, &[0, 1], &[2]);
+    wait_total(&flock, &[0, 1], "flockmq_adopted_sessions_total", 1.0);
+    publish(&flock, 2, 10..20);
+    publish(&flock, 0, 20..30);
+    let mut messages: Vec<Message> = (0..20).map(|_| subscriber.expect_message()).collect();
+    network.heal();
+    flock.wait_converged(3);
+    messages.extend((20..30).map(|_| subscriber.expect_message()));
+    wait_total(&flock, &[0, 1, 2], "flockmq_sessions", 1.0);
+    client(&flock, 0, "end").publish("post/end", b"", 1);
+    messages.extend(subscriber.messages_before("post/end"));
+    assert_eq!(numbers(&messages), Vec::from_iter(0..30));
+}
+
+#[test]
+fn delayed_message_and_will_of_a_dead_node_are_published_once() {
+    let mut flock = start(3, 2, false);
+    let mut watcher = client(&flock, 0, "watcher");
+    watcher.subscribe("post/#", 2);
+    let options = Options::new(Version::V5, "device").persistent().will("post/will", b"1", 1);
+    let mut device = Client::connect(flock.nodes[2].mqtt(), &options);
+    device.publish("$delayed/6/post/later", b"2", 1);
+    wait_total(&flock, &[0, 1], "flockmq_held_wills", 2.0);
+    flock.nodes[2].kill();
+    assert_eq!(sorted(numbers(&[watcher.expect_message(), watcher.expect_message()])), [1, 2]);
+    restart(&mut flock, &[2]);
+    client(&flock, 2, "end").publish("post/end", b"", 1);
+    assert_eq!(numbers(&watcher.messages_before("post/end")), [0; 0]);
+}
+
+/// The subscriber's node has no standbys and is down, so the message exists only in the spool of the node that dies.
+#[test]
+fn spool_of_a_dead_node_reaches_its_target() {
+    let mut flock = Flock::start_with(3, |node, spec| with_copies(spec, if node == 0 { 1 } else { 2 }));
+    let sleeper = sleeper(&flock, 0);
+    flock.nodes[0].kill();
+    for node in [1, 2] {
+        flock.wait_state(node, "node1", &["down"]);
+    }
+    wait_copies(&flock, [1, 2], 2);
+    publish(&flock, 2, 0..10);
+    destroy(&mut flock, 2);
+    wait_total(&flock, &[1], "flockmq_adoptions_total", 1.0);
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    let mut subscriber = Client::connect(flock.nodes[0].mqtt(), &sleeper);
+    let messages: Vec<Message> = (0..10).map(|_| subscriber.expect_message()).collect();
+    assert_eq!(numbers(&messages), Vec::from_iter(0..10));
+}
+
+/// The timeouts are long, so that the acknowledgement cannot go on without the standby.
+#[test]
+fn acknowledgement_waits_for_the_standby() {
+    let flock = Flock::start_with(2, |_, spec| {
+        with_copies(spec, 2);
+        spec.cluster_lines = "forward_timeout = \"20s\"\ndead_after = \"30s\"\n".to_owned();
+    });
+    wait_copies(&flock, 0..2, 2);
+    sleeper(&flock, 0);
+    let mut publisher = client(&flock, 0, "publisher");
+    flock.nodes[1].pause();
+    publisher.publish("nobody", b"no session needs this", 1);
+    publisher.send(b"\x32\x0b\x00\x06post/0\x00\x07\x00");
+    assert!(publisher.next_packet(Duration::from_secs(1)).is_err(), "acknowledged with one copy");
+    flock.nodes[1].resume();
+    assert_eq!(publisher.next_packet(PATIENCE).expect("the PUBACK").packet_id(), 7);
+}
+
+#[test]
+fn standby_without_room_is_reported_and_the_owner_serves_on() {
+    let flock = Flock::start_with(2, |_, spec| {
+        with_copies(spec, 2);
+        spec.auth_lines += "max_copy_bytes = \"1MiB\"\n";
+    });
+    wait_copies(&flock, 0..2, 2);
+    let sleeper = sleeper(&flock, 0);
+    let mut publisher = client(&flock, 0, "publisher");
+    (0..20).for_each(|number| {
+        publisher.publish("post/0", format!("{}{number}", "0".repeat(100_000)).as_bytes(), 1)
+    });
+    wait_total(&flock, &[1], "flockmq_replicas_refused_total", 1.0);
+    wait_copies(&flock, [0], 1);
+    wait_total(&flock, &[1], "flockmq_replica_bytes", 0.0);
+    assert_eq!(json(&flock.nodes[0], "/health/ready")["below_copies"], true);
+    let alarm = || json(&flock.nodes[0], "/api/v1/cluster")["nodes"][0]["alarm"].to_string();
+    wait_until("the status raises an alarm", PATIENCE, alarm, |alarm| alarm.contains("max_copy_bytes"));
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..20));
+}

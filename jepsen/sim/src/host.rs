@@ -26,15 +26,16 @@ use crate::stream::ServerEnd;
 use crate::users;
 use crate::visit::{self, Visit, note_takers};
 
-/// Intervals for polling the node's clients and the broker's timers.
+/// Interval for polling the node's clients.
 pub const CLIENT_STEP: Duration = Duration::from_millis(2);
-const BROKER_TICK: Duration = Duration::from_millis(200);
+/// Interval of the broker's timers.
+pub const BROKER_TICK: Duration = Duration::from_millis(200);
 /// Time that a leaving node waits for its links to flush, as in production.
-const LEAVE_GRACE: Duration = Duration::from_secs(5);
+pub const LEAVE_GRACE: Duration = Duration::from_secs(5);
 /// Connections that wait until a node accepts them.
 const BACKLOG_MAX: usize = 128;
 /// The address of all devices, as their nodes see it.
-const DEVICES_ADDRESS: ([u8; 4], u16) = ([10, 0, 0, 1], 1_883);
+pub const DEVICES_ADDRESS: ([u8; 4], u16) = ([10, 0, 0, 1], 1_883);
 /// The port for gossip and links between nodes.
 pub const MESH_PORT: u16 = 7946;
 

@@ -4,6 +4,7 @@ mod air;
 mod check;
 mod client;
 mod connection;
+mod copies;
 mod device;
 mod entropy;
 mod history;
@@ -48,6 +49,9 @@ struct Arguments {
     /// Leaves out the seeds whose runs have no devices.
     #[arg(long)]
     devices: bool,
+    /// Runs nodes with stores and standbys, which die with or without their disks.
+    #[arg(long, conflicts_with_all = ["devices", "nodes"])]
+    copies: bool,
     /// Shows node logs with this filter, such as `flockmq=debug`.
     #[arg(long)]
     log: Option<String>,
@@ -89,12 +93,14 @@ fn nodes(text: &str) -> Result<usize, String> {
 }
 
 /// Runs a seed in a process of its own: libraries keep counters that would carry over from one run to the next.
-fn run(seed: u64, log: Option<&str>, bug: Option<&str>) -> Result<Outcome, String> {
+fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
+    let (log, bug) = (arguments.log.as_deref(), arguments.bug.as_deref());
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut command = Command::new(program);
     command.args(["--one", "--seeds", &seed.to_string()]).stderr(Stdio::inherit());
     command.args(log.into_iter().flat_map(|filter| ["--log", filter]));
     command.args(bug.into_iter().flat_map(|bug| ["--bug", bug]));
+    command.args(arguments.copies.then_some("--copies"));
     let output = command.output().map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
     let Some(line) = text.lines().last().filter(|_| output.status.success()) else {
@@ -104,7 +110,7 @@ fn run(seed: u64, log: Option<&str>, bug: Option<&str>) -> Result<Outcome, Strin
 }
 
 /// Runs one seed in this process and prints the outcome.
-fn run_here(seed: u64, bug: Option<&str>) -> ExitCode {
+fn run_here(seed: u64, bug: Option<&str>, has_copies: bool) -> ExitCode {
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
         let Some((bug, _)) = BUGS.iter().find(|(_, known)| *known == name) else {
@@ -113,7 +119,11 @@ fn run_here(seed: u64, bug: Option<&str>) -> ExitCode {
         };
         seeded_bugs::put_in(*bug);
     }
-    let outcome = run_fresh(seed, move || world::run(seed, has_incarnations));
+    let outcome =
+        run_fresh(
+            seed,
+            move || if has_copies { copies::run(seed) } else { world::run(seed, has_incarnations) },
+        );
     let line = outcome.and_then(|outcome| serde_json::to_string(&outcome).map_err(|it| it.to_string()));
     end(line.map(|line| println!("{line}")))
 }
@@ -163,13 +173,12 @@ fn main() -> ExitCode {
             .init();
     }
     if arguments.one {
-        return run_here(arguments.seeds.start, arguments.bug.as_deref());
+        return run_here(arguments.seeds.start, arguments.bug.as_deref(), arguments.copies);
     }
     if let Some(nodes) = arguments.nodes {
         let seed = arguments.seeds.start;
         return end(run_fresh(seed, move || large::run(seed, nodes)));
     }
-    let (log, bug) = (arguments.log.as_deref(), arguments.bug.as_deref());
     #[expect(clippy::disallowed_methods, reason = "how long the runs take in real time")]
     let start = Instant::now();
     let next = AtomicU64::new(arguments.seeds.start);
@@ -186,8 +195,8 @@ fn main() -> ExitCode {
                     if arguments.devices && !world::has_devices(seed) {
                         continue;
                     }
-                    let outcome = run(seed, log, bug).and_then(|outcome| {
-                        match arguments.twice.then(|| run(seed, log, bug)) {
+                    let outcome = run(seed, &arguments).and_then(|outcome| {
+                        match arguments.twice.then(|| run(seed, &arguments)) {
                             Some(Ok(again)) if again.fingerprint != outcome.fingerprint => {
                                 Err(format!("seed {seed}: two runs differ"))
                             }

@@ -1,0 +1,267 @@
+//! A run with standbys: nodes die with or without their disks, while persistent clients pass numbers around a ring.
+//!
+//! Each fault begins when all sessions have their copies, and stays within what those copies cover.
+
+mod machine;
+mod messenger;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _};
+use tracing::debug;
+
+use self::machine::Machine;
+use self::messenger::{Manner, Messenger};
+use crate::entropy;
+use crate::history::NodeAt;
+use crate::host::MESH_PORT;
+use crate::world::{Outcome, name};
+
+const TICK: Duration = Duration::from_millis(1);
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const MESSENGERS: usize = 6;
+/// Time limit for copies to be complete, and for messages to arrive, without faults.
+const SETTLED_WITHIN: Duration = Duration::from_secs(30);
+/// Longest time that a fault lasts.
+const FAULT_MS_MAX: u64 = 6_000;
+/// Longest silence after which no node is declared down.
+const UNNOTICED_MAX: Duration = Duration::from_millis(1_500);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// A node dies with its disk, and a new one takes its address.
+    Destroy,
+    /// Two nodes die with their disks, at once or within the adoption.
+    DestroyTwo,
+    /// A node dies and returns with its disk.
+    Crash,
+    /// All nodes die at once and return with their disks.
+    Blackout,
+    /// A node shuts down and starts again.
+    Leave,
+    /// A node's tasks stop for a while. Its clients wait for it.
+    Pause,
+    /// A node is cut off from the others. Its clients stay with it.
+    Isolate,
+}
+
+struct World {
+    rng: SmallRng,
+    sim: turmoil::Sim<'static>,
+    machines: Vec<Arc<Machine>>,
+    messengers: Vec<Messenger>,
+    manner: Manner,
+    copies: usize,
+    has_disks: bool,
+    faults: BTreeMap<String, u64>,
+}
+
+/// Runs one seed. The calling thread must be fresh.
+///
+/// # Errors
+///
+/// An invariant was violated.
+pub fn run(seed: u64) -> Result<Outcome, String> {
+    entropy::seed(seed);
+    let mut world = World::new(seed);
+    let outcome = world.run();
+    let World { copies, has_disks, faults, .. } = &world;
+    outcome
+        .map_err(|problem| format!("seed {seed} ({copies} copies, disks {has_disks}, {faults:?}): {problem}"))
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed ^ 0xC091E5);
+        let (count, copies, has_disks) =
+            (rng.random_range(3..=4), rng.random_range(2..=3), rng.random_bool(0.7));
+        let mut sim = turmoil::Builder::new()
+            .rng_seed(seed)
+            .tick_duration(TICK)
+            .simulation_duration(Duration::from_secs(600))
+            .min_message_latency(Duration::from_micros(100))
+            .max_message_latency(Duration::from_millis(rng.random_range(1..=20)))
+            .tcp_capacity(4_096)
+            .udp_capacity(1_024)
+            .build();
+        let seeds: Vec<String> =
+            (0..count).map(|node| format!("{}:{MESH_PORT}", sim.lookup(name(node).as_str()))).collect();
+        let machines: Vec<Arc<Machine>> =
+            (0..count).map(|node| Arc::new(Machine::new(node, seeds.clone(), copies, has_disks))).collect();
+        for (node, machine) in machines.iter().cloned().enumerate() {
+            sim.host(name(node).as_str(), move || Arc::clone(&machine).run());
+        }
+        let (messengers, faults) = (Vec::new(), BTreeMap::new());
+        Self { rng, sim, machines, messengers, manner: Manner::Settling, copies, has_disks, faults }
+    }
+
+    fn run(&mut self) -> Result<Outcome, String> {
+        self.wait("the start", Self::has_all_copies)?;
+        self.messengers = (0..MESSENGERS).map(|number| Messenger::new(number, MESSENGERS)).collect();
+        self.wait("the subscriptions", Self::is_everybody_connected)?;
+        let mut healed_in = Duration::ZERO;
+        for _ in 0..self.rng.random_range(1..=3) {
+            self.manner = Manner::Roaming;
+            self.pass_up_to(1_000)?;
+            self.disturb()?;
+            healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
+            self.check_sessions()?;
+            for sender in 0..MESSENGERS {
+                let published = self.messengers[sender].published();
+                self.messengers[(sender + 1) % MESSENGERS].require_order(published);
+            }
+        }
+        self.manner = Manner::Settling;
+        self.wait("the last messages", Self::is_everything_delivered)?;
+        // Long enough for adopted sessions to merge or end, which may bring repetitions.
+        self.pass(Duration::from_secs(2))?;
+        self.check_sessions()?;
+        let messages = self.messengers.iter().map(Messenger::published).sum();
+        let deliveries = self.messengers.iter().map(Messenger::deliveries).sum();
+        let simulated = self.sim.elapsed();
+        let fingerprint =
+            self.messengers.iter().fold(0, |sum: u64, it| sum.rotate_left(7) ^ it.fingerprint());
+        let faults = self.faults.clone();
+        Ok(Outcome { fingerprint, messages, deliveries, promised: messages, faults, healed_in, simulated })
+    }
+
+    fn disturb(&mut self) -> Result<(), String> {
+        let mut kinds = vec![Fault::Destroy, Fault::Leave, Fault::Pause, Fault::Isolate];
+        kinds.extend(self.has_disks.then_some([Fault::Crash, Fault::Blackout]).into_iter().flatten());
+        kinds.extend((self.copies == 3).then_some(Fault::DestroyTwo));
+        let fault = kinds.choose(&mut self.rng).copied().unwrap_or(Fault::Destroy);
+        if matches!(fault, Fault::Pause | Fault::Isolate | Fault::Blackout) {
+            self.manner = Manner::Staying;
+            self.wait("the connections", Self::is_everybody_connected)?;
+            self.pass_up_to(500)?;
+        }
+        self.wait("the copies before a fault", Self::has_all_copies)?;
+        *self.faults.entry(format!("{fault:?}")).or_default() += 1;
+        let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
+        nodes.shuffle(&mut self.rng);
+        let node = nodes[0];
+        debug!(at = ?self.sim.elapsed(), ?fault, ?nodes, "fault");
+        match fault {
+            Fault::Destroy => self.kill(&nodes[..1], false),
+            Fault::DestroyTwo => self.kill(&nodes[..2], false),
+            Fault::Crash => self.kill(&nodes[..1], true),
+            Fault::Blackout => self.kill(&nodes, true),
+            Fault::Leave => {
+                self.machines[node].leave();
+                self.wait("the shutdown", |world| world.machines[node].has_left())?;
+                self.kill(&nodes[..1], self.has_disks)
+            }
+            Fault::Pause => self.interrupt(|world, is_on| world.machines[node].set_paused(is_on)),
+            Fault::Isolate => self.interrupt(|world, is_on| world.set_cut(node, is_on)),
+        }
+    }
+
+    /// Turns a fault on and off that ends no process. If sessions may be adopted meanwhile, order is not promised until
+    /// they have merged.
+    fn interrupt(&mut self, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
+        let time = Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX));
+        if UNNOTICED_MAX < time {
+            self.messengers.iter_mut().for_each(Messenger::excuse_order);
+        }
+        set(self, true);
+        self.pass(time)?;
+        set(self, false);
+        // A stream that has lost a segment stays silent until one end gives up.
+        self.pass(Duration::from_secs(3))
+    }
+
+    /// Kills the nodes, and starts each again after a while.
+    fn kill(&mut self, nodes: &[NodeAt], keeps_disk: bool) -> Result<(), String> {
+        for node in nodes {
+            // A power failure loses the segments in flight, and closes no connection.
+            if self.rng.random_bool(0.6) {
+                self.set_cut(*node, true);
+            }
+            // The old node of a moving session may take its last messages along, until it is adopted.
+            self.messengers.iter_mut().filter(|it| it.is_connecting()).for_each(Messenger::excuse_order);
+            self.sim.crash(name(*node));
+            self.machines[*node].on_killed(keeps_disk);
+            if !keeps_disk && self.rng.random_bool(0.5) {
+                self.pass_up_to(3_000)?;
+            }
+        }
+        for node in nodes {
+            let pause_ms_max = if self.rng.random_bool(0.5) { 300 } else { FAULT_MS_MAX };
+            self.pass_up_to(pause_ms_max / nodes.len() as u64)?;
+            self.set_cut(*node, false);
+            self.sim.bounce(name(*node));
+        }
+        Ok(())
+    }
+
+    fn set_cut(&mut self, node: NodeAt, is_cut: bool) {
+        for other in (0..self.machines.len()).filter(|other| *other != node) {
+            match is_cut {
+                true => self.sim.partition(name(node), name(other)),
+                false => self.sim.repair(name(node), name(other)),
+            }
+        }
+    }
+
+    fn pass_up_to(&mut self, ms_max: u64) -> Result<(), String> {
+        let time = Duration::from_millis(self.rng.random_range(0..=ms_max));
+        self.pass(time)
+    }
+
+    fn pass(&mut self, time: Duration) -> Result<(), String> {
+        let end = self.sim.elapsed() + time;
+        while self.sim.elapsed() < end {
+            let now = self.sim.elapsed();
+            for messenger in &mut self.messengers {
+                let step = messenger.step(now, self.manner, &self.machines, &mut self.rng);
+                step.map_err(|problem| format!("at {now:?}: {problem}"))?;
+            }
+            self.sim.step().map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Lets time pass until the check holds, and returns that time.
+    fn wait(&mut self, what: &str, check: impl Fn(&Self) -> Result<(), String>) -> Result<Duration, String> {
+        let start = self.sim.elapsed();
+        loop {
+            let waited = self.sim.elapsed() - start;
+            match check(self) {
+                Ok(()) => return Ok(waited),
+                Err(problem) if SETTLED_WITHIN < waited => {
+                    return Err(format!("waited for {what}: {problem}"));
+                }
+                Err(_) => self.pass(LOOK_PAUSE)?,
+            }
+        }
+    }
+
+    fn has_all_copies(&self) -> Result<(), String> {
+        let ids: Vec<_> = self.machines.iter().map(|machine| machine.id()).collect();
+        self.machines.iter().try_for_each(|machine| machine.has_all_copies(&ids))
+    }
+
+    fn is_everybody_connected(&self) -> Result<(), String> {
+        self.messengers.iter().try_for_each(Messenger::is_served)
+    }
+
+    fn is_everything_delivered(&self) -> Result<(), String> {
+        self.is_everybody_connected()?;
+        let receivers = self.messengers.iter().cycle().skip(1);
+        self.messengers.iter().zip(receivers).try_for_each(|(sender, receiver)| receiver.has_all_of(sender))
+    }
+
+    /// Checks that every client has one session, and that no node has lost count of a message.
+    fn check_sessions(&mut self) -> Result<(), String> {
+        let is_single = |world: &Self| {
+            let sessions: i64 = world.machines.iter().map(|machine| machine.sessions()).sum();
+            if sessions == MESSENGERS as i64 { Ok(()) } else { Err(format!("there are {sessions}")) }
+        };
+        self.wait("one session for each client", is_single)?;
+        self.machines.iter().try_for_each(|machine| machine.is_balanced())
+    }
+}

@@ -1,0 +1,216 @@
+//! A machine with a node that has standbys, and a disk that a crash keeps or wipes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use flockmq::auth::Authenticator;
+use flockmq::broker::{self, Broker};
+use flockmq::cluster::{self, Cluster, Identity, Inbound, NodeId, Secret};
+use flockmq::metrics::Metrics;
+use flockmq::net::clock;
+use flockmq::server::{self, Acceptor, Listener};
+use flockmq::storage::{self, Memory, Moment, Recovered, Store};
+use flockmq::tasks::Tasks;
+use flockmq::{session, simulated};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+use tracing::{Instrument as _, error_span};
+
+use crate::history::NodeAt;
+use crate::host::{BROKER_TICK, CLIENT_STEP, DEVICES_ADDRESS, LEAVE_GRACE, MESH_PORT};
+use crate::stream::{ServerEnd, Stream};
+
+/// The time of one commit. A crash loses the writes since the last one.
+const COMMIT_TIME: Duration = Duration::from_millis(7);
+
+/// One machine of the cluster.
+pub struct Machine {
+    node: NodeAt,
+    seeds: Vec<String>,
+    copies: usize,
+    has_disk: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    disk: Memory,
+    /// The number of disks before this one. Each has its own node ID.
+    replaced: u128,
+    /// The incarnation that has last written the disk; 0 if it is new.
+    data_of: u64,
+    running: Option<Running>,
+    backlog: Vec<ServerEnd>,
+    /// All connections of this incarnation.
+    streams: Vec<Arc<Stream>>,
+    is_leaving: bool,
+    has_left: bool,
+}
+
+#[derive(Clone)]
+struct Running {
+    cluster: Arc<Cluster>,
+    metrics: Arc<Metrics>,
+    process: Arc<simulated::Node>,
+}
+
+fn moment() -> Moment {
+    Moment { now: clock::now(), unix_ms: clock::unix_ms() }
+}
+
+impl Machine {
+    /// A machine with an empty disk, or without one.
+    pub fn new(node: NodeAt, seeds: Vec<String>, copies: usize, has_disk: bool) -> Self {
+        Self { node, seeds, copies, has_disk, state: Mutex::default() }
+    }
+
+    /// The ID of its current or next node.
+    pub fn id(&self) -> NodeId {
+        NodeId::new((self.node as u128 + 1) << 120 | self.state.lock().replaced << 96)
+    }
+
+    /// Hands a connection to the node, or drops it if the node does not listen.
+    pub fn connect(&self, stream: &Arc<Stream>) {
+        let (mut state, socket) = (self.state.lock(), stream.server_end());
+        if state.running.is_some() && !state.is_leaving {
+            state.backlog.push(socket);
+            state.streams.push(Arc::clone(stream));
+        }
+    }
+
+    /// Tells the node to shut down.
+    pub fn leave(&self) {
+        self.state.lock().is_leaving = true;
+    }
+
+    /// An error until the shutdown is complete.
+    pub fn has_left(&self) -> Result<(), String> {
+        if self.state.lock().has_left { Ok(()) } else { Err(format!("node{} still runs", self.node)) }
+    }
+
+    /// Stops or resumes the node's tasks.
+    pub fn set_paused(&self, is_paused: bool) {
+        match self.running() {
+            Ok(running) if is_paused => running.process.pause(),
+            Ok(running) => running.process.resume(),
+            Err(_) => {}
+        }
+    }
+
+    /// Records the end of the process.
+    pub fn on_killed(&self, keeps_disk: bool) {
+        let mut state = self.state.lock();
+        let State { disk, replaced, data_of, streams, .. } = std::mem::take(&mut *state);
+        // The broker outlives its tasks here, and with it the sockets.
+        streams.iter().for_each(|stream| drop(stream.server_end()));
+        *state = match keeps_disk {
+            true => State { disk, replaced, data_of, ..State::default() },
+            false => State { replaced: replaced + 1, ..State::default() },
+        };
+    }
+
+    /// An error unless the node sees exactly these nodes live, and has its standbys among them.
+    pub fn has_all_copies(&self, ids: &[NodeId]) -> Result<(), String> {
+        let status = self.running()?.cluster.admin().status();
+        let live: Vec<NodeId> = status.nodes.iter().filter(|it| it.state == "live").map(|it| it.id).collect();
+        let standbys = &status.copies.standbys;
+        let is_complete = status.converged
+            && live.len() == ids.len()
+            && ids.iter().all(|id| live.contains(id))
+            && (status.copies.present, standbys.len()) == (self.copies, self.copies - 1)
+            && standbys.iter().all(|standby| ids.contains(&standby.id));
+        if is_complete { Ok(()) } else { Err(format!("node{} reports {status:?}", self.node)) }
+    }
+
+    /// The number of its sessions.
+    pub fn sessions(&self) -> i64 {
+        self.running().map_or(0, |running| running.metrics.sessions.get())
+    }
+
+    /// An error if the node's ledger has a difference.
+    pub fn is_balanced(&self) -> Result<(), String> {
+        match self.running()?.metrics.ledger.difference() {
+            0 => Ok(()),
+            difference => Err(format!("the ledger of node{} is off by {difference}", self.node)),
+        }
+    }
+
+    fn running(&self) -> Result<Running, String> {
+        self.state.lock().running.clone().ok_or_else(|| format!("node{} has not started", self.node))
+    }
+
+    /// Runs one incarnation until the simulation crashes the host.
+    pub async fn run(self: Arc<Self>) -> turmoil::Result {
+        let (process, span) = (simulated::Node::new(|_| simulated::Fate::Sent), error_span!("", self.node));
+        process.run(self.live(Arc::clone(&process))).instrument(span).await
+    }
+
+    async fn live(&self, process: Arc<simulated::Node>) -> turmoil::Result {
+        let incarnation = clock::unix_ms();
+        let settings = cluster::Settings {
+            name: "simulated".to_owned(),
+            listen: (std::net::Ipv4Addr::UNSPECIFIED, MESH_PORT).into(),
+            advertise: Some(self.seeds[self.node].clone()),
+            node_address: self.seeds.clone(),
+            secret: Some(Secret::new("feathers")?),
+            copies: self.copies,
+            keeps_sessions: self.has_disk,
+            data_of: std::mem::replace(&mut self.state.lock().data_of, incarnation),
+            ..cluster::Settings::default()
+        };
+        let identity = Identity { id: self.id(), incarnation, name: format!("node{}", self.node) };
+        let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
+        let cluster = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await?;
+        let (store, mut recovered) = self.open_store(&tasks, &metrics)?;
+        let broker = Arc::new(Broker::with_store(
+            broker::Settings { sys_interval: Duration::ZERO, ..broker::Settings::default() },
+            Authenticator::with_credentials(true, None),
+            Arc::clone(&metrics),
+            Some(Arc::clone(&cluster)),
+            Some(store),
+            session::Settings::default(),
+        ));
+        broker.recovery().settle_ownership(&mut recovered).await;
+        broker.recovery().recover(clock::now(), recovered);
+        cluster.start(Arc::clone(&broker) as Arc<dyn Inbound>);
+        let ticking = Arc::clone(&broker);
+        tasks.spawn("broker", async move {
+            loop {
+                sleep(BROKER_TICK).await;
+                while ticking.on_tick(clock::now()) {}
+            }
+        });
+        let shared = server::Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &tasks);
+        let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::default());
+        broker.caught_up().await;
+        self.state.lock().running = Some(Running { cluster: Arc::clone(&cluster), metrics, process });
+        while !self.state.lock().is_leaving {
+            let backlog = std::mem::take(&mut self.state.lock().backlog);
+            backlog.into_iter().for_each(|socket| acceptor.accept(Box::new(socket), DEVICES_ADDRESS.into()));
+            sleep(CLIENT_STEP).await;
+        }
+        self.state.lock().backlog.clear();
+        broker.shutdown(clock::now());
+        cluster.takeover().start_draining();
+        cluster.leave(LEAVE_GRACE).await;
+        sleep(2 * COMMIT_TIME).await;
+        self.state.lock().has_left = true;
+        std::future::pending().await
+    }
+
+    fn open_store(&self, tasks: &Tasks, metrics: &Arc<Metrics>) -> turmoil::Result<(Arc<Store>, Recovered)> {
+        if !self.has_disk {
+            return Ok((Arc::new(Store::in_memory(moment, Arc::clone(metrics))), Recovered::default()));
+        }
+        let disk = Box::new(self.state.lock().disk.clone());
+        let (store, mut writer, recovered) =
+            Store::open(disk, storage::Settings::default(), moment, Arc::clone(metrics))?;
+        tasks.spawn("storage", async move {
+            loop {
+                sleep(COMMIT_TIME).await;
+                writer.write();
+            }
+        });
+        Ok((store, recovered))
+    }
+}

@@ -1,0 +1,269 @@
+//! A persistent client that publishes ascending numbers to the next one in a ring, and checks those that it gets.
+//!
+//! Even messengers publish at QoS 1 and odd ones at QoS 2. All keep their side of the session across connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use flockmq::codec::{
+    Connect, ConnectProperties, Packet, PacketId, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode,
+    Subscribe, SubscribeFilter, SubscribeOptions, UserProperties,
+};
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
+use tracing::debug;
+
+use super::machine::Machine;
+use crate::history::NodeAt;
+use crate::line::{V5, each_packet};
+use crate::stream::Stream;
+
+/// Most unacknowledged messages of one messenger.
+const WINDOW: usize = 3;
+/// The chances, in each millisecond, of a message and of a voluntary disconnect.
+const PUBLISHES: f64 = 0.02;
+const ROAMS: f64 = 0.000_4;
+/// Longest pause after a lost connection, and after a voluntary disconnect.
+const RETRY_MS_MAX: u64 = 200;
+const AWAY_MS_MAX: u64 = 4_000;
+
+/// The behaviour of all messengers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Manner {
+    /// They publish, and disconnect at any moment. They connect to any node.
+    Roaming,
+    /// They publish, and connect only to the node that they chose last.
+    Staying,
+    /// They finish their exchanges.
+    Settling,
+}
+
+/// One client.
+pub struct Messenger {
+    number: usize,
+    next: usize,
+    node: NodeAt,
+    stream: Option<Arc<Stream>>,
+    /// The time of the next attempt to connect.
+    away_until: Duration,
+    is_accepted: bool,
+    is_subscribed: bool,
+    published: usize,
+    /// The unfinished messages by number, each with whether its PUBREC has come.
+    pending: BTreeMap<usize, bool>,
+    unreleased: BTreeSet<PacketId>,
+    arrived: BTreeSet<usize>,
+    /// The numbers below this one may arrive after higher ones.
+    unordered: usize,
+    deliveries: usize,
+    last_arrival: Duration,
+}
+
+fn packet_id(number: usize) -> PacketId {
+    PacketId::new(1 + (number % 60_000) as u16).expect("above 0")
+}
+
+impl Messenger {
+    /// One of `count` messengers, about to connect.
+    pub fn new(number: usize, count: usize) -> Self {
+        Self {
+            number,
+            next: (number + 1) % count,
+            node: 0,
+            stream: None,
+            away_until: Duration::ZERO,
+            is_accepted: false,
+            is_subscribed: false,
+            published: 0,
+            pending: BTreeMap::new(),
+            unreleased: BTreeSet::new(),
+            arrived: BTreeSet::new(),
+            unordered: 0,
+            deliveries: 0,
+            last_arrival: Duration::ZERO,
+        }
+    }
+
+    /// The number of its messages.
+    pub fn published(&self) -> usize {
+        self.published
+    }
+
+    /// The number of messages that it got, with repetitions.
+    pub fn deliveries(&self) -> usize {
+        self.deliveries
+    }
+
+    /// A hash of its history, to compare two runs.
+    pub fn fingerprint(&self) -> u64 {
+        (self.last_arrival.as_millis() as u64) << 20 ^ self.deliveries as u64
+    }
+
+    /// Whether it waits for a CONNACK, so that its session may be moving.
+    pub fn is_connecting(&self) -> bool {
+        self.stream.is_some() && !self.is_accepted
+    }
+
+    /// Lets messages arrive in any order.
+    pub fn excuse_order(&mut self) {
+        self.unordered = usize::MAX;
+    }
+
+    /// Requires order again after the sender's messages so far.
+    pub fn require_order(&mut self, published: usize) {
+        self.unordered = self.unordered.min(published);
+    }
+
+    /// An error unless it is connected and subscribed.
+    pub fn is_served(&self) -> Result<(), String> {
+        let is_served = self.is_accepted && self.is_subscribed;
+        if is_served { Ok(()) } else { Err(format!("messenger{} waits at node{}", self.number, self.node)) }
+    }
+
+    /// An error unless the sender's messages are all acknowledged and have all arrived here.
+    pub fn has_all_of(&self, sender: &Self) -> Result<(), String> {
+        let (number, expected) = (self.number, self.arrived.len());
+        match (sender.pending.is_empty(), expected == sender.published) {
+            (false, _) => Err(format!("messenger{} has no answer to {:?}", sender.number, sender.pending)),
+            (_, false) => Err(format!("messenger{number} has {expected} of {} messages", sender.published)),
+            (true, true) => Ok(()),
+        }
+    }
+
+    /// Goes on as far as it can without waiting.
+    pub fn step(
+        &mut self,
+        now: Duration,
+        manner: Manner,
+        machines: &[Arc<Machine>],
+        rng: &mut SmallRng,
+    ) -> Result<(), String> {
+        let Some(stream) = self.stream.clone() else {
+            if self.away_until <= now {
+                if manner != Manner::Staying {
+                    self.node = rng.random_range(0..machines.len());
+                }
+                self.connect(now, &machines[self.node]);
+            }
+            return Ok(());
+        };
+        let mut outcome = Ok(());
+        each_packet(&stream.take(), |packet| outcome = outcome.clone().and(self.on_packet(now, packet)))?;
+        outcome.map_err(|problem| format!("messenger{} at node{} {problem}", self.number, self.node))?;
+        let is_roaming = manner == Manner::Roaming && self.is_accepted && rng.random_bool(ROAMS);
+        if is_roaming || stream.is_over() {
+            debug!(at = ?now, messenger = self.number, is_roaming, "disconnected");
+            stream.close(now);
+            let ms_max = if is_roaming && rng.random_bool(0.5) { AWAY_MS_MAX } else { RETRY_MS_MAX };
+            self.away_until = now + Duration::from_millis(rng.random_range(1..=ms_max));
+            (self.stream, self.is_accepted) = (None, false);
+        } else if manner != Manner::Settling
+            && self.is_accepted
+            && self.pending.len() < WINDOW
+            && rng.random_bool(PUBLISHES)
+        {
+            self.pending.insert(self.published, false);
+            self.publish(now, self.published, false);
+            self.published += 1;
+        }
+        stream.advance(now);
+        Ok(())
+    }
+
+    fn connect(&mut self, now: Duration, machine: &Machine) {
+        machine.connect(self.stream.insert(Arc::default()));
+        let name = format!("messenger{}", self.number);
+        let properties = ConnectProperties { session_expiry: Some(u32::MAX), ..ConnectProperties::default() };
+        let connect = Connect { clean_start: false, keep_alive: 0, properties, ..Connect::new(V5, &name) };
+        self.send(now, &Packet::Connect(connect));
+    }
+
+    fn publish(&self, now: Duration, number: usize, dup: bool) {
+        let (topic, payload) = (format!("to/{}", self.next), number.to_string());
+        let qos = if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce };
+        let packet_id = Some(packet_id(number));
+        debug!(at = ?now, messenger = self.number, number, dup, "publishes");
+        self.send(
+            now,
+            &Packet::Publish(Publish { dup, qos, packet_id, ..Publish::new(&topic, payload.as_bytes()) }),
+        );
+    }
+
+    fn send(&self, now: Duration, packet: &Packet<'_>) {
+        let mut bytes = Vec::new();
+        if let (Some(stream), Ok(())) = (&self.stream, packet.encode(V5, &mut bytes)) {
+            stream.send(&bytes, now);
+        }
+    }
+
+    fn on_packet(&mut self, now: Duration, packet: &Packet<'_>) -> Result<(), String> {
+        const SUCCESS: ReasonCode = ReasonCode::Success;
+        match packet {
+            Packet::ConnAck(answer) if answer.reason == SUCCESS => {
+                self.on_accepted(now, answer.session_present)?
+            }
+            Packet::SubAck(_) => self.is_subscribed = true,
+            Packet::PubAck(PubAck { packet_id: id, .. }) | Packet::PubComp(PubComp { packet_id: id, .. }) => {
+                self.pending.retain(|number, _| packet_id(*number) != *id);
+            }
+            Packet::PubRec(answer) => {
+                let meant =
+                    self.pending.iter_mut().filter(|(number, _)| packet_id(**number) == answer.packet_id);
+                meant.for_each(|(_, is_received)| *is_received = true);
+                self.send(now, &Packet::PubRel(PubRel::new(answer.packet_id, SUCCESS)));
+            }
+            Packet::PubRel(release) => {
+                self.unreleased.remove(&release.packet_id);
+                self.send(now, &Packet::PubComp(PubComp::new(release.packet_id, SUCCESS)));
+            }
+            Packet::Publish(Publish { packet_id: Some(id), qos, payload, .. }) => {
+                let number = String::from_utf8_lossy(payload).parse().map_err(|_| "got no number")?;
+                debug!(at = ?now, messenger = self.number, number, id = id.get(), "gets");
+                if *qos == Qos::AtLeastOnce {
+                    self.send(now, &Packet::PubAck(PubAck::new(*id, SUCCESS)));
+                } else {
+                    self.send(now, &Packet::PubRec(PubRec::new(*id, SUCCESS)));
+                }
+                if *qos == Qos::AtLeastOnce || self.unreleased.insert(*id) {
+                    self.on_message(now, number, *qos)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_accepted(&mut self, now: Duration, has_session: bool) -> Result<(), String> {
+        debug!(at = ?now, messenger = self.number, node = self.node, has_session, "accepted");
+        self.is_accepted = true;
+        if self.is_subscribed && !has_session {
+            return Err("has lost its session".to_owned());
+        }
+        if !self.is_subscribed {
+            let (filter, options) =
+                (&format!("to/{}", self.number), SubscribeOptions::with_qos(Qos::ExactlyOnce));
+            let (filters, user) = (vec![SubscribeFilter { filter, options }], UserProperties::default());
+            let subscribe = Subscribe { packet_id: packet_id(0), subscription_id: None, user, filters };
+            self.send(now, &Packet::Subscribe(subscribe));
+        }
+        for (number, is_received) in &self.pending {
+            match is_received {
+                true => self.send(now, &Packet::PubRel(PubRel::new(packet_id(*number), ReasonCode::Success))),
+                false => self.publish(now, *number, true),
+            }
+        }
+        Ok(())
+    }
+
+    fn on_message(&mut self, now: Duration, number: usize, qos: Qos) -> Result<(), String> {
+        (self.deliveries, self.last_arrival) = (self.deliveries + 1, now);
+        if !self.arrived.insert(number) && qos == Qos::ExactlyOnce {
+            return Err(format!("got {number} twice at QoS 2"));
+        }
+        if self.unordered < number && !self.arrived.contains(&(number - 1)) {
+            return Err(format!("got {number} before {}", number - 1));
+        }
+        Ok(())
+    }
+}

@@ -7,6 +7,7 @@ use super::api::{delete, look_up, parse};
 use super::console::{Failure, say, say_json, say_list, say_table, visible};
 use super::listing::{Scope, path, span};
 use super::login::without_user_flag;
+use super::plan::{Copies, Standby};
 use super::serve::runtime;
 use crate::net::ask::encode_segment;
 
@@ -39,12 +40,16 @@ pub(super) struct Arguments {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq sessions
+  flockmq sessions meter-7                         details of one session, with its node and standbys
   flockmq sessions --offline                       sessions of disconnected clients
   flockmq sessions --id 'meter-*' --limit 10000 --json
 
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
 #[command(mut_arg("login", without_user_flag))]
 pub(super) struct SessionArguments {
+    /// Show the session of this one client
+    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "limit", "online", "offline"])]
+    client: Option<String>,
     /// Only sessions of connected clients
     #[arg(long, conflicts_with = "offline")]
     online: bool,
@@ -96,6 +101,7 @@ struct Session {
     in_flight: u64,
     in_flight_in: u64,
     connection: Option<Connection>,
+    copies: Option<Copies>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -129,7 +135,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 pub(super) fn run_sessions(arguments: &SessionArguments) -> Result<(), Failure> {
-    let SessionArguments { online, offline, pattern, scope } = arguments;
+    let SessionArguments { client, online, offline, pattern, scope } = arguments;
+    if let Some(client) = client {
+        return runtime()?.block_on(show_one(client, scope));
+    }
     let connected = (*online || *offline).then(|| online.to_string());
     let [client, user] = pattern.filters();
     let filters = [client, user, ("connected", connected.as_ref())];
@@ -316,6 +325,12 @@ impl Session {
             ("in flight to it", self.in_flight_of_max()),
             ("in flight from it", self.in_flight_in.to_string()),
         ]);
+        if let Some(Copies { wanted, present, standbys, .. }) = &self.copies {
+            lines.push(("copies", format!("{present} of {wanted}")));
+            let line =
+                |Standby { id, state, lag_bytes }: &Standby| format!("{id}: {state}, lag {lag_bytes} bytes");
+            lines.extend(standbys.iter().map(|standby| ("standby", line(standby))));
+        }
         lines.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect()
     }
 }

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::api::{Target, get, is_turned_away, parse, parse_host_port, post, send};
 use super::console::{Failure, Progress, say, say_json, say_list, say_table, visible};
 use super::drain;
+use super::plan;
 use super::serve::runtime;
 use super::status::{Status, get_status, status, yes};
 use super::verify;
@@ -96,6 +97,13 @@ timeout the node continues to drain: the same command shows its progress, and `c
         #[arg(long, value_name = "S", default_value = "5m", value_parser = parse_seconds)]
         timeout: Duration,
     },
+    /// Show the effect of a change without making it
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  flockmq cluster plan remove node3"
+    )]
+    Plan(plan::Command),
     /// Remove a node that is down or has left from the whole cluster
     #[command(after_help = "Examples:
   flockmq cluster forget node3
@@ -125,6 +133,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Command::Join { address: by } => join(&address, by, arguments.json).await,
             Command::Leave => leave(&address, arguments.json).await,
             Command::Drain { timeout } => drain::run(&address, *timeout, arguments.json).await,
+            Command::Plan(command) => plan::run(&address, command, arguments.json).await,
             Command::Forget { whom, force } => forget(&address, whom, *force, arguments.json).await,
             Command::Wait(goal) => {
                 let status = wait(&address, goal).await?;

@@ -21,6 +21,7 @@ mod login;
 mod manual;
 mod message;
 mod passwd;
+mod plan;
 mod prompt;
 mod publish;
 mod reload;

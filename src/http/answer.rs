@@ -15,7 +15,7 @@ use super::{
     State, bans, changes, clients, configuration, ledger, listings, publish, remote_query, retained,
     route_views, routes,
 };
-use crate::cluster::{NodeStatus, Status};
+use crate::cluster::{CopiesStatus, NodeStatus, Status};
 
 /// The Prometheus text format, for scrapers that do not accept OpenMetrics.
 const PLAIN_METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -149,7 +149,13 @@ fn alone(state: &State) -> Status {
         converged: true,
         partition_suspected: false,
         shared_names: Vec::new(),
-        copies: crate::cluster::CopiesStatus { wanted: 1, present: 1, standbys: Vec::new() },
+        copies: CopiesStatus {
+            wanted: 1,
+            present: 1,
+            sessions: state.metrics.sessions.get(),
+            delayed: state.metrics.delayed.get(),
+            standbys: Vec::new(),
+        },
         nodes: vec![node],
     }
 }

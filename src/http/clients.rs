@@ -32,7 +32,15 @@ pub(super) async fn find(
     let audience = Audience::of(&state, &query)?;
     let own =
         audience.is_here.then(|| state.broker.admin().listings.find_session(clock::now(), &id)).flatten();
-    let own = own.map(|session| session_row(session, &state.identity));
+    let own = own.map(|session| {
+        let is_persistent = session.expiry_seconds != Some(0);
+        let mut row = session_row(session, &state.identity);
+        if let Some(cluster) = state.cluster.as_ref().filter(|cluster| is_persistent && 1 < cluster.copies())
+        {
+            row["copies"] = json!(cluster.standby().status());
+        }
+        row
+    });
     let mut found = audience.gather(&Method::GET, &path(&id, ""), "clients", own).await;
     found.troubles.extend(audience.is_here.then(|| trouble(&state, &id)).flatten());
     Ok(found.answer(&state, "clients", &format!("client {id:?}")))

@@ -9,7 +9,7 @@ use crate::network::{Network, Traffic};
 use crate::support::flock::Flock;
 use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::{Node, Spec};
+use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, http, wait_until};
 
 pub(crate) fn with_copies(spec: &mut Spec, copies: usize) {
@@ -342,4 +342,30 @@ fn standby_without_room_is_reported_and_the_owner_serves_on() {
     let alarm = || json(&flock.nodes[0], "/api/v1/cluster")["nodes"][0]["alarm"].to_string();
     wait_until("the status raises an alarm", PATIENCE, alarm, |alarm| alarm.contains("max_copy_bytes"));
     assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..20));
+}
+
+#[test]
+fn commands_show_the_standby_of_a_session_and_the_cost_of_losing_its_node() {
+    let flock = Flock::start_with(2, |node, spec| with_copies(spec, 2 - node));
+    wait_copies(&flock, [0], 2);
+    sleeper(&flock, 0);
+    let _alone = Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "alone").persistent());
+    let run = |command: &str| {
+        let line = format!("{command} --node {}", flock.nodes[1].http());
+        let output = flockmq(&Vec::from_iter(line.split(' ')));
+        (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let standby = format!("{}: full", flock.nodes[1].status().node("node2").expect("itself").id);
+    for (command, is_success, parts) in [
+        ("sessions sleeper", true, ["2 of 2", &standby]),
+        ("cluster plan remove node1", true, ["node1: sessions 1,", "adopted by node2"]),
+        ("cluster plan remove node2", false, ["they would be lost", "node1 would have fewer copies"]),
+    ] {
+        let (has_succeeded, text) = run(command);
+        assert!(
+            has_succeeded == is_success && parts.iter().all(|part| text.contains(part)),
+            "{command}: {text}"
+        );
+    }
+    assert_eq!(run("cluster plan remove node9"), (false, String::new()));
 }

@@ -143,6 +143,7 @@ fn setting(name: &str, default: usize) -> usize {
 }
 
 #[test]
+#[expect(clippy::print_stderr, reason = "the figures of a run by hand")]
 fn nodes_die_with_their_disks_under_load_and_nothing_acknowledged_is_lost() {
     let (count, deaths) = (setting("FLOCKMQ_TEST_CLIENTS", 40), setting("FLOCKMQ_TEST_DEATHS", 3));
     let mut flock = start(3, 2, false);

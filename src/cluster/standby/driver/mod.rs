@@ -200,7 +200,12 @@ impl StandbyDriver {
     /// The copies of this node's sessions.
     #[must_use]
     pub fn status(&self) -> CopiesStatus {
-        self.sender.status()
+        let metrics = &self.context.metrics;
+        CopiesStatus {
+            sessions: metrics.sessions.get(),
+            delayed: metrics.delayed.get(),
+            ..self.sender.status()
+        }
     }
 
     /// Operator advice if copies have been missing for a while; otherwise empty.

@@ -156,7 +156,7 @@ impl LogSender {
 
     /// Updates the metrics, and logs a lasting lack of copies and its end.
     fn report(&self, now: Instant) {
-        let CopiesStatus { wanted, present, standbys } = self.status();
+        let CopiesStatus { wanted, present, standbys, .. } = self.status();
         let metrics = &self.context.metrics.copies;
         metrics.wanted.set(wanted as i64);
         metrics.present.set(present as i64);

@@ -36,6 +36,10 @@ pub struct CopiesStatus {
     pub wanted: usize,
     /// The nodes that have everything acknowledged, this one included.
     pub present: usize,
+    /// This node's sessions, clean ones included.
+    pub sessions: i64,
+    /// This node's delayed messages.
+    pub delayed: i64,
     /// The standbys.
     pub standbys: Vec<StandbyStatus>,
 }
@@ -319,6 +323,7 @@ impl Streams {
             standbys: standbys
                 .map(|(id, it)| StandbyStatus { id: *id, state: state(it), lag_bytes: it.bytes })
                 .collect(),
+            ..CopiesStatus::default()
         }
     }
 }

@@ -1,0 +1,180 @@
+//! `flockmq cluster plan remove`: the cost of losing one node now, from the status of every live node.
+
+use serde::{Deserialize, Serialize};
+
+use super::api::{Place, parse};
+use super::console::{Failure, say, say_json, visible};
+use super::status::{NodeStatus, get_status};
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {
+    /// Show what the cluster would lose if this node died now, with its disk
+    #[command(after_help = "Examples:
+  flockmq cluster plan remove node3
+  flockmq cluster plan remove 0f3a92c1 --json
+
+Nothing is changed. The exit code is 0 only when no session and no delayed message would be lost.")]
+    Remove {
+        /// The node's id, or its short id or name if unique
+        #[arg(value_name = "NODE")]
+        whom: String,
+    },
+}
+
+/// The copies of one node's sessions. A node of release 325ddfb reports none.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(super) struct Copies {
+    pub(super) wanted: usize,
+    pub(super) present: usize,
+    /// `None` for a node of that release.
+    sessions: Option<u64>,
+    delayed: Option<u64>,
+    pub(super) standbys: Vec<Standby>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Standby {
+    pub(super) id: String,
+    pub(super) state: String,
+    pub(super) lag_bytes: u64,
+}
+
+/// A live node and its own report.
+struct Member {
+    id: String,
+    name: String,
+    copies: Copies,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Plan {
+    node: String,
+    node_id: String,
+    sessions: Option<u64>,
+    delayed: Option<u64>,
+    /// The standbys that could adopt it.
+    adopters: Vec<String>,
+    /// The nodes that would fill a new standby.
+    refilled: Vec<String>,
+    /// The nodes for whose copies too few nodes would remain.
+    below_copies: Vec<String>,
+    is_safe: bool,
+}
+
+pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<(), Failure> {
+    let Command::Remove { whom } = command;
+    let (status, _) = get_status(address).await?;
+    let live: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.is_live()).collect();
+    let is_meant = |node: &&&NodeStatus| node.name == *whom || 8 <= whom.len() && node.id.starts_with(whom);
+    let id = match live.iter().filter(is_meant).collect::<Vec<_>>()[..] {
+        [node] => &node.id,
+        [] => return Err(Failure::new(visible(&format!("no live node has the name or id {whom:?}")))),
+        _ => return Err(Failure::new(visible(&format!("several nodes are {whom:?}: give the id")))),
+    };
+    let mut members = Vec::new();
+    for node in &live {
+        let place =
+            if node.is_self { Place::first(address) } else { Place::other(address, &node.id, &node.http) };
+        let copies: Option<Copies> = parse(address, place.get("cluster").await?["copies"].clone())?;
+        members.push(Member {
+            id: node.id.clone(),
+            name: node.name.clone(),
+            copies: copies.unwrap_or_default(),
+        });
+    }
+    let Some(plan) = members.iter().find(|it| it.id == *id).map(|gone| Plan::of(gone, &members)) else {
+        return Ok(());
+    };
+    match json {
+        true => say_json(&serde_json::json!(plan))?,
+        false => plan.lines().iter().try_for_each(|line| say(visible(line)))?,
+    }
+    match plan.is_safe {
+        true => Ok(()),
+        false => Err(Failure::new(visible(&format!("{} has state that no other node has", plan.node)))),
+    }
+}
+
+impl Plan {
+    fn of(gone: &Member, members: &[Member]) -> Self {
+        let others = || members.iter().filter(|member| member.id != gone.id);
+        let names = |is_meant: &dyn Fn(&Member) -> bool| {
+            others().filter(|member| is_meant(member)).map(|member| member.name.clone()).collect::<Vec<_>>()
+        };
+        let is_short = |member: &Member| others().count() < member.copies.wanted;
+        let Copies { sessions, delayed, standbys, .. } = &gone.copies;
+        let adopters = names(&|member| standbys.iter().any(|it| it.id == member.id && it.state == "full"));
+        Self {
+            node: gone.name.clone(),
+            node_id: gone.id.clone(),
+            sessions: *sessions,
+            delayed: *delayed,
+            is_safe: !adopters.is_empty() || (*sessions, *delayed) == (Some(0), Some(0)),
+            adopters,
+            refilled: names(&|it| {
+                !is_short(it) && it.copies.standbys.iter().any(|standby| standby.id == gone.id)
+            }),
+            below_copies: names(&is_short),
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let count = |count: Option<u64>| count.map_or("unknown".to_owned(), |count| count.to_string());
+        let outcome = match (self.adopters.is_empty(), self.is_safe) {
+            (false, _) => format!("persistent ones would be adopted by {}", self.adopters.join(" or ")),
+            (true, true) => "nothing would be lost".to_owned(),
+            (true, false) => "they would be lost: drain the node first, or raise sessions.copies".to_owned(),
+        };
+        let held = format!(
+            "{}: sessions {}, delayed messages {}",
+            self.node,
+            count(self.sessions),
+            count(self.delayed)
+        );
+        let refilled = self.refilled.iter().map(|node| format!("{node} would fill a new standby"));
+        let short =
+            self.below_copies.iter().map(|node| format!("{node} would have fewer copies than it asks for"));
+        [held, outcome].into_iter().chain(refilled).chain(short).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(name: &str, sessions: Option<u64>, wanted: usize, standby: (&str, &str)) -> Member {
+        let standbys = vec![Standby { id: standby.0.to_owned(), state: standby.1.to_owned(), lag_bytes: 0 }];
+        let copies = Copies { wanted, present: 1, sessions, delayed: sessions.map(|_| 0), standbys };
+        Member { id: name.to_owned(), name: name.to_owned(), copies }
+    }
+
+    #[test]
+    fn removal_is_safe_with_a_full_standby_or_without_state() {
+        let table = [
+            (Some(5), "full", true),
+            (Some(5), "behind", false),
+            (Some(0), "filling", true),
+            (None, "", false),
+        ];
+        for (sessions, state, is_safe) in table {
+            let members = [member("a", sessions, 2, ("b", state)), member("b", Some(1), 1, ("", ""))];
+            assert_eq!(Plan::of(&members[0], &members).is_safe, is_safe, "{sessions:?} {state}");
+        }
+    }
+
+    #[test]
+    fn plan_names_the_nodes_that_lose_a_standby() {
+        let members = [
+            member("a", Some(5), 2, ("b", "full")),
+            member("b", Some(1), 2, ("a", "full")),
+            member("c", Some(1), 3, ("a", "full")),
+        ];
+        let expected = [
+            "a: sessions 5, delayed messages 0",
+            "persistent ones would be adopted by b",
+            "b would fill a new standby",
+            "c would have fewer copies than it asks for",
+        ];
+        assert_eq!(Plan::of(&members[0], &members).lines(), expected);
+    }
+}

@@ -129,6 +129,9 @@ impl Node {
             None => None,
         };
 
+        if cluster.as_ref().map_or(1, |cluster| cluster.copies()) < config.broker.sessions.copies {
+            warn!("sessions.copies has no effect: it needs a cluster with cluster.sessions");
+        }
         if let Some(path) = config.data_dir.as_ref().filter(|_| cluster.is_some()) {
             tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
         }

@@ -40,7 +40,7 @@ pub(super) struct Arguments {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq sessions
-  flockmq sessions meter-7                         details of one session, with its node and standbys
+  flockmq sessions meter-7                         one session, with its node and standbys
   flockmq sessions --offline                       sessions of disconnected clients
   flockmq sessions --id 'meter-*' --limit 10000 --json
 

@@ -29,6 +29,7 @@ pub(super) struct Copies {
     /// `None` for a node of that release.
     sessions: Option<u64>,
     delayed: Option<u64>,
+    adopting: usize,
     pub(super) standbys: Vec<Standby>,
 }
 
@@ -52,6 +53,8 @@ struct Plan {
     node_id: String,
     sessions: Option<u64>,
     delayed: Option<u64>,
+    /// The number of silent nodes of whose sessions it may have the last copy.
+    adopting: usize,
     /// The standbys that could adopt it.
     adopters: Vec<String>,
     /// The nodes that would fill a new standby.
@@ -102,14 +105,15 @@ impl Plan {
             others().filter(|member| is_meant(member)).map(|member| member.name.clone()).collect::<Vec<_>>()
         };
         let is_short = |member: &Member| others().count() < member.copies.wanted;
-        let Copies { sessions, delayed, standbys, .. } = &gone.copies;
+        let Copies { sessions, delayed, adopting, standbys, .. } = &gone.copies;
         let adopters = names(&|member| standbys.iter().any(|it| it.id == member.id && it.state == "full"));
         Self {
             node: gone.name.clone(),
             node_id: gone.id.clone(),
             sessions: *sessions,
             delayed: *delayed,
-            is_safe: !adopters.is_empty() || (*sessions, *delayed) == (Some(0), Some(0)),
+            adopting: *adopting,
+            is_safe: *adopting == 0 && (!adopters.is_empty() || (*sessions, *delayed) == (Some(0), Some(0))),
             adopters,
             refilled: names(&|it| {
                 !is_short(it) && it.copies.standbys.iter().any(|standby| standby.id == gone.id)
@@ -121,6 +125,9 @@ impl Plan {
     fn lines(&self) -> Vec<String> {
         let count = |count: Option<u64>| count.map_or("unknown".to_owned(), |count| count.to_string());
         let outcome = match (self.adopters.is_empty(), self.is_safe) {
+            _ if 0 < self.adopting => {
+                "it keeps the sessions of a silent node: wait for their adoption".to_owned()
+            }
             (false, _) => format!("persistent ones would be adopted by {}", self.adopters.join(" or ")),
             (true, true) => "nothing would be lost".to_owned(),
             (true, false) => "they would be lost: drain the node first, or raise sessions.copies".to_owned(),
@@ -144,7 +151,8 @@ mod tests {
 
     fn member(name: &str, sessions: Option<u64>, wanted: usize, standby: (&str, &str)) -> Member {
         let standbys = vec![Standby { id: standby.0.to_owned(), state: standby.1.to_owned(), lag_bytes: 0 }];
-        let copies = Copies { wanted, present: 1, sessions, delayed: sessions.map(|_| 0), standbys };
+        let copies =
+            Copies { wanted, present: 1, sessions, delayed: sessions.map(|_| 0), adopting: 0, standbys };
         Member { id: name.to_owned(), name: name.to_owned(), copies }
     }
 

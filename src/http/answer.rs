@@ -74,7 +74,7 @@ async fn ready(Shared(state): Shared<State>) -> Response {
         "reasons": obstacles,
         "ledger_difference": state.metrics.ledger.difference(),
         "partition_suspected": flock.as_ref().is_some_and(|flock| flock.partition_suspected),
-        "below_copies": flock.as_ref().is_some_and(|flock| flock.copies.present < flock.copies.wanted),
+        "below_copies": flock.as_ref().is_some_and(|flock| flock.copies.is_below()),
         "peers": flock.map(|flock| flock.concerns()).unwrap_or_default(),
     });
     (status, Json(body)).into_response()
@@ -154,7 +154,7 @@ fn alone(state: &State) -> Status {
             present: 1,
             sessions: state.metrics.sessions.get(),
             delayed: state.metrics.delayed.get(),
-            standbys: Vec::new(),
+            ..CopiesStatus::default()
         },
         nodes: vec![node],
     }

@@ -369,3 +369,26 @@ fn commands_show_the_standby_of_a_session_and_the_cost_of_losing_its_node() {
     }
     assert_eq!(run("cluster plan remove node9"), (false, String::new()));
 }
+
+/// The death is not yet detected when the standby is told to stop.
+#[test]
+fn standby_that_stops_first_adopts_a_node_that_has_just_died() {
+    let mut flock = Flock::start_with(3, |_, spec| {
+        with_copies(spec, 2);
+        spec.cluster_lines = "dead_after = \"6s\"\n".to_owned();
+    });
+    wait_copies(&flock, 0..3, 2);
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 2, 0..10);
+    wait_total(&flock, &[0, 1], "flockmq_replica_sessions", 1.0);
+    let standby = usize::from(flock.nodes[1].metric("flockmq_replica_sessions") == 1.0);
+    destroy(&mut flock, 2);
+    let readiness = || json(&flock.nodes[standby], "/health/ready");
+    wait_until("the standby reports its last copy", PATIENCE, readiness, |it| it["below_copies"] == true);
+    let address = flock.nodes[standby].http().to_string();
+    let plan = flockmq(&["cluster", "plan", "remove", &flock.nodes[standby].spec.name, "--node", &address]);
+    assert!(!plan.status.success(), "{plan:?}");
+    flock.nodes[standby].terminate();
+    assert!(flock.nodes[standby].wait_exit().success());
+    assert_eq!(collect(&flock, 1 - standby, &sleeper), Vec::from_iter(0..10));
+}

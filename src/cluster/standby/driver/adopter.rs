@@ -434,6 +434,12 @@ impl Adopter {
         self.state.lock().by_owner.values_mut().fold(false, |had, it| it.with_will.remove(client) | had)
     }
 
+    /// The number of silent owners of which this node has a full replica, or is adopting one.
+    pub(super) fn awaited(&self) -> usize {
+        let is_silent = |(owner, full): &(Life, Option<u64>)| full.is_some() && !self.is_heard(*owner);
+        self.replicas.owners().into_iter().filter(is_silent).count() + self.running().len()
+    }
+
     /// The incarnations that are being adopted.
     pub(super) fn running(&self) -> Vec<Life> {
         let state = self.state.lock();

@@ -204,6 +204,7 @@ impl StandbyDriver {
         CopiesStatus {
             sessions: metrics.sessions.get(),
             delayed: metrics.delayed.get(),
+            adopting: if self.is_used() { self.adopter.awaited() } else { 0 },
             ..self.sender.status()
         }
     }
@@ -240,7 +241,11 @@ impl StandbyDriver {
         self.context.links.wake_control();
         let is_spare = || {
             let audience = self.questions.audience();
-            self.replicas.owners().iter().all(|((owner, _), _)| !audience.contains(owner))
+            // The full replica of a silent owner may be the last copy, until it is adopted.
+            self.replicas
+                .owners()
+                .iter()
+                .all(|((owner, _), full)| full.is_none() && !audience.contains(owner))
                 && self.adopter.running().is_empty()
                 && !self.relay.is_passing_on(None)
                 && self.sender.is_complete()

@@ -40,8 +40,18 @@ pub struct CopiesStatus {
     pub sessions: i64,
     /// This node's delayed messages.
     pub delayed: i64,
+    /// Silent nodes whose sessions this node keeps for an adoption. It may have their last copy.
+    pub adopting: usize,
     /// The standbys.
     pub standbys: Vec<StandbyStatus>,
+}
+
+impl CopiesStatus {
+    /// Whether any session on this node, its own or another's, lacks a copy.
+    #[must_use]
+    pub fn is_below(&self) -> bool {
+        self.present < self.wanted || 0 < self.adopting
+    }
 }
 
 /// One standby, as its owner sees it.

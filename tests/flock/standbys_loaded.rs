@@ -1,6 +1,6 @@
 //! Nodes die with their disks while persistent clients publish and receive.
 //!
-//! `FLOCKMQ_TEST_CLIENTS` and `FLOCKMQ_TEST_DEATHS` enlarge the run; docs/benchmarks.md has the figures.
+//! `FLOCKMQ_TEST_CLIENTS` and `FLOCKMQ_TEST_DEATHS` enlarge the run.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -220,6 +220,7 @@ impl Broker {
         self.replayer.release(now);
         self.fetcher.on_tick(now);
         self.dedup_window.narrow_when_settled(now);
+        self.clients.holds().release_due(now);
         let mut burst = Burst::default();
         let mut is_more_due = expired == EXPIRED_MAX;
         loop {

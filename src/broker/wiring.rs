@@ -84,7 +84,7 @@ impl Broker {
             &subscribe,
             settings.auto_subscribe.subscriptions,
         ));
-        let fan_out = Arc::new(FanOut::new(&context, &retained, &subscriptions, &dispatcher));
+        let fan_out = Arc::new(FanOut::new(&context, &clients, &retained, &subscriptions, &dispatcher));
         let delayed =
             Arc::new(DelayedMessages::new(&context, &wall_clock, &access, &fan_out, settings.delayed));
         let publish = Arc::new(PublishHandler::new(

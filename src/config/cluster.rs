@@ -107,6 +107,11 @@ fn read_tls(
 }
 
 impl Draft {
+    /// The default of `sessions.copies`. Standbys need sessions that can move.
+    pub(super) fn default_copies(&self) -> usize {
+        if self.settings.sessions { 2 } else { 1 }
+    }
+
     /// The source location and address of the cluster port.
     pub(super) fn listen(&self) -> (&Place, SocketAddr) {
         (&self.listen, self.settings.listen)

@@ -322,7 +322,9 @@ impl Draft {
         reader.close(node);
         let cluster = cluster::read(reader, defaults.cluster)?;
         let session = mqtt::read(reader, defaults.session)?;
-        let mut broker = mqtt::read_broker(reader, defaults.broker)?;
+        let mut broker = defaults.broker;
+        broker.sessions.copies = cluster.as_ref().map_or(1, cluster::Draft::default_copies);
+        let mut broker = mqtt::read_broker(reader, broker)?;
         broker.rewrite = rules::read_rewrites(reader)?;
         broker.auto_subscribe = rules::read_auto_subscribe(reader)?;
         let listeners = listener::read(reader, &session)?;

@@ -6,6 +6,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[cfg(feature = "simulation")]
 const SIMULATED_START_MS: u64 = 1_767_225_600_000;
 
+/// The time that the simulated wall clock has skipped.
+#[cfg(feature = "simulation")]
+static SKIPPED_MS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+
+/// Advances the simulated wall clock of this process, for a time in which no node runs.
+#[cfg(feature = "simulation")]
+pub fn skip_ms(ms: u64) {
+    SKIPPED_MS.fetch_add(ms, std::sync::atomic::Ordering::Relaxed);
+}
+
 /// The monotonic time of the runtime: real in production, simulated where a test pauses it.
 #[must_use]
 pub fn now() -> Instant {
@@ -42,7 +52,8 @@ pub fn unix_ms() -> u64 {
     #[cfg(feature = "simulation")]
     if let Some(elapsed) = turmoil::sim_elapsed() {
         // Deterministic across runs.
-        return SIMULATED_START_MS + u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        let skipped = SKIPPED_MS.load(std::sync::atomic::Ordering::Relaxed);
+        return SIMULATED_START_MS + skipped + u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
     }
     #[expect(clippy::disallowed_methods, reason = "the one reader of the wall clock")]
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

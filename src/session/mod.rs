@@ -515,6 +515,22 @@ impl Session {
         self.pump(now, out);
     }
 
+    /// Queues QoS 1 and 2 messages instead of sending them. Returns false, and does nothing, unless the session is
+    /// persistent.
+    pub fn hold_queue(&mut self) -> bool {
+        let is_persistent = self.is_persistent();
+        if is_persistent {
+            self.outbound.is_held = true;
+        }
+        is_persistent
+    }
+
+    /// Ends [`Session::hold_queue`].
+    pub fn release_queue(&mut self, now: Instant, out: &mut Outbox) {
+        self.outbound.is_held = false;
+        self.pump(now, out);
+    }
+
     /// Appends the DISCONNECT with which this node closes the connection; older clients get none
     /// [MQTT5-4.13.2-1]. The client then counts as offline and no packet follows [MQTT5-3.14.4-1].
     pub fn say_goodbye(&mut self, reason: ReasonCode, out: &mut Outbox) {

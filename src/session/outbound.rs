@@ -105,6 +105,8 @@ pub(super) struct Outbound {
     spilled: Rest,
     /// Whether newly queued messages also stay in memory, to follow the session to another node.
     collects: bool,
+    /// Whether QoS 1 and 2 messages stay in the queue, because older ones are about to be merged into it.
+    pub(super) is_held: bool,
     /// Total number of messages ever queued.
     enqueued: u64,
     aliases: Aliases,
@@ -376,7 +378,8 @@ impl Outbound {
         if self.sent < self.inflight.len() {
             self.resend(now, window, settings, out);
         }
-        while self.has_room(window)
+        while !self.is_held
+            && self.has_room(window)
             && !self.is_heavy(settings)
             && self.sent == self.inflight.len()
             && out.has_room(settings.outbox_bytes_max)
@@ -575,7 +578,8 @@ impl Outbound {
 
     /// Whether a new QoS 1 or 2 message is sent at once.
     fn is_open(&self, window: &Window, settings: &Settings, out: &Outbox) -> bool {
-        self.has_sent_all()
+        !self.is_held
+            && self.has_sent_all()
             && self.has_room(window)
             && !self.is_heavy(settings)
             && out.has_room(settings.outbox_bytes_max)

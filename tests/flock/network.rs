@@ -181,9 +181,13 @@ impl Network {
     /// Removes all blocks.
     #[track_caller]
     pub(crate) fn heal(&self) {
-        for traffic in Traffic::ALL {
-            self.nft(&format!("flush set bridge flock {}", traffic.set())).expect("nft works");
-        }
+        Traffic::ALL.into_iter().for_each(|traffic| self.heal_cuts_of(traffic));
+    }
+
+    /// Removes the blocks that were made for this kind of traffic, and leaves the others.
+    #[track_caller]
+    pub(crate) fn heal_cuts_of(&self, traffic: Traffic) {
+        self.nft(&format!("flush set bridge flock {}", traffic.set())).expect("nft works");
     }
 }
 

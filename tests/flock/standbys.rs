@@ -244,6 +244,29 @@ fn paused_node_that_was_adopted_repeats_nothing() {
     assert_eq!(collect(&flock, 2, &sleeper), Vec::from_iter(20..30));
 }
 
+/// The sessions of a node that has restarted wait a minute for their clients, and then move.
+#[test]
+fn idle_adopted_sessions_are_spread_again() {
+    let mut flock = start(3, 2, false);
+    let devices = Vec::from_iter((0..30).map(|n| Options::new(Version::V5, &format!("d{n}")).persistent()));
+    for device in &devices {
+        let mut client = Client::connect(flock.nodes[2].mqtt(), device);
+        client.subscribe("post/#", 2);
+        client.disconnect();
+    }
+    publish(&flock, 0, 0..3);
+    flock.nodes[2].kill();
+    restart(&mut flock, &[2]);
+    let counts = || Vec::from_iter(flock.nodes.iter().map(|node| node.metric("flockmq_sessions")));
+    wait_until("the sessions are spread", Duration::from_secs(60) + PATIENCE, counts, |it| *it == [10.0; 3]);
+    publish(&flock, 0, 3..6);
+    for device in &devices {
+        let mut client = Client::connect(flock.nodes[1].mqtt(), device);
+        let messages: Vec<Message> = (0..6).map(|_| client.expect_message()).collect();
+        assert_eq!(numbers(&messages), Vec::from_iter(0..6));
+    }
+}
+
 /// The client stays connected to its node, which the other side takes for dead.
 #[test]
 fn partitioned_owner_keeps_its_client_and_gets_the_other_sides_messages() {
@@ -267,6 +290,65 @@ fn partitioned_owner_keeps_its_client_and_gets_the_other_sides_messages() {
     client(&flock, 0, "end").publish("post/end", b"", 1);
     messages.extend(subscriber.messages_before("post/end"));
     assert_eq!(numbers(&messages), Vec::from_iter(0..30));
+}
+
+/// A publisher goes on through the return, so its newer messages reach the owner while the adopter has older ones.
+#[test]
+fn owner_that_returns_from_a_pause_delivers_in_order() {
+    let flock = start(3, 2, false);
+    let mut subscriber = Client::connect(flock.nodes[2].mqtt(), &sleeper(&flock, 2));
+    let mut publisher = client(&flock, 0, "publisher");
+    flock.nodes[2].pause();
+    wait_total(&flock, &[0, 1], "flockmq_adopted_sessions_total", 1.0);
+    let mut count = 0_u32;
+    let mut publish_next = || {
+        publisher.publish("post/0", count.to_string().as_bytes(), 2);
+        count += 1;
+    };
+    (0..20).for_each(|_| publish_next());
+    flock.nodes[2].resume();
+    while total(&flock, &[0, 1], "flockmq_sessions") != 1.0 {
+        (0..20).for_each(|_| publish_next());
+    }
+    publisher.publish("post/end", b"", 2);
+    assert_eq!(numbers(&subscriber.messages_before("post/end")), Vec::from_iter(0..count));
+}
+
+/// The session moves from node 0 to node 1 while node 2 does not answer, so node 0 goes on collecting. The client
+/// acknowledges those messages at node 1, and then gets a new session at node 2, which cannot reach node 1.
+#[test]
+fn late_messages_wait_for_the_session_that_has_acknowledged_them() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        with_copies(spec, 1);
+    });
+    let sleeper = sleeper(&flock, 0);
+    network.cut(Traffic::Tcp, &[0], &[2]);
+    let mut subscriber = Client::connect(flock.nodes[1].mqtt(), &sleeper);
+    assert!(subscriber.session_present);
+    publish(&flock, 1, 0..1);
+    wait_total(&flock, &[0], "flockmq_sessions", 0.0);
+    publish(&flock, 0, 1..10);
+    let messages: Vec<Message> = (0..10).map(|_| subscriber.expect_message()).collect();
+    assert_eq!(sorted(numbers(&messages)), Vec::from_iter(0..10));
+    subscriber.ping();
+    subscriber.ping();
+    subscriber.disconnect();
+    network.cut(Traffic::All, &[1], &[0, 2]);
+    flock.wait_state(2, "node2", &["down"]);
+    network.heal_cuts_of(Traffic::Tcp);
+    let mut subscriber = Client::connect(flock.nodes[2].mqtt(), &sleeper);
+    assert!(!subscriber.session_present);
+    subscriber.subscribe("post/#", 2);
+    flock.wait_state(0, "node3", &["live"]);
+    // Node 0 offers its late messages every second.
+    std::thread::sleep(Duration::from_secs(4));
+    network.heal();
+    flock.wait_converged(3);
+    wait_total(&flock, &[0, 1, 2], "flockmq_sessions", 1.0);
+    client(&flock, 2, "end").publish("post/end", b"", 1);
+    assert_eq!(numbers(&subscriber.messages_before("post/end")), [0; 0]);
 }
 
 #[test]

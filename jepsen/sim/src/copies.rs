@@ -6,9 +6,11 @@ mod machine;
 mod messenger;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq::net::clock;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
@@ -28,8 +30,9 @@ const MESSENGERS: usize = 6;
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 /// Longest time that a fault lasts.
 const FAULT_MS_MAX: u64 = 6_000;
-/// Longest silence after which no node is declared down.
-const UNNOTICED_MAX: Duration = Duration::from_millis(1_500);
+/// The times after a death in which its adoption may be running.
+const ADOPTING_MS: RangeInclusive<u64> = 2_000..=3_200;
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -37,6 +40,12 @@ enum Fault {
     Destroy,
     /// Two nodes die with their disks, at once or within the adoption.
     DestroyTwo,
+    /// A node dies with its disk, and the others are partitioned while they adopt it. Its clients wait for its successor.
+    DestroyAndIsolate,
+    /// A node dies with its disk, and an operator forgets it at the first possible moment.
+    DestroyAndForget,
+    /// A node dies and is adopted. The others are switched off for days, and it returns with its disk after them.
+    Absence,
     /// A node dies and returns with its disk.
     Crash,
     /// All nodes die at once and return with their disks.
@@ -110,10 +119,6 @@ impl World {
             self.disturb()?;
             healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
             self.check_sessions()?;
-            for sender in 0..MESSENGERS {
-                let published = self.messengers[sender].published();
-                self.messengers[(sender + 1) % MESSENGERS].require_order(published);
-            }
         }
         self.manner = Manner::Settling;
         self.wait("the last messages", Self::is_everything_delivered)?;
@@ -131,10 +136,11 @@ impl World {
 
     fn disturb(&mut self) -> Result<(), String> {
         let mut kinds = vec![Fault::Destroy, Fault::Leave, Fault::Pause, Fault::Isolate];
-        kinds.extend(self.has_disks.then_some([Fault::Crash, Fault::Blackout]).into_iter().flatten());
+        kinds.extend([Fault::DestroyAndIsolate, Fault::DestroyAndForget]);
+        kinds.extend([Fault::Crash, Fault::Blackout, Fault::Absence].into_iter().filter(|_| self.has_disks));
         kinds.extend((self.copies == 3).then_some(Fault::DestroyTwo));
         let fault = kinds.choose(&mut self.rng).copied().unwrap_or(Fault::Destroy);
-        if matches!(fault, Fault::Pause | Fault::Isolate | Fault::Blackout) {
+        if matches!(fault, Fault::Pause | Fault::Isolate | Fault::Blackout | Fault::DestroyAndIsolate) {
             self.manner = Manner::Staying;
             self.wait("the connections", Self::is_everybody_connected)?;
             self.pass_up_to(500)?;
@@ -148,6 +154,23 @@ impl World {
         match fault {
             Fault::Destroy => self.kill(&nodes[..1], false),
             Fault::DestroyTwo => self.kill(&nodes[..2], false),
+            Fault::DestroyAndIsolate => {
+                self.crash(node, false);
+                let time = Duration::from_millis(self.rng.random_range(ADOPTING_MS));
+                self.pass(time)?;
+                self.interrupt(|world, is_on| world.set_cut(nodes[1], is_on))?;
+                self.start(node);
+                Ok(())
+            }
+            Fault::DestroyAndForget => {
+                self.machines[nodes[1]].forget(self.machines[node].id());
+                self.crash(node, false);
+                self.wait("the operator", |world| world.machines[nodes[1]].has_forgotten())?;
+                self.pass_up_to(1_000)?;
+                self.start(node);
+                Ok(())
+            }
+            Fault::Absence => self.be_absent(node, &nodes[1..]),
             Fault::Crash => self.kill(&nodes[..1], true),
             Fault::Blackout => self.kill(&nodes, true),
             Fault::Leave => {
@@ -160,13 +183,9 @@ impl World {
         }
     }
 
-    /// Turns a fault on and off that ends no process. If sessions may be adopted meanwhile, order is not promised until
-    /// they have merged.
+    /// Turns a fault on and off that ends no process.
     fn interrupt(&mut self, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
         let time = Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX));
-        if UNNOTICED_MAX < time {
-            self.messengers.iter_mut().for_each(Messenger::excuse_order);
-        }
         set(self, true);
         self.pass(time)?;
         set(self, false);
@@ -177,14 +196,7 @@ impl World {
     /// Kills the nodes, and starts each again after a while.
     fn kill(&mut self, nodes: &[NodeAt], keeps_disk: bool) -> Result<(), String> {
         for node in nodes {
-            // A power failure loses the segments in flight, and closes no connection.
-            if self.rng.random_bool(0.6) {
-                self.set_cut(*node, true);
-            }
-            // The old node of a moving session may take its last messages along, until it is adopted.
-            self.messengers.iter_mut().filter(|it| it.is_connecting()).for_each(Messenger::excuse_order);
-            self.sim.crash(name(*node));
-            self.machines[*node].on_killed(keeps_disk);
+            self.crash(*node, keeps_disk);
             if !keeps_disk && self.rng.random_bool(0.5) {
                 self.pass_up_to(3_000)?;
             }
@@ -192,9 +204,39 @@ impl World {
         for node in nodes {
             let pause_ms_max = if self.rng.random_bool(0.5) { 300 } else { FAULT_MS_MAX };
             self.pass_up_to(pause_ms_max / nodes.len() as u64)?;
-            self.set_cut(*node, false);
-            self.sim.bounce(name(*node));
+            self.start(*node);
         }
+        Ok(())
+    }
+
+    fn crash(&mut self, node: NodeAt, keeps_disk: bool) {
+        // A power failure loses the segments in flight, and closes no connection.
+        if self.rng.random_bool(0.6) {
+            self.set_cut(node, true);
+        }
+        self.sim.crash(name(node));
+        self.machines[node].on_killed(keeps_disk);
+    }
+
+    fn start(&mut self, node: NodeAt) {
+        self.set_cut(node, false);
+        self.sim.bounce(name(node));
+    }
+
+    /// Runs [`Fault::Absence`]. All messages are delivered before the days pass, since a spool drops such old ones.
+    fn be_absent(&mut self, node: NodeAt, others: &[NodeAt]) -> Result<(), String> {
+        self.crash(node, true);
+        self.pass(Duration::from_secs(4))?;
+        self.manner = Manner::Settling;
+        self.wait("the messages without a node", Self::is_everything_delivered)?;
+        self.pass(Duration::from_secs(1))?;
+        self.manner = Manner::Staying;
+        others.iter().for_each(|other| self.crash(*other, true));
+        clock::skip_ms(self.rng.random_range(1..=90) * DAY_MS);
+        others.iter().for_each(|other| self.start(*other));
+        self.wait("the clients after the days", Self::is_everybody_connected)?;
+        self.manner = Manner::Roaming;
+        self.start(node);
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 mod burst;
 mod client;
 mod closing;
+mod holds;
 mod last_publishes;
 mod member_load;
 mod moving;
@@ -31,6 +32,7 @@ pub use burst::Burst;
 pub use client::{Arrival, Attached, Client, Duty, Generation, Gone, Wire};
 pub(super) use client::{Offered, Prospect, Survey};
 pub use closing::{LastPackets, Newcomers};
+use holds::Holds;
 use last_publishes::LastPublishes;
 pub(super) use moving::{Moving, end_of};
 pub(super) use persistence::{Kept, ReadSlot, on_disk};
@@ -50,6 +52,7 @@ pub struct Clients {
     /// The limits for sessions whose clients have never connected to this node.
     away_limits: Arc<session::Settings>,
     timers: Mutex<Timers>,
+    holds: Holds,
 }
 
 /// Gives the node-wide totals their limits.
@@ -68,6 +71,7 @@ impl Clients {
             settings: ArcSwap::from_pointee(settings),
             away_limits: Arc::new(away_limits),
             timers: Mutex::default(),
+            holds: Holds::default(),
         }
     }
 
@@ -117,6 +121,11 @@ impl Clients {
     /// Takes the next timer that is due.
     pub(super) fn pop_due(&self, now: Instant) -> Option<(Arc<Client>, Generation, Due)> {
         self.timers.lock().pop(now)
+    }
+
+    /// The sessions that wait for older messages from another node.
+    pub(super) fn holds(&self) -> &Holds {
+        &self.holds
     }
 
     pub(super) fn settings(&self) -> Arc<SessionsSettings> {

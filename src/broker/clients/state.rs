@@ -50,6 +50,8 @@ pub(in crate::broker) struct ClientState {
     pub(in crate::broker) epoch: Stamp,
     /// The epoch with which a Clean Start began the session.
     pub(in crate::broker) clean_since: Option<Box<Stamp>>,
+    /// The session began while a node was unreachable, and no older session has been merged into it since.
+    pub(in crate::broker) may_lack_history: bool,
     /// The session is on its way from or to another node.
     pub(in crate::broker) moving: Option<Box<Moving>>,
     /// Ids of messages whose duplicates are still expected after a move.
@@ -112,6 +114,7 @@ impl ClientState {
             ends_at: None,
             epoch: Stamp { time: 0, node: NodeId::new(0) },
             clean_since: None,
+            may_lack_history: false,
             moving: None,
             expected: None,
             replays: None,

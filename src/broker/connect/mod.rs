@@ -219,7 +219,8 @@ impl Connector {
         let epoch = terms.epoch.or_else(|| self.context.stamp());
         let rights = self.access.rights(negotiated);
         let mut session = Session::new(negotiated);
-        if self.may_be_elsewhere(now, negotiated) {
+        let may_be_elsewhere = self.may_be_elsewhere(now, negotiated);
+        if may_be_elsewhere {
             session.widen_dedup_window();
         }
         let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
@@ -227,6 +228,7 @@ impl Connector {
         let generation = client.with_state(|state| {
             let generation = state.attach(Arc::clone(wire), epoch);
             state.clean_since = epoch.filter(|_| negotiated.clean_start).map(Box::new);
+            state.may_lack_history = may_be_elsewhere;
             state.rights = rights;
             let (session, out) = state.session_and_outbox();
             session.on_connected(now, negotiated, false, out);

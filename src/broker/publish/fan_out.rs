@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::broker::clients::Burst;
+use crate::broker::clients::{Burst, Clients};
 use crate::broker::context::Context;
 use crate::broker::retained::Retained;
 use crate::broker::shared::{DispatchState, Dispatcher};
 use crate::broker::subscriptions::{Sharing, Subscriptions, Targets};
 use crate::cluster::Stamp;
+use crate::codec::Qos;
 use crate::message::{MessageId, Publication};
 use crate::session::Copies;
 use crate::topic::SubscriptionFilter;
@@ -16,6 +17,7 @@ use crate::topic::SubscriptionFilter;
 /// Copies an accepted message to local subscribers and to peers.
 pub(in crate::broker) struct FanOut {
     context: Context,
+    clients: Arc<Clients>,
     retained: Arc<Retained>,
     subscriptions: Arc<Subscriptions>,
     dispatcher: Arc<Dispatcher>,
@@ -42,12 +44,14 @@ pub(in crate::broker) struct LocalCopies<'a> {
 impl FanOut {
     pub(in crate::broker) fn new(
         context: &Context,
+        clients: &Arc<Clients>,
         retained: &Arc<Retained>,
         subscriptions: &Arc<Subscriptions>,
         dispatcher: &Arc<Dispatcher>,
     ) -> Self {
         Self {
             context: context.clone(),
+            clients: Arc::clone(clients),
             retained: Arc::clone(retained),
             subscriptions: Arc::clone(subscriptions),
             dispatcher: Arc::clone(dispatcher),
@@ -144,6 +148,21 @@ impl FanOut {
     ) {
         let mut targets = self.subscriptions.targets(publication, Sharing::Nobody);
         targets.plain.retain(|target| target.client.with_state(|state| state.session.is_persistent()));
+        self.copy_from_peer(now, id, publication, targets, burst);
+    }
+
+    fn copy_from_peer(
+        &self,
+        now: Instant,
+        id: MessageId,
+        publication: &Publication<'_>,
+        targets: Targets,
+        burst: &mut Burst,
+    ) {
+        let holds = self.clients.holds();
+        if publication.qos != Qos::AtMostOnce && holds.expects_copies() {
+            targets.plain.iter().for_each(|target| holds.before_delivery(&target.client));
+        }
         self.copy_to(now, Some(id), publication, targets, burst);
     }
 
@@ -170,7 +189,8 @@ impl FanOut {
         burst: &mut Burst,
     ) {
         if self.context.cluster.is_some() {
-            self.copy_locally(now, Some(id), publication, Sharing::Nobody, burst);
+            let targets = self.subscriptions.targets(publication, Sharing::Nobody);
+            self.copy_from_peer(now, id, publication, targets, burst);
         }
     }
 }

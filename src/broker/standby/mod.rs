@@ -150,12 +150,22 @@ impl StandbyHost for Standby {
         }
     }
 
-    fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool) {
+    fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool) -> Vec<(ClientId, Stamp)> {
         let _adoption = self.adoptions.lock().remove(&owner);
-        let sessions = self.takeover.inheritance().forget(owner);
-        for (client, epoch) in sessions.into_iter().filter(|_| is_superseded) {
-            self.takeover.end_unused(now, &client, epoch);
+        let mut sessions = self.takeover.inheritance().forget(owner);
+        if is_superseded {
+            sessions.drain(..).for_each(|(client, epoch)| self.takeover.end_unused(now, &client, epoch));
         }
+        sessions
+    }
+
+    fn expect_copies(&self) {
+        self.clients.holds().expect_copies();
+    }
+
+    fn stop_expecting_copies(&self, now: Instant) {
+        let _transaction = self.context.transaction();
+        self.clients.holds().stop_expecting(now);
     }
 
     fn keep_adoptions(&self, bytes: Vec<u8>) {

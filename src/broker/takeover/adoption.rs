@@ -132,7 +132,7 @@ impl Takeover {
                 return known.with_state(|state| state.epoch);
             }
         }
-        self.end_arrival(id, true);
+        self.end_arrival(now, id, true);
         adopted.with_state(|state| state.pin(false));
         if let Some(cluster) = &self.context.cluster {
             cluster.session_registry().note_session(id, epoch);
@@ -149,6 +149,7 @@ impl Takeover {
         if !is_merged {
             self.count_ended(&snapshot);
         }
+        self.clients.holds().on_merged(now, id);
     }
 
     fn count_ended(&self, snapshot: &Snapshot) {

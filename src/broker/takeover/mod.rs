@@ -36,6 +36,8 @@ pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessi
 
 /// Maximum number of an arriving session's queued messages for which duplicates are expected.
 const EXPECTED_QUEUED_MAX: usize = 4_096;
+/// Longest time after a CONNECT for which late messages wait for the session that they were collected for.
+const HISTORY_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Hands sessions to other nodes and installs those that arrive.
 pub struct Takeover {
@@ -224,6 +226,11 @@ impl Sessions for Takeover {
                 if snapshots.as_slice().iter().any(is_foreign) {
                     return Err(NotInstalled); // The session stays with the sending node.
                 }
+                if snapshots.as_slice().first().is_some_and(Snapshot::is_session) {
+                    client.with_state(|state| state.may_lack_history = false);
+                } else if self.awaits_history(now, &client) {
+                    return Err(NotInstalled); // The sender offers the late messages again.
+                }
                 self.stay_under(&client, epoch);
                 (client, None)
             }
@@ -255,13 +262,13 @@ impl Sessions for Takeover {
             state.is_here()
                 && !self.access.is_kept_from(tail.user.as_ref(), state.session.user().map(|user| &**user))
         };
-        match self.clients.get(client.as_str()).filter(|client| client.with_state(|state| is_theirs(state))) {
-            Some(client) => {
-                self.access.withhold_from(&client, &mut tail);
-                self.join(now, &client, tail, Place::Behind);
-            }
-            None => return Some(tail),
-        }
+        let is_ready = |client: &Arc<Client>| {
+            client.with_state(|state| is_theirs(state)) && !self.awaits_history(now, client)
+        };
+        let Some(client) = self.clients.get(client.as_str()).filter(is_ready) else { return Some(tail) };
+        self.access.withhold_from(&client, &mut tail);
+        self.join(now, &client, tail, Place::Behind);
+        self.clients.holds().on_merged(now, client.id());
         None
     }
 
@@ -272,7 +279,8 @@ impl Sessions for Takeover {
         }
     }
 
-    fn end_arrival(&self, client: &ClientId, is_whole: bool) {
+    fn end_arrival(&self, now: Instant, client: &ClientId, is_whole: bool) {
+        let _transaction = self.context.transaction();
         if !is_whole {
             self.dedup_window.on_widened();
         }
@@ -290,6 +298,14 @@ impl Sessions for Takeover {
                     state.session.widen_dedup_window();
                 }
             });
+            if is_whole {
+                self.clients.holds().on_merged(now, client.id());
+            } else if let Some(time) =
+                self.context.cluster.as_ref().and_then(|it| it.standby().adoption_time())
+            {
+                // The tail comes from the old node or, if that has died, from its adopter.
+                self.clients.holds().await_tail(&client, now + time);
+            }
         }
     }
 
@@ -384,6 +400,16 @@ impl Takeover {
             })
         };
         clients.iter().filter_map(epoch).collect()
+    }
+
+    /// Whether late messages must wait. The client may have acknowledged them in an older session that has not been
+    /// merged yet, and only that session's deduplication window knows.
+    fn awaits_history(&self, now: Instant, client: &Client) -> bool {
+        let Some(epoch) = client.with_state(|state| state.may_lack_history.then_some(state.epoch)) else {
+            return false;
+        };
+        self.dedup_window.expects_merges(now)
+            && self.began(now, epoch).is_some_and(|began| now < began + HISTORY_WAIT_MAX)
     }
 
     /// Raises the local session's epoch because its client has claimed it. Aborts a move in progress: the

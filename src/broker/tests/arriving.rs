@@ -49,7 +49,7 @@ fn move_session(from: &Node, to: &Node) {
         panic!("there is a session")
     };
     to.broker.takeover().install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();
-    to.broker.takeover().end_arrival(&client, true);
+    to.broker.takeover().end_arrival(now, &client, true);
 }
 
 fn waiting(node: &Node) -> usize {

@@ -101,6 +101,10 @@ pub enum Question {
     },
     /// The client of an adopted session has connected to the sender, so its Will is void.
     Connected(String, Stamp),
+    /// Asks whether this incarnation of the sender has been adopted.
+    Adopter(u64),
+    /// Asks for the number of the receiver's sessions.
+    Load,
 }
 
 /// An adoption, as its adopter tells it.
@@ -135,6 +139,10 @@ pub enum Answer {
     Adopting(u64),
     /// A replica through this batch has been adopted.
     Adopted(u64),
+    /// The node has passed the asker's messages on to this adopter.
+    AdoptedBy(NodeId),
+    /// The node has this many sessions.
+    Sessions(u32),
 }
 
 impl Piece {

@@ -33,9 +33,15 @@ pub trait StandbyHost: Send + Sync {
     /// Reports whether the adopted incarnation runs after all, with everything that its log had.
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool);
 
-    /// Forgets an adoption. With `is_superseded`, the owner has taken back what it wants, and the sessions that no
-    /// client has used since end.
-    fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool);
+    /// Forgets an adoption, and returns its sessions with their epochs at that time. With `is_superseded`, the owner
+    /// has taken back what it wants: the sessions that no client has used since end, and none is returned.
+    fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool) -> Vec<(ClientId, Stamp)>;
+
+    /// Makes each persistent session hold back messages from peers until its adopted copy has been merged.
+    fn expect_copies(&self);
+
+    /// Ends one [`StandbyHost::expect_copies`].
+    fn stop_expecting_copies(&self, now: Instant);
 
     /// Stores the record of adopted nodes.
     fn keep_adoptions(&self, bytes: Vec<u8>);

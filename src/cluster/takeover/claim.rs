@@ -41,6 +41,8 @@ pub(super) struct Claim {
     is_locating: bool,
     /// Peers located while no client was waiting. They are asked if a client waits again.
     unasked: Vec<NodeId>,
+    /// A tail was lost with the node that had collected it.
+    lacks_tail: bool,
     /// The client was connected.
     is_attached: bool,
     /// The peers that were asked.
@@ -120,6 +122,7 @@ impl Claim {
             phase: Phase::Asking,
             is_locating: false,
             unasked: Vec::new(),
+            lacks_tail: false,
             is_attached: false,
             asked: BTreeSet::new(),
             waiting: BTreeSet::new(),
@@ -570,7 +573,7 @@ impl Takeover {
         }
         match claim.phase {
             Phase::AwaitingTail => {
-                out.push(Action::EndArrival { client: claim.client.clone(), is_whole: true });
+                out.push(Action::EndArrival { client: claim.client.clone(), is_whole: !claim.lacks_tail });
                 self.settle(now, request, out);
             }
             Phase::Settled if claim.waiter.is_none() => self.release(now, request, out),
@@ -647,12 +650,12 @@ impl Takeover {
             }
             // No tail was awaited from the peer yet.
             Some(arrival) if is_over && arrival.stage == Stage::Whole && claim.phase != Phase::Asking => {
-                arrival.stage = Stage::Closed;
+                (arrival.stage, claim.lacks_tail) = (Stage::Closed, true);
             }
             // The tail is lost with the peer.
             Some(arrival) if is_over && matches!(arrival.stage, Stage::AwaitingTail | Stage::Tail) => {
                 out.push(Action::Failed(Failure::PeerDown));
-                arrival.stage = Stage::Closed;
+                (arrival.stage, claim.lacks_tail) = (Stage::Closed, true);
                 self.settle_if_closed(now, request, out);
             }
             // Admit the client without the tail, as after a timeout.

@@ -435,6 +435,12 @@ impl Takeover {
         !self.departures.is_empty()
     }
 
+    /// Whether sessions are being fetched for which no client waits.
+    #[must_use]
+    pub fn has_fetches(&self) -> bool {
+        !self.fetching.is_empty() || !self.fetches_waiting.is_empty()
+    }
+
     /// Whether nothing is under way.
     #[must_use]
     pub fn is_idle(&self) -> bool {

@@ -87,7 +87,7 @@ pub trait Sessions: Send + Sync {
     fn when_kept(&self, client: &ClientId, then: Box<dyn FnOnce() + Send>);
 
     /// Ends a session's arrival. Unless `is_whole`, the session continues without the missing part.
-    fn end_arrival(&self, client: &ClientId, is_whole: bool);
+    fn end_arrival(&self, now: Instant, client: &ClientId, is_whole: bool);
 
     /// Whether this node has the client's session, even if it is being transferred.
     fn has(&self, client: &ClientId) -> bool;

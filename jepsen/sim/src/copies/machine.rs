@@ -43,6 +43,8 @@ struct State {
     backlog: Vec<ServerEnd>,
     /// All connections of this incarnation.
     streams: Vec<Arc<Stream>>,
+    /// A node that the operator forgets as soon as this one takes it for down.
+    to_forget: Option<NodeId>,
     is_leaving: bool,
     has_left: bool,
 }
@@ -81,6 +83,16 @@ impl Machine {
     /// Tells the node to shut down.
     pub fn leave(&self) {
         self.state.lock().is_leaving = true;
+    }
+
+    /// Tells the node to forget another one, as soon as it can.
+    pub fn forget(&self, node: NodeId) {
+        self.state.lock().to_forget = Some(node);
+    }
+
+    /// An error until the node has forgotten the other one.
+    pub fn has_forgotten(&self) -> Result<(), String> {
+        self.state.lock().to_forget.map_or(Ok(()), |id| Err(format!("node{} knows {id}", self.node)))
     }
 
     /// An error until the shutdown is complete.
@@ -187,6 +199,10 @@ impl Machine {
         while !self.state.lock().is_leaving {
             let backlog = std::mem::take(&mut self.state.lock().backlog);
             backlog.into_iter().for_each(|socket| acceptor.accept(Box::new(socket), DEVICES_ADDRESS.into()));
+            let to_forget = self.state.lock().to_forget;
+            if to_forget.is_some_and(|id| cluster.membership().forget(&id.to_string(), false).is_ok()) {
+                self.state.lock().to_forget = None;
+            }
             sleep(CLIENT_STEP).await;
         }
         self.state.lock().backlog.clear();

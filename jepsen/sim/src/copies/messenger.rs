@@ -54,8 +54,6 @@ pub struct Messenger {
     pending: BTreeMap<usize, bool>,
     unreleased: BTreeSet<PacketId>,
     arrived: BTreeSet<usize>,
-    /// The numbers below this one may arrive after higher ones.
-    unordered: usize,
     deliveries: usize,
     last_arrival: Duration,
 }
@@ -79,7 +77,6 @@ impl Messenger {
             pending: BTreeMap::new(),
             unreleased: BTreeSet::new(),
             arrived: BTreeSet::new(),
-            unordered: 0,
             deliveries: 0,
             last_arrival: Duration::ZERO,
         }
@@ -98,21 +95,6 @@ impl Messenger {
     /// A hash of its history, to compare two runs.
     pub fn fingerprint(&self) -> u64 {
         (self.last_arrival.as_millis() as u64) << 20 ^ self.deliveries as u64
-    }
-
-    /// Whether it waits for a CONNACK, so that its session may be moving.
-    pub fn is_connecting(&self) -> bool {
-        self.stream.is_some() && !self.is_accepted
-    }
-
-    /// Lets messages arrive in any order.
-    pub fn excuse_order(&mut self) {
-        self.unordered = usize::MAX;
-    }
-
-    /// Requires order again after the sender's messages so far.
-    pub fn require_order(&mut self, published: usize) {
-        self.unordered = self.unordered.min(published);
     }
 
     /// An error unless it is connected and subscribed.
@@ -261,7 +243,7 @@ impl Messenger {
         if !self.arrived.insert(number) && qos == Qos::ExactlyOnce {
             return Err(format!("got {number} twice at QoS 2"));
         }
-        if self.unordered < number && !self.arrived.contains(&(number - 1)) {
+        if 0 < number && !self.arrived.contains(&(number - 1)) {
             return Err(format!("got {number} before {}", number - 1));
         }
         Ok(())

@@ -15,6 +15,8 @@ use crate::broker::context::Context;
 /// Time for which all nodes must be reachable. By then duplicate sessions have been merged and their late
 /// messages have arrived.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
+/// Time after the last node has become reachable in which duplicate sessions find each other.
+const MERGED_AFTER: Duration = Duration::from_secs(5);
 
 /// Whether sessions on this node need a wide deduplication window.
 #[derive(Debug, Default)]
@@ -48,6 +50,15 @@ impl DedupWindow {
             *self.phase.lock() = DedupPhase::Present;
         }
         must_widen
+    }
+
+    /// Whether a duplicate session may still be waiting to be merged, by the last look at the nodes.
+    pub(in crate::broker) fn expects_merges(&self, now: Instant) -> bool {
+        match *self.phase.lock() {
+            DedupPhase::None => false,
+            DedupPhase::Present => true,
+            DedupPhase::OverSince(at) => now < at + MERGED_AFTER,
+        }
     }
 
     /// Records that some session has widened its window.

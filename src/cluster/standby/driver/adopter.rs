@@ -14,12 +14,14 @@ use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
 use super::replicas::{Life, Replicas};
+use super::spreader::Spreader;
 use crate::cluster::context::Context;
 use crate::cluster::frame::feature_bits::FEATURE_DISK;
 use crate::cluster::membership::driver::MembershipDriver;
 use crate::cluster::membership::peers::PeerState;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::driver::RoutingDriver;
+use crate::cluster::stamp::Stamp;
 use crate::cluster::standby::StandbyHost;
 use crate::cluster::standby::board::Adopted;
 use crate::cluster::standby::frame::{Answer, Question, Redirect};
@@ -161,7 +163,11 @@ impl Adopter {
         self.context.metrics.copies.adoptions.inc();
         self.context.metrics.copies.adopted_sessions.inc_by(sessions as u64);
         info!(owner = %owner.0.short(), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
-        self.stand_in(host, owner, position, began, || redirect(true)).await;
+        let sessions = self.stand_in(host, owner, position, began, || redirect(true)).await;
+        if !sessions.is_empty() {
+            let Self { context, membership, takeover, questions, .. } = self;
+            Spreader { context, membership, takeover, questions }.spread(sessions).await;
+        }
     }
 
     /// Returns true once this node is the one to adopt, and false if nobody needs to any more.
@@ -223,6 +229,16 @@ impl Adopter {
             Some(Adoption { position, is_done: false, .. }) => Answer::Adopting(position.seq),
             Some(Adoption { position, .. }) => Answer::Adopted(position.seq),
             None => Answer::No,
+        }
+    }
+
+    /// Tells an owner that has returned where its adopted sessions are.
+    pub(super) fn name_adopter(&self, owner: Life) -> Answer {
+        let is_done = self.change(owner.0, |it| (it.position.incarnation == owner.1).then_some(it.is_done));
+        match is_done.flatten() {
+            Some(true) => Answer::Done,
+            Some(false) => Answer::Wait,
+            None => self.relay.former_adopter(owner).map_or(Answer::No, Answer::AdoptedBy),
         }
     }
 
@@ -311,7 +327,8 @@ impl Adopter {
         }
     }
 
-    /// Takes the owner's messages from nodes that come later, until the owner is back or forgotten.
+    /// Takes the owner's messages from nodes that come later, until the owner is back or forgotten. Returns the
+    /// sessions that the owner will not take back, with their epochs at the adoption.
     async fn stand_in(
         &self,
         host: &dyn StandbyHost,
@@ -319,12 +336,12 @@ impl Adopter {
         position: LogPosition,
         began: Instant,
         redirect: impl Fn() -> Question,
-    ) {
+    ) -> Vec<(ClientId, Stamp)> {
         let (mut needed_at, mut moved_at) = (now(), now());
         loop {
             let now = now();
             if self.change(owner.0, |adoption| adoption.position) != Some(position) {
-                return; // A later adoption has taken this one's place.
+                return Vec::new(); // A later adoption has taken this one's place.
             }
             let is_alive = self.is_heard(owner);
             if !self.relay.has_met_since(owner.0, began) {
@@ -346,15 +363,14 @@ impl Adopter {
             }
             let is_superseded = moved_at + TAKEN_BACK_AFTER <= now;
             if is_superseded || needed_at + LINGER <= now {
-                let mut state = self.state.lock();
-                if state.by_owner.get(&owner.0).is_some_and(|adoption| adoption.position == position) {
-                    // The entry blocks a new adoption until the broker has forgotten this one.
-                    state.by_owner.entry(owner.0).and_modify(|adoption| adoption.is_done = false);
-                    drop(state);
-                    host.end_adoption(now, owner.0, is_superseded);
-                    self.state.lock().by_owner.remove(&owner.0);
+                // The entry blocks a new adoption until the broker has forgotten this one.
+                let block = |it: &mut Adoption| (it.position == position).then(|| it.is_done = false);
+                if self.change(owner.0, block).flatten().is_none() {
+                    return Vec::new();
                 }
-                return;
+                let sessions = host.end_adoption(now, owner.0, is_superseded);
+                self.state.lock().by_owner.remove(&owner.0);
+                return sessions;
             }
             sleep(REMINDER_PAUSE).await;
         }

@@ -1,11 +1,13 @@
 //! Drives standbys: composes the owner's, the standby's and the adopter's drivers, and hands each frame to one of them.
 
 mod adopter;
+mod comeback;
 mod questions;
 mod records;
 mod relay;
 mod replicas;
 mod sender;
+mod spreader;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -14,6 +16,7 @@ use std::time::Duration;
 use tracing::warn;
 
 use self::adopter::Adopter;
+use self::comeback::Comeback;
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
 pub use self::records::Verdict;
@@ -63,6 +66,7 @@ pub struct StandbyDriver {
     relay: Arc<Relay>,
     records: Arc<Records>,
     adopter: Arc<Adopter>,
+    comeback: Arc<Comeback>,
     /// Whether any peer has ever wanted standbys. Until then claims and ticks cost nothing.
     is_used: AtomicBool,
     is_retiring: AtomicBool,
@@ -93,6 +97,12 @@ impl StandbyDriver {
                 records: Arc::clone(&records),
                 state: parking_lot::Mutex::default(),
             });
+            let comeback = Arc::new(Comeback {
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                takeover: Arc::clone(takeover),
+                questions: Arc::clone(&questions),
+            });
             Self {
                 context: Arc::clone(context),
                 membership: Arc::clone(membership),
@@ -104,6 +114,7 @@ impl StandbyDriver {
                 relay,
                 records,
                 adopter,
+                comeback,
                 is_used: AtomicBool::new(false),
                 is_retiring: AtomicBool::new(false),
             }
@@ -124,6 +135,7 @@ impl StandbyDriver {
                 let now = now();
                 self.sender.on_tick(now);
                 if is_used {
+                    self.comeback.on_tick(now);
                     self.adopter.on_tick();
                     self.relay.on_tick(now);
                     self.replicas.update_metrics();
@@ -166,6 +178,13 @@ impl StandbyDriver {
         self.is_used.load(Ordering::Relaxed)
     }
 
+    /// The time within which a node that falls silent now is adopted; `None` if no node has standbys.
+    #[must_use]
+    pub fn adoption_time(&self) -> Option<Duration> {
+        let settings = &self.context.settings;
+        self.is_used().then(|| settings.dead_after + 2 * settings.session_timeout)
+    }
+
     /// Waits while a standby has the client's session and its owner is silent. Returns true if another claim would
     /// find the session.
     pub async fn await_session(&self, client: &ClientId) -> bool {
@@ -179,7 +198,7 @@ impl StandbyDriver {
             if has(Answer::Done) || !has(Answer::Wait) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
-            if began + settings.dead_after + 2 * settings.session_timeout <= now() {
+            if self.adoption_time().is_none_or(|time| began + time <= now()) {
                 warn!(%client, "the session of a client has not been adopted in time: it gets a new one, and both merge");
                 return false;
             }
@@ -283,6 +302,10 @@ impl Respondent for StandbyDriver {
                     self.wills.on_claim(&client, epoch, from);
                 }
             }
+            Question::Adopter(life) => reply(self.adopter.name_adopter((from, life))),
+            Question::Load => {
+                reply(Answer::Sessions(self.context.metrics.sessions.get().try_into().unwrap_or_default()));
+            }
             Question::Messages { origin, target, batch } => {
                 let mut replica = Replica::default();
                 if replica.apply(now(), &batch).is_err() {
@@ -346,6 +369,7 @@ impl Feature for StandbyDriver {
             .fetch_or(link.has(FEATURE_COPIED) || 1 < self.context.settings.copies, Ordering::Relaxed);
         self.relay.on_returned(peer);
         self.adopter.on_handshake(peer);
+        self.comeback.on_handshake(&link);
     }
 }
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::questions::{Questions, Reply};
+use super::replicas::Life;
 use super::spooled_entry;
 use crate::cluster::context::Context;
 use crate::cluster::forwarding::driver::ForwardingDriver;
@@ -33,6 +34,8 @@ const BATCH_BYTES: usize = 1 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Time after an adoption in which a claim may have missed its sessions.
 const FRESH_MAX: Duration = Duration::from_secs(15);
+/// Time for which a node that has returned can learn who had adopted it.
+const RETURNED_MAX: Duration = Duration::from_secs(60);
 
 /// The messages that this node passes on.
 pub(super) struct Relay {
@@ -48,6 +51,8 @@ pub(super) struct Relay {
 struct State {
     /// The adopter of each adopted node, and its last word.
     adopters: BTreeMap<NodeId, (NodeId, Redirect)>,
+    /// The adopter of each adopted incarnation whose node has returned, and the time of the return.
+    returned: BTreeMap<Life, (NodeId, Instant)>,
     /// The messages of adopted nodes, by target and origin.
     inherited: BTreeMap<(NodeId, NodeId), VecDeque<Spooled>>,
     /// The targets for which a task is sending.
@@ -140,8 +145,15 @@ impl Relay {
     /// Spools for a node again, because it has shown itself.
     pub(super) fn on_returned(&self, peer: NodeId) {
         let mut state = self.state.lock();
-        state.adopters.remove(&peer);
+        if let Some((adopter, redirect)) = state.adopters.remove(&peer) {
+            state.returned.insert((peer, redirect.position.incarnation), (adopter, now()));
+        }
         self.context.queues.get(peer).inspect(|queue| queue.is_adopted.store(false, Ordering::Release));
+    }
+
+    /// The node that got the messages for an incarnation before its return.
+    pub(super) fn former_adopter(&self, owner: Life) -> Option<NodeId> {
+        self.state.lock().returned.get(&owner).map(|(adopter, _)| *adopter)
     }
 
     /// The node's adopter, and its last word.
@@ -181,7 +193,8 @@ impl Relay {
     pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
         let is_fresh = self.has_fresh_adoption(now);
         let (targets, too_old) = {
-            let State { adopters, inherited, .. } = &mut *self.state.lock();
+            let State { adopters, returned, inherited, .. } = &mut *self.state.lock();
+            returned.retain(|_, (_, at)| now < *at + RETURNED_MAX);
             // A standby that is still voting needs the record, even of an owner that has been replaced.
             adopters.retain(|owner, _| {
                 is_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()

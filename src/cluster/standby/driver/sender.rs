@@ -168,6 +168,11 @@ impl LogSender {
             }
             return;
         }
+        // A node that knows no peer is a cluster of one, and its operator knows that.
+        if self.membership.with_peers(|peers| peers.iter().next().is_none()) {
+            *short_since = None;
+            return;
+        }
         let (since, is_told) = short_since.get_or_insert((now, false));
         if !*is_told && *since + 2 * self.context.settings.dead_after <= now && !self.membership.is_leaving()
         {

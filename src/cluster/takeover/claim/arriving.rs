@@ -113,7 +113,8 @@ impl Takeover {
         let (client, by) = (claim.client.clone(), &claim.by);
         let tail = Box::new(tail.of_user(by.user().cloned()));
         self.tails.note(now, from, request);
-        if tail.queue.is_empty() && !tail.is_widened() {
+        // A session that was released without its tail must learn even of an empty one.
+        if tail.queue.is_empty() && !tail.is_widened() && claim.phase != Phase::Settled {
             self.on_tail_kept(from, request, out);
         } else {
             out.push(Action::AddTail { client, epoch, tail, giver: Some((from, request)) });

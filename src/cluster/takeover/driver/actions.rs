@@ -114,7 +114,7 @@ impl TakeoverDriver {
                 }
             }
             Action::EndArrival { client, is_whole } => {
-                self.context.with_sessions(|sessions| sessions.end_arrival(&client, is_whole));
+                self.context.with_sessions(|sessions| sessions.end_arrival(now(), &client, is_whole));
             }
             Action::Seek { client, epoch } => self.seek_session(client, epoch),
             Action::GiveUp(messages) => {

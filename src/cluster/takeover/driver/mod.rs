@@ -184,6 +184,11 @@ impl TakeoverDriver {
         !self.takeover.lock().is_idle() || !self.late_messages.is_idle()
     }
 
+    /// Whether sessions are being fetched to be merged, or because a peer has offered them.
+    pub(in crate::cluster) fn is_fetching_sessions(&self) -> bool {
+        self.takeover.lock().has_fetches()
+    }
+
     /// Starts leaving: peers are told, and no further sessions are handed over. If a session is being
     /// transferred, does nothing and returns false unless `force` is set.
     pub(in crate::cluster) fn start_leaving(&self, force: bool) -> bool {

@@ -1,0 +1,112 @@
+//! Holds back the queues of sessions whose older messages are about to come from another node, to keep their order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use super::Client;
+use crate::session::ClientId;
+
+/// The sessions that queue QoS 1 and 2 messages instead of sending them. Call in a transaction.
+#[derive(Default)]
+pub(in crate::broker) struct Holds {
+    /// The number of reasons to expect an adopted copy of any persistent session. Changed under the lock.
+    expectations: AtomicUsize,
+    /// Lock order: before a client's.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Each with the end of its wait for a tail; `None` if it waits only while copies are expected.
+    held: BTreeMap<ClientId, (Arc<Client>, Option<Instant>)>,
+    /// The sessions that have got their older messages since copies are expected.
+    merged: BTreeSet<ClientId>,
+}
+
+impl Holds {
+    /// Whether messages from peers must pass [`Holds::before_delivery`].
+    pub(in crate::broker) fn expects_copies(&self) -> bool {
+        self.expectations.load(Ordering::Acquire) != 0
+    }
+
+    /// Holds each persistent session that gets a message from a peer, until [`Holds::stop_expecting`].
+    pub(in crate::broker) fn expect_copies(&self) {
+        let _state = self.state.lock();
+        self.expectations.fetch_add(1, Ordering::Release);
+    }
+
+    /// Ends one [`Holds::expect_copies`].
+    pub(in crate::broker) fn stop_expecting(&self, now: Instant) {
+        let mut state = self.state.lock();
+        if self.expectations.fetch_sub(1, Ordering::Release) == 1 {
+            state.merged.clear();
+            drop(state);
+            self.release_due(now);
+        }
+    }
+
+    /// Holds a session that is about to get a message from a peer, unless its adopted copy has been merged.
+    pub(in crate::broker) fn before_delivery(&self, client: &Arc<Client>) {
+        let mut state = self.state.lock();
+        if self.expects_copies() && !state.merged.contains(client.id()) {
+            state.hold(client, None);
+        }
+    }
+
+    /// Holds a session that has arrived without its tail.
+    pub(in crate::broker) fn await_tail(&self, client: &Arc<Client>, until: Instant) {
+        self.state.lock().hold(client, Some(until));
+    }
+
+    /// Releases a session that has got its older messages.
+    pub(in crate::broker) fn on_merged(&self, now: Instant, id: &ClientId) {
+        let mut state = self.state.lock();
+        if self.expects_copies() {
+            state.merged.insert(id.clone());
+        }
+        if let Some((client, _)) = state.held.remove(id) {
+            release(now, &client);
+            drop(state);
+            client.flush();
+        }
+    }
+
+    /// Releases the sessions that have nothing left to wait for. Call periodically.
+    pub(in crate::broker) fn release_due(&self, now: Instant) {
+        let mut state = self.state.lock();
+        if self.expects_copies() {
+            return;
+        }
+        let due = state.held.extract_if(.., |_, (_, until)| until.is_none_or(|until| until <= now));
+        let clients: Vec<Arc<Client>> = due.map(|(_, (client, _))| client).collect();
+        clients.iter().for_each(|client| release(now, client));
+        drop(state);
+        clients.iter().for_each(|client| client.flush());
+    }
+}
+
+impl State {
+    fn hold(&mut self, client: &Arc<Client>, until: Option<Instant>) {
+        match self.held.get_mut(client.id()) {
+            Some((known, known_until)) if Arc::ptr_eq(known, client) => {
+                *known_until = until.max(*known_until)
+            }
+            // A session that is leaving the table must not take the place of its successor.
+            _ if client.with_state(|state| state.is_here() && state.session.hold_queue()) => {
+                self.held.insert(client.id().clone(), (Arc::clone(client), until));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn release(now: Instant, client: &Client) {
+    client.with_state(|state| {
+        let (session, out) = state.session_and_outbox();
+        session.release_queue(now, out);
+    });
+}

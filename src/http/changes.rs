@@ -134,6 +134,7 @@ pub(super) async fn forget(
     body: Body<Forget>,
 ) -> Result<Response, Refusal> {
     let Forget { node, force } = permit(&state, &headers, body)?;
+    cluster(&state)?.standby().await_adoptions().await;
     let forgotten = cluster(&state)?.membership().forget(&node, force).map_err(|error| {
         let status = match error {
             ForgetError::Unknown(_) => StatusCode::NOT_FOUND,

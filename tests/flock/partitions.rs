@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::network::{Network, Traffic};
+use crate::standbys::with_copies;
 use crate::support::flock::Flock;
 use crate::support::http;
 use crate::support::inbox::Message;
@@ -20,8 +21,15 @@ const REPORTED_DOWN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Three nodes, each in a namespace. `None` if namespaces are unavailable.
 fn three_nodes() -> Option<(Network, Flock)> {
+    three_nodes_with(2)
+}
+
+fn three_nodes_with(copies: usize) -> Option<(Network, Flock)> {
     let network = Network::new(3)?;
-    let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        with_copies(spec, copies);
+    });
     Some((network, flock))
 }
 
@@ -42,7 +50,7 @@ fn check_flow(publisher: &mut Client, subscriber: &mut Client, topic: &str, payl
 #[test]
 fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
     const SESSION_TAKEN_OVER: u8 = 0x8E;
-    let Some((network, flock)) = three_nodes() else { return };
+    let Some((network, flock)) = three_nodes_with(1) else { return };
     let options = Options::new(Version::V5, "torn").persistent();
     let mut older = Client::connect(flock.nodes[2].mqtt(), &options);
     older.subscribe("torn/#", 1);

@@ -1,5 +1,5 @@
 //! Messages for persistent sessions of an unreachable node are spooled at other nodes, and arrive once and in
-//! order.
+//! order. The sessions have one copy, so that no other node adopts them.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -8,11 +8,23 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use crate::network::{Network, Traffic};
+use crate::standbys::with_copies;
 use crate::support::flock::Flock;
 use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::flockmq;
+use crate::support::node::{Spec, flockmq};
 use crate::support::{PATIENCE, wait_until};
+
+fn start(nodes: usize) -> Flock {
+    start_with(nodes, |_, _| {})
+}
+
+fn start_with(nodes: usize, adjust: impl Fn(usize, &mut Spec)) -> Flock {
+    Flock::start_with(nodes, |node, spec| {
+        with_copies(spec, 1);
+        adjust(node, spec);
+    })
+}
 
 fn client(flock: &Flock, node: usize, name: &str) -> Client {
     Client::connect(flock.nodes[node].mqtt(), &Options::new(Version::V5, name))
@@ -83,7 +95,7 @@ fn publish(publisher: &mut Client, topic: &str, numbers: std::ops::Range<u32>) {
 /// interest.
 #[test]
 fn restarted_node_spools_for_the_offline_interest_of_down_peers() {
-    let mut flock = Flock::start(3);
+    let mut flock = start(3);
     let sleeper = sleeper(&flock, 2);
     flock.wait_route("spool/#", &["node3"]);
     for node in [0, 1] {
@@ -114,7 +126,7 @@ fn restarted_node_spools_for_the_offline_interest_of_down_peers() {
 /// One of the spooling nodes is killed too, then all nodes restart.
 #[test]
 fn spool_delivers_to_persistent_sessions_when_their_node_returns() {
-    let mut flock = Flock::start(3);
+    let mut flock = start(3);
     let sleeper = sleeper(&flock, 2);
     flock.wait_route("spool/#", &["node3"]);
     flock.nodes[2].kill();
@@ -159,7 +171,7 @@ fn spool_delivers_to_persistent_sessions_when_their_node_returns() {
 /// session.
 #[test]
 fn spooled_messages_of_a_dead_node_follow_a_session_takeover() {
-    let mut flock = Flock::start(3);
+    let mut flock = start(3);
     let sleeper = sleeper(&flock, 1);
     flock.wait_route("spool/#", &["node2"]);
     flock.nodes[1].kill();
@@ -183,7 +195,7 @@ fn spooled_messages_of_a_dead_node_follow_a_session_takeover() {
 /// If all members of a shared subscription are at the node that is down, their messages are spooled too.
 #[test]
 fn spool_delivers_to_a_shared_subscription_when_its_only_node_returns() {
-    let mut flock = Flock::start(3);
+    let mut flock = start(3);
     let sleeper = sleeper_for(&flock, 2, "$share/g/spool/#");
     let mut publisher = client(&flock, 0, "publisher");
     flock.wait_route("spool/#", &["node3"]);
@@ -214,7 +226,7 @@ fn spool_delivers_to_a_shared_subscription_when_its_only_node_returns() {
 /// Spooled messages are redispatched as soon as a member appears at any live node.
 #[test]
 fn spooled_shared_subscription_messages_go_to_the_first_live_member() {
-    let mut flock = Flock::start(3);
+    let mut flock = start(3);
     let sleeper = sleeper_for(&flock, 2, "$share/g/spool/#");
     flock.wait_route("spool/#", &["node3"]);
     flock.nodes[2].kill();
@@ -241,7 +253,7 @@ fn spooled_shared_subscription_messages_go_to_the_first_live_member() {
 /// A node that restarts gracefully, as for an upgrade, misses no message published elsewhere meanwhile.
 #[test]
 fn spool_delivers_to_persistent_sessions_after_a_graceful_restart() {
-    let mut flock = Flock::start(2);
+    let mut flock = start(2);
     let sleeper = sleeper(&flock, 1);
     flock.wait_route("spool/#", &["node2"]);
     let mut publisher = client(&flock, 0, "publisher");
@@ -267,7 +279,7 @@ fn acknowledged_shared_subscription_messages_survive_the_publishers_node() {
 
 /// Kills each set of nodes in `kills` under load. node2 has an offline session subscribed to `filter`.
 fn check_outlives(filter: &str, kills: &[&[usize]]) {
-    let mut flock = Flock::start(2);
+    let mut flock = start(2);
     let sleeper = sleeper_for(&flock, 1, filter);
     flock.wait_route("spool/#", &["node2"]);
     // Peers learn after a short delay that a group member is offline.
@@ -323,7 +335,7 @@ fn check_outlives(filter: &str, kills: &[&[usize]]) {
 /// The acknowledgement waits for the peer's disk, and falls back to the local spool store after a timeout.
 #[test]
 fn acknowledgement_falls_back_to_the_local_spool_if_the_peer_is_paused() {
-    let mut flock = Flock::start_with(2, |_, spec| spec.cluster_lines = "dead_after = \"1h\"\n".to_owned());
+    let mut flock = start_with(2, |_, spec| spec.cluster_lines = "dead_after = \"1h\"\n".to_owned());
     let sleeper = sleeper(&flock, 1);
     flock.wait_route("spool/#", &["node2"]);
     flock.nodes[1].pause();
@@ -344,7 +356,7 @@ fn acknowledgement_falls_back_to_the_local_spool_if_the_peer_is_paused() {
 #[test]
 fn spool_is_bounded_and_dropped_when_the_peer_is_forgotten() {
     let lines = "max_spool_bytes = \"20KiB\"\n";
-    let mut flock = Flock::start_with(2, |_, spec| spec.cluster_lines = lines.to_owned());
+    let mut flock = start_with(2, |_, spec| spec.cluster_lines = lines.to_owned());
     sleeper(&flock, 1);
     flock.wait_route("spool/#", &["node2"]);
     flock.nodes[1].kill();
@@ -374,7 +386,7 @@ fn spool_is_bounded_and_dropped_when_the_peer_is_forgotten() {
 #[test]
 fn spool_delivers_to_persistent_sessions_on_both_sides_after_a_partition() {
     let Some(network) = Network::new(3) else { return };
-    let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
+    let flock = start_with(3, |node, spec| network.place(node, spec));
     let sleepers = [0, 2].map(|node| sleeper(&flock, node));
     flock.wait_route("spool/#", &["node1", "node3"]);
     let mut publishers = [0, 1, 2].map(|node| client(&flock, node, &format!("publisher{node}")));

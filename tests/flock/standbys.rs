@@ -292,6 +292,49 @@ fn partitioned_owner_keeps_its_client_and_gets_the_other_sides_messages() {
     assert_eq!(numbers(&messages), Vec::from_iter(0..30));
 }
 
+/// Both sides have a subscriber, so the messages of each side also reach the other's adopted copy after the partition.
+/// They are more than the dedup window holds.
+#[test]
+fn partition_with_adoptions_on_both_sides_doubles_nothing() {
+    const COUNT: u32 = 600;
+    let Some(network) = Network::new(2) else { return };
+    let flock = Flock::start_with(2, |node, spec| network.place(node, spec));
+    wait_copies(&flock, 0..2, 2);
+    let mut subscribers = [0, 1].map(|node| {
+        let options = Options::new(Version::V5, &format!("subscriber{node}")).persistent();
+        let mut subscriber = Client::connect(flock.nodes[node].mqtt(), &options);
+        subscriber.subscribe("post/#", 2);
+        subscriber
+    });
+    network.cut(Traffic::All, &[0], &[1]);
+    wait_total(&flock, &[0, 1], "flockmq_adopted_sessions_total", 2.0);
+    let mut publisher = client(&flock, 0, "publisher");
+    for number in 0..COUNT {
+        publisher.publish("post/0", number.to_string().as_bytes(), 2);
+        assert_eq!(numbers(&[subscribers[0].expect_message()]), [number]);
+    }
+    network.heal();
+    let messages: Vec<Message> = (0..COUNT).map(|_| subscribers[1].expect_message()).collect();
+    assert_eq!(numbers(&messages), Vec::from_iter(0..COUNT));
+    wait_total(&flock, &[0, 1], "flockmq_sessions", 3.0);
+    publisher.publish("post/end", b"", 2);
+    for subscriber in &mut subscribers {
+        assert_eq!(numbers(&subscriber.messages_before("post/end")), [0; 0]);
+    }
+}
+
+#[test]
+fn forgetting_a_node_that_has_just_died_waits_for_its_adoption() {
+    let mut flock = start(3, 2, false);
+    let sleeper = sleeper(&flock, 2);
+    destroy(&mut flock, 2);
+    publish(&flock, 0, 0..2);
+    let output =
+        flockmq(&["cluster", "forget", "node3", "--force", "--node", &flock.nodes[0].http().to_string()]);
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(collect(&flock, 1, &sleeper), [0, 1]);
+}
+
 /// A publisher goes on through the return, so its newer messages reach the owner while the adopter has older ones.
 #[test]
 fn owner_that_returns_from_a_pause_delivers_in_order() {

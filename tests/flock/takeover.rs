@@ -329,7 +329,7 @@ fn takeover_from_a_stopping_node_delivers_each_message_once() {
 
 #[test]
 fn a_session_whose_node_has_died_is_begun_anew_elsewhere() {
-    let mut flock = Flock::start(3);
+    let mut flock = Flock::start_with(3, |_, spec| crate::standbys::with_copies(spec, 1));
     let options = Options::new(Version::V5, "orphan").persistent();
     let mut client = at(&flock.nodes[0], &options);
     client.subscribe("orphan/#", 1);

@@ -23,7 +23,8 @@ use crate::history::NodeAt;
 use crate::host::MESH_PORT;
 use crate::world::{Outcome, name};
 
-const TICK: Duration = Duration::from_millis(1);
+/// The lengths of a step of the network, of which a seed takes one. Most of a run's cost is in its steps.
+const TICKS_MS: [u64; 8] = [1, 2, 4, 4, 5, 5, 5, 5];
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 const MESSENGERS: usize = 6;
 /// Time limit for copies to be complete, and for messages to arrive, without faults.
@@ -61,6 +62,7 @@ enum Fault {
 struct World {
     rng: SmallRng,
     sim: turmoil::Sim<'static>,
+    tick: Duration,
     machines: Vec<Arc<Machine>>,
     messengers: Vec<Messenger>,
     manner: Manner,
@@ -88,9 +90,10 @@ impl World {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xC091E5);
         let (count, copies, has_disks) =
             (rng.random_range(3..=4), rng.random_range(2..=3), rng.random_bool(0.7));
+        let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
-            .tick_duration(TICK)
+            .tick_duration(tick)
             .simulation_duration(Duration::from_secs(600))
             .min_message_latency(Duration::from_micros(100))
             .max_message_latency(Duration::from_millis(rng.random_range(1..=20)))
@@ -105,12 +108,14 @@ impl World {
             sim.host(name(node).as_str(), move || Arc::clone(&machine).run());
         }
         let (messengers, faults) = (Vec::new(), BTreeMap::new());
-        Self { rng, sim, machines, messengers, manner: Manner::Settling, copies, has_disks, faults }
+        Self { rng, sim, tick, machines, messengers, manner: Manner::Settling, copies, has_disks, faults }
     }
 
     fn run(&mut self) -> Result<Outcome, String> {
         self.wait("the start", Self::has_all_copies)?;
-        self.messengers = (0..MESSENGERS).map(|number| Messenger::new(number, MESSENGERS)).collect();
+        let hears_all = self.rng.random_bool(0.2);
+        let messenger = |number| Messenger::new(number, MESSENGERS, hears_all, self.tick);
+        self.messengers = (0..MESSENGERS).map(messenger).collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
         let mut healed_in = Duration::ZERO;
         for _ in 0..self.rng.random_range(1..=3) {
@@ -163,9 +168,10 @@ impl World {
                 Ok(())
             }
             Fault::DestroyAndForget => {
-                self.machines[nodes[1]].forget(self.machines[node].id());
+                let id = self.machines[node].id();
+                self.machines[nodes[1]].forget(id);
                 self.crash(node, false);
-                self.wait("the operator", |world| world.machines[nodes[1]].has_forgotten())?;
+                self.wait("the operator", |world| world.machines[nodes[1]].has_forgotten(id))?;
                 self.pass_up_to(1_000)?;
                 self.start(node);
                 Ok(())
@@ -293,8 +299,9 @@ impl World {
 
     fn is_everything_delivered(&self) -> Result<(), String> {
         self.is_everybody_connected()?;
-        let receivers = self.messengers.iter().cycle().skip(1);
-        self.messengers.iter().zip(receivers).try_for_each(|(sender, receiver)| receiver.has_all_of(sender))
+        let has_all =
+            |receiver: &Messenger| self.messengers.iter().try_for_each(|it| receiver.has_all_of(it));
+        self.messengers.iter().try_for_each(has_all)
     }
 
     /// Checks that every client has one session, and that no node has lost count of a message.

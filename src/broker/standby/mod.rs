@@ -150,6 +150,14 @@ impl StandbyHost for Standby {
         }
     }
 
+    fn set_redirected(&self, owner: NodeId, origins: &BTreeSet<NodeId>) {
+        self.takeover.inheritance().set_redirected(owner, origins);
+    }
+
+    fn note_received(&self, owner: NodeId, messages: Vec<MessageId>) {
+        self.takeover.inheritance().note_received(owner, messages);
+    }
+
     fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool) -> Vec<(ClientId, Stamp)> {
         let _adoption = self.adoptions.lock().remove(&owner);
         let mut sessions = self.takeover.inheritance().forget(owner);

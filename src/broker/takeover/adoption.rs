@@ -1,59 +1,14 @@
 //! Installs the sessions of an adopted node. Each arrives like a moved session, but enters the table of clients only
 //! when it has its tail: until then no claim and no CONNECT can get it without its older messages.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::Mutex;
-
-use super::Takeover;
+use super::{Inheritance, Takeover};
 use crate::broker::clients::{Burst, Client, ClientState};
-use crate::cluster::{NodeId, Sessions as _, Stamp};
-use crate::message::MessageId;
+use crate::cluster::{Sessions as _, Stamp};
 use crate::metrics::DropReason;
 use crate::session::{ClientId, Place, Snapshot};
-
-/// The messages that adopted sessions got from their owners' logs. An owner that turns out to be alive has delivered
-/// these or still has them, so they do not go back with the session.
-#[derive(Default)]
-pub(in crate::broker) struct Inheritance(Mutex<BTreeMap<NodeId, Inherited>>);
-
-#[derive(Default)]
-struct Inherited {
-    is_owner_alive: bool,
-    /// Each session's epoch at the adoption, and its messages.
-    sessions: BTreeMap<ClientId, (Stamp, Vec<MessageId>)>,
-}
-
-impl Inheritance {
-    pub(in crate::broker) fn note(
-        &self,
-        owner: NodeId,
-        client: &ClientId,
-        epoch: Stamp,
-        messages: Vec<MessageId>,
-    ) {
-        self.0.lock().entry(owner).or_default().sessions.insert(client.clone(), (epoch, messages));
-    }
-
-    pub(in crate::broker) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
-        self.0.lock().entry(owner).or_default().is_owner_alive = is_alive;
-    }
-
-    /// Forgets an owner, and returns its sessions with their epochs at the adoption.
-    pub(in crate::broker) fn forget(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
-        let inherited = self.0.lock().remove(&owner).unwrap_or_default();
-        inherited.sessions.into_iter().map(|(client, (epoch, _))| (client, epoch)).collect()
-    }
-
-    /// The messages of a session that a running owner answers for, if no client has used the session since.
-    pub(super) fn of_living_owner(&self, client: &ClientId, epoch: Stamp) -> BTreeSet<MessageId> {
-        let all = self.0.lock();
-        let sessions = all.values().filter(|it| it.is_owner_alive).filter_map(|it| it.sessions.get(client));
-        sessions.filter(|(adopted, _)| *adopted == epoch).flat_map(|(_, messages)| messages.clone()).collect()
-    }
-}
 
 impl Takeover {
     pub(in crate::broker) fn inheritance(&self) -> &Inheritance {
@@ -96,8 +51,9 @@ impl Takeover {
         now: Instant,
         client: &ClientId,
         epoch: Stamp,
-        late: Snapshot,
+        mut late: Snapshot,
     ) -> Option<Snapshot> {
+        self.inheritance.trim(client, epoch, &mut late);
         if self.has_ended_before(client, epoch) {
             self.context.metrics.dropped(DropReason::SessionEnded).inc_by(late.queue.len() as u64);
             return None;
@@ -143,7 +99,7 @@ impl Takeover {
     }
 
     fn merge_into_known(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) {
-        snapshot.leave_out(&self.inheritance.of_living_owner(id, epoch));
+        self.inheritance.trim(id, epoch, &mut snapshot);
         let is_merged = !self.has_ended_before(id, epoch)
             && self.install_session(now, id, epoch, vec![(epoch, snapshot.clone())]).is_ok();
         if !is_merged {

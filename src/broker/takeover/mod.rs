@@ -5,6 +5,7 @@
 
 mod adoption;
 mod claims;
+mod inheritance;
 mod late_messages;
 
 use std::collections::BTreeSet;
@@ -30,8 +31,8 @@ use crate::log_position::LogPosition;
 use crate::metrics::{Arrival, Departure, DropReason, FromLabel};
 use crate::seeded_bugs::{self, Bug};
 use crate::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings, Snapshot};
-use adoption::Inheritance;
 pub use claims::{Claim, Claims};
+use inheritance::Inheritance;
 pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessions};
 
 /// Maximum number of an arriving session's queued messages for which duplicates are expected.
@@ -106,7 +107,7 @@ impl Sessions for Takeover {
             let elsewhere_since = request.joins.then(|| self.began(now, request.epoch)).flatten();
             let mut snapshot = Box::new(state.leave(now, request.id, elsewhere_since));
             if request.joins {
-                snapshot.leave_out(&self.inheritance.of_living_owner(&request.client, state.epoch));
+                self.inheritance.trim(&request.client, state.epoch, &mut snapshot);
             }
             (TakeoverReply::Session(snapshot, state.epoch), was_connected, farewell, state.generation)
         });
@@ -185,6 +186,10 @@ impl Sessions for Takeover {
 
     fn end_collecting(&self, id: MoveId, epoch: Stamp, missing: BTreeSet<NodeId>) -> Snapshot {
         self.late_messages.finish_collecting(id, epoch, missing)
+    }
+
+    fn trim_adopted(&self, client: &ClientId, epoch: Stamp, messages: &mut Snapshot) {
+        self.inheritance.trim(client, epoch, messages);
     }
 
     fn missing(&self) -> Vec<NodeId> {
@@ -490,6 +495,7 @@ impl Takeover {
     /// Merges another session of the client, or a tail, into the local session. While the local session is
     /// arriving, messages that came directly stay last: the tail holds all earlier messages, in order.
     fn join(&self, now: Instant, client: &Arc<Client>, other: Snapshot, place: Place) {
+        self.inheritance.note_merged(client.id(), &other);
         client.with_state(|state| {
             let (arriving, place) = match state.moving.as_deref() {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),

@@ -101,8 +101,13 @@ pub enum Question {
     },
     /// The client of an adopted session has connected to the sender, so its Will is void.
     Connected(String, Stamp),
-    /// Asks whether this incarnation of the sender has been adopted.
-    Adopter(u64),
+    /// Asks whether the sender has been adopted.
+    Adopter {
+        /// The sender's incarnation.
+        life: u64,
+        /// The last position that the sender took from each node's spool before it lost contact.
+        watermarks: Vec<(NodeId, LogPosition)>,
+    },
     /// Asks for the number of the receiver's sessions.
     Load,
 }

@@ -1,5 +1,6 @@
 //! The broker's side of standbys: the calls that the drivers make.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -32,6 +33,12 @@ pub trait StandbyHost: Send + Sync {
 
     /// Reports whether the adopted incarnation runs after all, with everything that its log had.
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool);
+
+    /// Reports the nodes that may have sent messages for the owner to this node alone.
+    fn set_redirected(&self, owner: NodeId, origins: &BTreeSet<NodeId>);
+
+    /// Reports messages that were spooled for the owner, and that it had received after all.
+    fn note_received(&self, owner: NodeId, messages: Vec<MessageId>);
 
     /// Forgets an adoption, and returns its sessions with their epochs at that time. With `is_superseded`, the owner
     /// has taken back what it wants: the sessions that no client has used since end, and none is returned.

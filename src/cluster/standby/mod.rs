@@ -5,6 +5,7 @@ pub mod board;
 pub mod driver;
 pub mod frame;
 mod host;
+mod origins;
 mod streams;
 
 pub use host::{FillStep, Filler, StandbyHost};

@@ -442,9 +442,20 @@ impl Takeover {
         self.start_fetches(now, out);
     }
 
+    /// Lets no fetch start until [`Takeover::resume_fetches`].
+    pub fn pause_fetches(&mut self) {
+        self.fetch_pauses += 1;
+    }
+
+    /// Ends one [`Takeover::pause_fetches`].
+    pub fn resume_fetches(&mut self, now: Instant, out: &mut Vec<Action>) {
+        self.fetch_pauses = self.fetch_pauses.saturating_sub(1);
+        self.start_fetches(now, out);
+    }
+
     fn start_fetches(&mut self, now: Instant, out: &mut Vec<Action>) {
         for _ in 0..self.fetches_waiting.len() {
-            if FETCHES_MAX <= self.fetching.len() {
+            if FETCHES_MAX <= self.fetching.len() || 0 < self.fetch_pauses {
                 break;
             }
             let Some(fetch) = self.fetches_waiting.pop_front() else { break };

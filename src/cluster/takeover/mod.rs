@@ -301,6 +301,8 @@ pub struct Takeover {
     fetches_waiting: VecDeque<Fetch>,
     /// The client and source node of each running fetch.
     fetching: BTreeSet<(ClientId, NodeId)>,
+    /// The number of reasons for which no fetch may start.
+    fetch_pauses: usize,
     /// The new owners of recently moved sessions.
     moved: Moved,
     /// Late messages, which arrived after their session had moved.
@@ -332,6 +334,7 @@ impl Takeover {
             leaving: BTreeMap::new(),
             fetches_waiting: VecDeque::new(),
             fetching: BTreeSet::new(),
+            fetch_pauses: 0,
             moved: Moved::default(),
             late_messages: BTreeMap::new(),
             tails: Tails::default(),

@@ -49,6 +49,9 @@ pub trait Sessions: Send + Sync {
     /// Takes the messages collected since the session was yielded or since the last call.
     fn take_collected(&self, id: MoveId) -> Snapshot;
 
+    /// Removes from the messages for a session of this epoch those that its owner has, if it was an adopted one.
+    fn trim_adopted(&self, client: &ClientId, epoch: Stamp, messages: &mut Snapshot);
+
     /// Takes the collected messages and stops collecting. Only messages that the `missing` peers have spooled
     /// for this node can still arrive; each [follows](super::driver::TakeoverDriver::send_late_messages) the
     /// session, which had this epoch.

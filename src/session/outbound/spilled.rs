@@ -57,7 +57,7 @@ impl Spilled {
     }
 
     /// The shared subscription by which it came.
-    pub(super) fn share(&self) -> Option<&Arc<SubscriptionFilter>> {
+    pub(in crate::session) fn share(&self) -> Option<&Arc<SubscriptionFilter>> {
         self.aside.as_ref()?.share.as_ref()
     }
 

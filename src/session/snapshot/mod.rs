@@ -175,12 +175,13 @@ impl Snapshot {
         sent.chain(&self.queue).filter_map(|copy| copy.id)
     }
 
-    /// Leaves out the messages with these ids, which the receiver has or has delivered.
-    pub fn leave_out(&mut self, ids: &BTreeSet<MessageId>) {
-        let stays = |id: Option<MessageId>| id.is_none_or(|id| !ids.contains(&id));
-        self.inflight.retain(|entry| entry.copy.as_ref().is_none_or(|copy| stays(copy.id)));
-        self.queue.retain(|copy| stays(copy.id));
-        self.spilled.retain(|spilled| stays(self.history.id(spilled.name)));
+    /// Leaves out the messages that the receiver has, has delivered, or gets by another way. `is_known` is also told
+    /// whether a message came through a shared subscription.
+    pub fn leave_out(&mut self, is_known: impl Fn(MessageId, bool) -> bool) {
+        let stays = |id: Option<MessageId>, is_shared| id.is_none_or(|id| !is_known(id, is_shared));
+        self.inflight.retain(|it| it.copy.as_ref().is_none_or(|copy| stays(copy.id, copy.share.is_some())));
+        self.queue.retain(|copy| stays(copy.id, copy.share.is_some()));
+        self.spilled.retain(|spilled| stays(self.history.id(spilled.name), spilled.share().is_some()));
     }
 
     /// Adds later acknowledgements to the deduplication window.

@@ -60,6 +60,17 @@ fn moment() -> Moment {
     Moment { now: clock::now(), unix_ms: clock::unix_ms() }
 }
 
+/// Repeats the operator's command until it is accepted.
+async fn forget(cluster: Arc<Cluster>, node: NodeId) {
+    loop {
+        cluster.standby().await_adoptions().await;
+        if cluster.membership().forget(&node.to_string(), false).is_ok() {
+            return;
+        }
+        sleep(CLIENT_STEP).await;
+    }
+}
+
 impl Machine {
     /// A machine with an empty disk, or without one.
     pub fn new(node: NodeAt, seeds: Vec<String>, copies: usize, has_disk: bool) -> Self {
@@ -90,9 +101,10 @@ impl Machine {
         self.state.lock().to_forget = Some(node);
     }
 
-    /// An error until the node has forgotten the other one.
-    pub fn has_forgotten(&self) -> Result<(), String> {
-        self.state.lock().to_forget.map_or(Ok(()), |id| Err(format!("node{} knows {id}", self.node)))
+    /// An error while the node lists the other one.
+    pub fn has_forgotten(&self, node: NodeId) -> Result<(), String> {
+        let is_listed = self.running()?.cluster.admin().status().nodes.iter().any(|it| it.id == node);
+        if is_listed { Err(format!("node{} lists {node}", self.node)) } else { Ok(()) }
     }
 
     /// An error until the shutdown is complete.
@@ -199,9 +211,8 @@ impl Machine {
         while !self.state.lock().is_leaving {
             let backlog = std::mem::take(&mut self.state.lock().backlog);
             backlog.into_iter().for_each(|socket| acceptor.accept(Box::new(socket), DEVICES_ADDRESS.into()));
-            let to_forget = self.state.lock().to_forget;
-            if to_forget.is_some_and(|id| cluster.membership().forget(&id.to_string(), false).is_ok()) {
-                self.state.lock().to_forget = None;
+            if let Some(id) = self.state.lock().to_forget.take() {
+                tasks.spawn("operator", forget(Arc::clone(&cluster), id));
             }
             sleep(CLIENT_STEP).await;
         }

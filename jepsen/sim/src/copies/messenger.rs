@@ -1,5 +1,6 @@
 //! A persistent client that publishes ascending numbers to the next one in a ring, and checks those that it gets.
 //!
+//! In some runs each gets the numbers of all, so that a message has sessions on several nodes.
 //! Even messengers publish at QoS 1 and odd ones at QoS 2. All keep their side of the session across connections.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,9 @@ pub enum Manner {
 pub struct Messenger {
     number: usize,
     next: usize,
+    hears_all: bool,
+    /// The milliseconds between two steps.
+    step_ms: f64,
     node: NodeAt,
     stream: Option<Arc<Stream>>,
     /// The time of the next attempt to connect.
@@ -53,7 +57,8 @@ pub struct Messenger {
     /// The unfinished messages by number, each with whether its PUBREC has come.
     pending: BTreeMap<usize, bool>,
     unreleased: BTreeSet<PacketId>,
-    arrived: BTreeSet<usize>,
+    /// The numbers that have arrived, by topic.
+    arrived: BTreeMap<String, BTreeSet<usize>>,
     deliveries: usize,
     last_arrival: Duration,
 }
@@ -64,10 +69,12 @@ fn packet_id(number: usize) -> PacketId {
 
 impl Messenger {
     /// One of `count` messengers, about to connect.
-    pub fn new(number: usize, count: usize) -> Self {
+    pub fn new(number: usize, count: usize, hears_all: bool, step: Duration) -> Self {
         Self {
             number,
             next: (number + 1) % count,
+            hears_all,
+            step_ms: step.as_millis() as f64,
             node: 0,
             stream: None,
             away_until: Duration::ZERO,
@@ -76,7 +83,7 @@ impl Messenger {
             published: 0,
             pending: BTreeMap::new(),
             unreleased: BTreeSet::new(),
-            arrived: BTreeSet::new(),
+            arrived: BTreeMap::new(),
             deliveries: 0,
             last_arrival: Duration::ZERO,
         }
@@ -103,10 +110,11 @@ impl Messenger {
         if is_served { Ok(()) } else { Err(format!("messenger{} waits at node{}", self.number, self.node)) }
     }
 
-    /// An error unless the sender's messages are all acknowledged and have all arrived here.
+    /// An error unless the sender's messages are all acknowledged and have all arrived here, if they are for this one.
     pub fn has_all_of(&self, sender: &Self) -> Result<(), String> {
-        let (number, expected) = (self.number, self.arrived.len());
-        match (sender.pending.is_empty(), expected == sender.published) {
+        let (number, expected) = (self.number, self.arrived.get(&sender.topic()).map_or(0, BTreeSet::len));
+        let is_addressed = self.hears_all || sender.next == number;
+        match (sender.pending.is_empty(), !is_addressed || expected == sender.published) {
             (false, _) => Err(format!("messenger{} has no answer to {:?}", sender.number, sender.pending)),
             (_, false) => Err(format!("messenger{number} has {expected} of {} messages", sender.published)),
             (true, true) => Ok(()),
@@ -133,7 +141,8 @@ impl Messenger {
         let mut outcome = Ok(());
         each_packet(&stream.take(), |packet| outcome = outcome.clone().and(self.on_packet(now, packet)))?;
         outcome.map_err(|problem| format!("messenger{} at node{} {problem}", self.number, self.node))?;
-        let is_roaming = manner == Manner::Roaming && self.is_accepted && rng.random_bool(ROAMS);
+        let is_roaming =
+            manner == Manner::Roaming && self.is_accepted && rng.random_bool(ROAMS * self.step_ms);
         if is_roaming || stream.is_over() {
             debug!(at = ?now, messenger = self.number, is_roaming, "disconnected");
             stream.close(now);
@@ -143,7 +152,7 @@ impl Messenger {
         } else if manner != Manner::Settling
             && self.is_accepted
             && self.pending.len() < WINDOW
-            && rng.random_bool(PUBLISHES)
+            && rng.random_bool(PUBLISHES * self.step_ms)
         {
             self.pending.insert(self.published, false);
             self.publish(now, self.published, false);
@@ -161,8 +170,12 @@ impl Messenger {
         self.send(now, &Packet::Connect(connect));
     }
 
+    fn topic(&self) -> String {
+        format!("to/{}", self.next)
+    }
+
     fn publish(&self, now: Duration, number: usize, dup: bool) {
-        let (topic, payload) = (format!("to/{}", self.next), number.to_string());
+        let (topic, payload) = (self.topic(), number.to_string());
         let qos = if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce };
         let packet_id = Some(packet_id(number));
         debug!(at = ?now, messenger = self.number, number, dup, "publishes");
@@ -199,16 +212,16 @@ impl Messenger {
                 self.unreleased.remove(&release.packet_id);
                 self.send(now, &Packet::PubComp(PubComp::new(release.packet_id, SUCCESS)));
             }
-            Packet::Publish(Publish { packet_id: Some(id), qos, payload, .. }) => {
+            Packet::Publish(Publish { packet_id: Some(id), qos, topic, payload, .. }) => {
                 let number = String::from_utf8_lossy(payload).parse().map_err(|_| "got no number")?;
-                debug!(at = ?now, messenger = self.number, number, id = id.get(), "gets");
+                debug!(at = ?now, messenger = self.number, number, topic, id = id.get(), "gets");
                 if *qos == Qos::AtLeastOnce {
                     self.send(now, &Packet::PubAck(PubAck::new(*id, SUCCESS)));
                 } else {
                     self.send(now, &Packet::PubRec(PubRec::new(*id, SUCCESS)));
                 }
                 if *qos == Qos::AtLeastOnce || self.unreleased.insert(*id) {
-                    self.on_message(now, number, *qos)?;
+                    self.on_message(now, topic, number, *qos)?;
                 }
             }
             _ => {}
@@ -223,8 +236,8 @@ impl Messenger {
             return Err("has lost its session".to_owned());
         }
         if !self.is_subscribed {
-            let (filter, options) =
-                (&format!("to/{}", self.number), SubscribeOptions::with_qos(Qos::ExactlyOnce));
+            let filter = &if self.hears_all { "to/+".to_owned() } else { format!("to/{}", self.number) };
+            let options = SubscribeOptions::with_qos(Qos::ExactlyOnce);
             let (filters, user) = (vec![SubscribeFilter { filter, options }], UserProperties::default());
             let subscribe = Subscribe { packet_id: packet_id(0), subscription_id: None, user, filters };
             self.send(now, &Packet::Subscribe(subscribe));
@@ -238,13 +251,14 @@ impl Messenger {
         Ok(())
     }
 
-    fn on_message(&mut self, now: Duration, number: usize, qos: Qos) -> Result<(), String> {
+    fn on_message(&mut self, now: Duration, topic: &str, number: usize, qos: Qos) -> Result<(), String> {
         (self.deliveries, self.last_arrival) = (self.deliveries + 1, now);
-        if !self.arrived.insert(number) && qos == Qos::ExactlyOnce {
-            return Err(format!("got {number} twice at QoS 2"));
+        let arrived = self.arrived.entry(topic.to_owned()).or_default();
+        if !arrived.insert(number) && qos == Qos::ExactlyOnce {
+            return Err(format!("got {number} of {topic} twice at QoS 2"));
         }
-        if 0 < number && !self.arrived.contains(&(number - 1)) {
-            return Err(format!("got {number} before {}", number - 1));
+        if 0 < number && !arrived.contains(&(number - 1)) {
+            return Err(format!("got {number} of {topic} before {}", number - 1));
         }
         Ok(())
     }

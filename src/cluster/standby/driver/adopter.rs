@@ -25,6 +25,7 @@ use crate::cluster::stamp::Stamp;
 use crate::cluster::standby::StandbyHost;
 use crate::cluster::standby::board::Adopted;
 use crate::cluster::standby::frame::{Answer, Question, Redirect};
+use crate::cluster::standby::origins::Origins;
 use crate::cluster::takeover::driver::TakeoverDriver;
 use crate::log_position::LogPosition;
 use crate::net::clock::{now, unix_ms};
@@ -42,6 +43,8 @@ const REMINDER_PAUSE: Duration = Duration::from_secs(1);
 const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
 /// Time for which an adoption is kept after its owner is forgotten or has started anew.
 const LINGER: Duration = Duration::from_secs(60);
+/// Longest time until an owner is declared down for which a CONNECT waits. Clients give up after about twice as long.
+const DUE_MAX: Duration = Duration::from_secs(5);
 
 /// The adopter's driver.
 pub(super) struct Adopter {
@@ -73,6 +76,7 @@ struct Adoption {
     with_will: BTreeSet<ClientId>,
     /// The last position taken from each node's spool for the owner; `None` until the sessions exist.
     taken: Option<BTreeMap<u128, LogPosition>>,
+    origins: Origins,
     /// The ticket of everything that the adoption has written.
     ticket: u64,
     /// The last time that messages arrived.
@@ -129,6 +133,7 @@ impl Adopter {
                 collecting: replica.clients().cloned().collect(),
                 with_will: BTreeSet::new(),
                 taken: None,
+                origins: Origins::default(),
                 ticket: 0,
                 progressed_at: began,
                 is_done: false,
@@ -232,14 +237,43 @@ impl Adopter {
         }
     }
 
-    /// Tells an owner that has returned where its adopted sessions are.
-    pub(super) fn name_adopter(&self, owner: Life) -> Answer {
-        let is_done = self.change(owner.0, |it| (it.position.incarnation == owner.1).then_some(it.is_done));
-        match is_done.flatten() {
-            Some(true) => Answer::Done,
-            Some(false) => Answer::Wait,
+    /// Tells an owner that has returned where its adopted sessions are, and notes what it has received by itself.
+    pub(super) fn name_adopter(&self, owner: Life, watermarks: &[(NodeId, LogPosition)]) -> Answer {
+        let look = |it: &mut Adoption| {
+            (it.position.incarnation == owner.1).then(|| it.is_done.then(|| it.origins.received(watermarks)))
+        };
+        match self.change(owner.0, look).flatten() {
+            Some(Some(received)) => {
+                self.context.standby_host().inspect(|host| host.note_received(owner.0, received));
+                Answer::Done
+            }
+            Some(None) => Answer::Wait,
             None => self.relay.former_adopter(owner).map_or(Answer::No, Answer::AdoptedBy),
         }
+    }
+
+    /// Asks these nodes to send the owner's messages here.
+    async fn redirect(
+        &self,
+        owner: NodeId,
+        nodes: &[NodeId],
+        question: &Question,
+    ) -> Vec<(NodeId, Option<Answer>)> {
+        self.change_origins(owner, |origins| origins.on_asking(nodes));
+        let answers = self.questions.ask(nodes, question, self.context.settings.forward_timeout).await;
+        self.change_origins(owner, |it| {
+            answers.iter().for_each(|(node, answer)| it.on_answer(*node, *answer))
+        });
+        answers
+    }
+
+    fn change_origins(&self, owner: NodeId, act: impl FnOnce(&mut Origins)) {
+        self.change(owner, |adoption| {
+            act(&mut adoption.origins);
+            self.context
+                .standby_host()
+                .inspect(|host| host.set_redirected(owner, &adoption.origins.redirected()));
+        });
     }
 
     /// Creates the sessions. Returns the ticket of their writes.
@@ -283,7 +317,7 @@ impl Adopter {
         loop {
             let mut nodes = self.questions.audience();
             nodes.retain(|node| !done.contains(node));
-            let answers = self.questions.ask(&nodes, &redirect(), settings.forward_timeout).await;
+            let answers = self.redirect(owner, &nodes, &redirect()).await;
             let is_done = |answer: &Option<Answer>| matches!(answer, Some(Answer::Done | Answer::No));
             done.extend(answers.iter().filter(|(_, answer)| is_done(answer)).map(|(node, _)| *node));
             if nodes.iter().all(|node| done.contains(node)) && !self.relay.is_passing_on(Some(owner)) {
@@ -345,7 +379,7 @@ impl Adopter {
             }
             let is_alive = self.is_heard(owner);
             if !self.relay.has_met_since(owner.0, began) {
-                self.questions.tell(&self.questions.audience(), &redirect());
+                self.redirect(owner.0, &self.questions.audience(), &redirect()).await;
             }
             if self.is_gone(owner) {
                 host.set_owner_alive(owner.0, false);
@@ -405,8 +439,12 @@ impl Adopter {
             Some(None) => return reply(Answer::Wait),
             None => return reply(Answer::No),
         };
+        let new = || messages.iter().filter(|spooled| before < spooled.place);
+        self.change_origins(owner, |it| {
+            new().for_each(|new| it.on_message(origin, new.place, id_of(origin, new)))
+        });
         let (mut plain, mut burst) = (Vec::new(), inbound.burst());
-        for spooled in messages.iter().filter(|spooled| before < spooled.place) {
+        for spooled in new() {
             let id = id_of(origin, spooled);
             match &spooled.share {
                 Some(share) => burst.on_spooled_for_group(now, id, share, &spooled.message.publication()),
@@ -437,9 +475,13 @@ impl Adopter {
             });
             !waited.is_zero() && asked_at < spoke_at && self.is_heard((*owner, *life))
         };
+        let is_due_soon = |(owner, _): &Life| {
+            let spoke_at = self.membership.with_peers(|peers| peers.get(*owner).map(|it| it.last_sign));
+            spoke_at.is_none_or(|at| at + self.context.settings.dead_after <= now() + DUE_MAX)
+        };
         match () {
-            () if is_collecting => Answer::Wait,
-            () if owners.is_empty() => Answer::No,
+            () if is_collecting => Answer::Adopting(0),
+            () if !owners.iter().any(|owner| is_due_soon(owner) || self.is_gone(*owner)) => Answer::No,
             () if owners.iter().all(has_spoken) => Answer::OwnerAlive,
             () => Answer::Wait,
         }

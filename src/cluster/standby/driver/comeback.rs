@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 use tracing::warn;
 
 use super::questions::Questions;
@@ -16,6 +17,7 @@ use crate::cluster::membership::driver::MembershipDriver;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::standby::frame::{Answer, FEATURE_STANDBY, Question};
 use crate::cluster::takeover::driver::TakeoverDriver;
+use crate::log_position::LogPosition;
 use crate::net::clock::now;
 
 /// Pause between two questions, and between two looks at the merges.
@@ -29,22 +31,43 @@ pub(super) struct Comeback {
     pub(super) membership: Arc<MembershipDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
     pub(super) questions: Arc<Questions>,
+    /// The number of waits for an adopter's sessions.
+    pub(super) running: AtomicUsize,
 }
 
-/// The peer's last sign of life while it had a link; `None` once it may have taken this node for dead.
+/// This node's contact with one peer.
 #[derive(Default)]
-struct Contact(Mutex<Option<Instant>>);
+struct Contact {
+    /// The peer's last sign of life while it had a link; `None` once it may have taken this node for dead.
+    heard_at: Option<Instant>,
+    /// The last position taken from the peer's spool before the contact was last renewed.
+    watermark: LogPosition,
+}
 
 impl Comeback {
+    pub(super) fn running(&self) -> usize {
+        self.running.load(Ordering::Relaxed)
+    }
+
     /// Notes which peers have been out of contact. The check comes first, so that it sees a pause of this node.
     pub(super) fn on_tick(&self, now: Instant) {
         for link in self.context.links.all() {
             let sign = self
                 .membership
                 .with_peers(|peers| peers.get(link.peer).filter(|it| it.link_up).map(|it| it.last_sign));
-            let mut contact = link.state::<Contact>().0.lock();
-            *contact = contact.filter(|at| self.is_recent(now, *at)).map(|at| at.max(sign.unwrap_or(at)));
+            let heard_at = &mut link.state::<Mutex<Contact>>().lock().heard_at;
+            *heard_at = heard_at.filter(|at| self.is_recent(now, *at)).map(|at| at.max(sign.unwrap_or(at)));
         }
+    }
+
+    /// The last position taken from each peer's spool while that peer may have been out of contact.
+    fn watermarks(&self) -> Vec<(NodeId, LogPosition)> {
+        let watermark = |link: &Arc<Link>| {
+            let contact = link.state::<Mutex<Contact>>().lock();
+            let is_renewed = contact.heard_at.is_some_and(|at| self.is_recent(now(), at));
+            (link.peer, if is_renewed { contact.watermark } else { link.queue.incoming.watermarks().0 })
+        };
+        self.context.links.all().iter().map(watermark).collect()
     }
 
     fn is_recent(&self, now: Instant, contact: Instant) -> bool {
@@ -54,28 +77,38 @@ impl Comeback {
     /// Holds messages back if the peer has been out of contact. Must precede the link's first message.
     pub(super) fn on_handshake(self: &Arc<Self>, link: &Link) {
         let (met_at, peer) = (now(), link.peer);
-        let mut contact = link.state::<Contact>().0.lock();
-        let is_needed = !contact.replace(met_at).is_some_and(|at| self.is_recent(met_at, at))
+        let mut contact = link.state::<Mutex<Contact>>().lock();
+        let is_needed = !contact.heard_at.replace(met_at).is_some_and(|at| self.is_recent(met_at, at))
             && link.has(FEATURE_STANDBY)
             && 1 < self.context.settings.copies;
         // Under the lock, because the handshake of the link's other stream must not pass meanwhile.
         let Some(host) = self.context.standby_host().filter(|_| is_needed) else { return };
+        contact.watermark = link.queue.incoming.watermarks().0;
         host.expect_copies();
+        // The adopter must have the watermarks before it gives a session back.
+        self.takeover.pause_fetches();
         let this = Arc::clone(self);
         self.context.tasks.spawn("mesh-comeback", async move {
-            let merged = timeout(HOLD_MAX, this.await_merges(peer));
-            if let Some(Err(_)) = this.context.stop.run_until_cancelled(merged).await {
-                warn!("adopted sessions are slow to return: their messages may follow newer ones");
-            }
-            this.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));
+            this.context.stop.run_until_cancelled(this.run(peer)).await;
         });
     }
 
-    async fn await_merges(&self, peer: NodeId) {
-        if !self.was_adopted(peer).await {
-            return;
+    async fn run(&self, peer: NodeId) {
+        let until = (now() + HOLD_MAX).into();
+        let was_adopted = timeout_at(until, self.was_adopted(peer)).await.unwrap_or(true);
+        self.takeover.resume_fetches();
+        if was_adopted {
+            self.running.fetch_add(1, Ordering::Relaxed);
+            if timeout_at(until, self.await_merges()).await.is_err() {
+                warn!("adopted sessions are slow to return: their messages may follow newer ones");
+            }
+            self.running.fetch_sub(1, Ordering::Relaxed);
         }
-        // The adopter lists its sessions when the link opens, and this node fetches those that it has.
+        self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));
+    }
+
+    /// The adopter lists its sessions when the link opens, and this node fetches those that it has.
+    async fn await_merges(&self) {
         let mut fetched_at = now();
         while now() < fetched_at + self.context.settings.forward_timeout {
             sleep(PAUSE).await;
@@ -88,7 +121,8 @@ impl Comeback {
     /// Asks the peer, and the adopter that it names. Returns true once that one can hand the sessions back.
     async fn was_adopted(&self, mut peer: NodeId) -> bool {
         let settings = &self.context.settings;
-        let question = Question::Adopter(self.context.identity.incarnation);
+        let question =
+            Question::Adopter { life: self.context.identity.incarnation, watermarks: self.watermarks() };
         let (mut asked, mut until) = (BTreeSet::from([peer]), now() + settings.session_timeout);
         while now() < until {
             match self.questions.ask(&[peer], &question, settings.forward_timeout).await.pop() {

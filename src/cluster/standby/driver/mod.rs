@@ -9,9 +9,9 @@ mod replicas;
 mod sender;
 mod spreader;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tracing::warn;
 
@@ -50,6 +50,8 @@ const TICK: Duration = Duration::from_millis(20);
 const INQUIRY_PAUSES: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(200));
 /// Longest time for which a stopping node waits until other nodes have what it alone has.
 const RETIRE_MAX: Duration = Duration::from_secs(10);
+/// Longest time for which forgetting a node waits for its adoption.
+const FORGET_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Operator advice while copies are missing.
 const SHORT_ADVICE: &str = "the sessions of this node have fewer copies than sessions.copies asks for: start more \
 nodes, upgrade older ones, or raise their sessions.max_copy_bytes";
@@ -102,6 +104,7 @@ impl StandbyDriver {
                 membership: Arc::clone(membership),
                 takeover: Arc::clone(takeover),
                 questions: Arc::clone(&questions),
+                running: AtomicUsize::new(0),
             });
             Self {
                 context: Arc::clone(context),
@@ -163,13 +166,9 @@ impl StandbyDriver {
             return false;
         }
         let now = now();
-        let silent: Vec<NodeId> = self.membership.with_peers(|peers| {
-            peers.iter().filter(|(_, peer)| !self.questions.is_heard(now, peer)).map(|(id, _)| id).collect()
-        });
-        let may_be_copied =
-            |peer: NodeId| self.context.links.get(peer).is_none_or(|link| link.may_have(FEATURE_COPIED));
-        self.relay.has_fresh_adoption(now)
-            || silent.into_iter().any(|peer| may_be_copied(peer) && !self.relay.is_adopted(peer))
+        let is_awaited =
+            |(peer, _): &(NodeId, Instant)| self.may_be_copied(*peer) && !self.relay.is_adopted(*peer);
+        self.relay.has_fresh_adoption(now) || self.silent_peers(now).iter().any(is_awaited)
     }
 
     /// Whether any node may have standbys.
@@ -195,10 +194,12 @@ impl StandbyDriver {
             let answers =
                 self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
             let has = |wanted| answers.iter().any(|(_, answer)| *answer == Some(wanted));
-            if has(Answer::Done) || !has(Answer::Wait) {
+            // An adoption that has begun is never given up on, however many sessions it has.
+            let is_adopting = has(Answer::Adopting(0));
+            if has(Answer::Done) || !(is_adopting || has(Answer::Wait)) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
-            if self.adoption_time().is_none_or(|time| began + time <= now()) {
+            if !is_adopting && self.adoption_time().is_none_or(|time| began + time <= now()) {
                 warn!(%client, "the session of a client has not been adopted in time: it gets a new one, and both merge");
                 return false;
             }
@@ -206,6 +207,31 @@ impl StandbyDriver {
             pause = (2 * pause).min(INQUIRY_PAUSES.1);
             waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
         }
+    }
+
+    /// Waits until the nodes that have just fallen silent are adopted. Call before a node is forgotten, which drops the
+    /// messages that wait for it.
+    pub async fn await_adoptions(&self) {
+        let Some(time) = self.adoption_time() else { return };
+        let is_awaited = |(peer, silent_since): &(NodeId, Instant)| match self.relay.adoption_of(*peer) {
+            Some((_, redirect)) => !redirect.is_done,
+            None => now() < *silent_since + time && self.may_be_copied(*peer),
+        };
+        let is_done = || !self.silent_peers(now()).iter().any(is_awaited);
+        // The operator's command must not time out, so it proceeds in any case.
+        _ = tokio::time::timeout(FORGET_WAIT_MAX, come_true(is_done)).await;
+    }
+
+    /// The peers that are not heard, each with its last sign of life.
+    fn silent_peers(&self, now: Instant) -> Vec<(NodeId, Instant)> {
+        self.membership.with_peers(|peers| {
+            let silent = peers.iter().filter(|(_, peer)| !self.questions.is_heard(now, peer));
+            silent.map(|(id, peer)| (id, peer.last_sign)).collect()
+        })
+    }
+
+    fn may_be_copied(&self, peer: NodeId) -> bool {
+        self.context.links.get(peer).is_none_or(|link| link.may_have(FEATURE_COPIED))
     }
 
     /// Cancels the Will that other nodes hold for a client that has connected to its adopted session.
@@ -223,7 +249,7 @@ impl StandbyDriver {
         CopiesStatus {
             sessions: metrics.sessions.get(),
             delayed: metrics.delayed.get(),
-            adopting: if self.is_used() { self.adopter.awaited() } else { 0 },
+            adopting: if self.is_used() { self.adopter.awaited() + self.comeback.running() } else { 0 },
             ..self.sender.status()
         }
     }
@@ -302,7 +328,9 @@ impl Respondent for StandbyDriver {
                     self.wills.on_claim(&client, epoch, from);
                 }
             }
-            Question::Adopter(life) => reply(self.adopter.name_adopter((from, life))),
+            Question::Adopter { life, watermarks } => {
+                reply(self.adopter.name_adopter((from, life), &watermarks))
+            }
             Question::Load => {
                 reply(Answer::Sessions(self.context.metrics.sessions.get().try_into().unwrap_or_default()));
             }

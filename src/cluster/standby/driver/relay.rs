@@ -113,7 +113,10 @@ impl Relay {
         });
         let has_routes =
             routes.seq == 0 || self.routing.table().position(adopter).is_some_and(|it| routes <= it);
-        if !is_gone || !has_routes {
+        if !is_gone {
+            return Answer::OwnerAlive;
+        }
+        if !has_routes {
             return Answer::Wait;
         }
         {

@@ -39,13 +39,14 @@ impl TakeoverDriver {
             late_messages.raise_flush_marker(
                 terms,
                 Box::new(move |is_complete| {
-                    let tail = if is_complete {
+                    let mut tail = if is_complete {
                         this.late_messages.end_collecting(id, epoch, missing.clone())
                     } else {
                         let mut tail = this.late_messages.take_collected(id);
                         tail.widen_dedup_window();
                         tail
                     };
+                    this.context.with_sessions(|sessions| sessions.trim_adopted(&client, epoch, &mut tail));
                     this.drive(|takeover, out| takeover.on_withdrawn(now(), id, tail, out));
                     if !is_complete {
                         this.await_stragglers(client, id, epoch, position, missing);
@@ -73,7 +74,8 @@ impl TakeoverDriver {
     }
 
     /// Sends late messages after a session that was here with this epoch, to whichever node has it now.
-    pub fn send_late_messages(&self, client: ClientId, epoch: Stamp, messages: Snapshot) {
+    pub fn send_late_messages(&self, client: ClientId, epoch: Stamp, mut messages: Snapshot) {
+        self.context.with_sessions(|sessions| sessions.trim_adopted(&client, epoch, &mut messages));
         if !messages.queue.is_empty() {
             self.perform(Action::Failed(Failure::PeerDown));
         }

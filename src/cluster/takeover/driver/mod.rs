@@ -189,6 +189,16 @@ impl TakeoverDriver {
         self.takeover.lock().has_fetches()
     }
 
+    /// Lets no fetch start until [`Self::resume_fetches`].
+    pub(in crate::cluster) fn pause_fetches(&self) {
+        self.takeover.lock().pause_fetches();
+    }
+
+    /// Ends one [`Self::pause_fetches`].
+    pub(in crate::cluster) fn resume_fetches(&self) {
+        self.drive(|takeover, out| takeover.resume_fetches(now(), out));
+    }
+
     /// Starts leaving: peers are told, and no further sessions are handed over. If a session is being
     /// transferred, does nothing and returns false unless `force` is set.
     pub(in crate::cluster) fn start_leaving(&self, force: bool) -> bool {

@@ -1,0 +1,79 @@
+//! The messages of adopted sessions that an owner has without its adopter, should it turn out to be alive. They do not
+//! go back with a session: the owner's client may have acknowledged them too long ago for its dedup window.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+
+use crate::cluster::{NodeId, Stamp};
+use crate::message::MessageId;
+use crate::session::{ClientId, Snapshot};
+
+/// The knowledge about each adopted owner.
+#[derive(Default)]
+pub(in crate::broker) struct Inheritance(Mutex<BTreeMap<NodeId, Inherited>>);
+
+#[derive(Default)]
+struct Inherited {
+    is_owner_alive: bool,
+    /// Each session's epoch at the adoption, and the messages that it had in the owner's log.
+    sessions: BTreeMap<ClientId, (Stamp, Vec<MessageId>)>,
+    /// The nodes that may have stopped spooling for the owner. All others send it their messages themselves.
+    redirected: BTreeSet<u128>,
+    /// Messages of those nodes that the owner had received, but not confirmed.
+    received: BTreeSet<MessageId>,
+    /// Messages of the other nodes that have come by a merge.
+    merged: BTreeSet<MessageId>,
+}
+
+impl Inheritance {
+    pub(in crate::broker) fn note(
+        &self,
+        owner: NodeId,
+        client: &ClientId,
+        epoch: Stamp,
+        messages: Vec<MessageId>,
+    ) {
+        self.0.lock().entry(owner).or_default().sessions.insert(client.clone(), (epoch, messages));
+    }
+
+    pub(in crate::broker) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
+        self.0.lock().entry(owner).or_default().is_owner_alive = is_alive;
+    }
+
+    pub(in crate::broker) fn set_redirected(&self, owner: NodeId, origins: &BTreeSet<NodeId>) {
+        self.0.lock().entry(owner).or_default().redirected = origins.iter().map(|it| it.as_u128()).collect();
+    }
+
+    pub(in crate::broker) fn note_received(&self, owner: NodeId, messages: Vec<MessageId>) {
+        self.0.lock().entry(owner).or_default().received.extend(messages);
+    }
+
+    /// Forgets an owner, and returns its sessions with their epochs at the adoption.
+    pub(in crate::broker) fn forget(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
+        let inherited = self.0.lock().remove(&owner).unwrap_or_default();
+        inherited.sessions.into_iter().map(|(client, (epoch, _))| (client, epoch)).collect()
+    }
+
+    /// Notes the messages that another session of the client brings, which the owner may never have been sent.
+    pub(super) fn note_merged(&self, client: &ClientId, other: &Snapshot) {
+        for it in self.0.lock().values_mut().filter(|it| it.sessions.contains_key(client)) {
+            it.merged.extend(other.message_ids().filter(|id| !it.redirected.contains(&id.node)));
+        }
+    }
+
+    /// Removes the messages that a running owner answers for, if no client has used the session since its adoption.
+    pub(super) fn trim(&self, client: &ClientId, epoch: Stamp, messages: &mut Snapshot) {
+        for it in self.0.lock().values().filter(|it| it.is_owner_alive) {
+            if let Some((_, logged)) = it.sessions.get(client).filter(|(adopted, _)| *adopted == epoch) {
+                let logged: BTreeSet<&MessageId> = logged.iter().collect();
+                messages.leave_out(|id, is_shared| {
+                    // A message for a group goes to one member only.
+                    let is_sent_too =
+                        !(is_shared || it.redirected.contains(&id.node) || it.merged.contains(&id));
+                    is_sent_too || logged.contains(&id) || it.received.contains(&id)
+                });
+            }
+        }
+    }
+}

@@ -55,7 +55,7 @@ struct Session {
     filters: Vec<(Box<str>, bool, Box<[u8]>)>,
     unreleased: BTreeSet<u16>,
     deliveries: BTreeMap<u64, Delivery>,
-    /// The messages that have ended since the head was written.
+    /// The messages that were sent and have ended since the head was written.
     acknowledged: History,
 }
 
@@ -298,7 +298,9 @@ impl Session {
             }
             Record::Gone(place) => {
                 if let Some(delivery) = self.deliveries.remove(&place) {
-                    self.acknowledged.note_all(delivery.copy.as_ref().and_then(|copy| copy.id));
+                    // A copy that was never sent may have given way to its duplicate, which is still to be delivered.
+                    let sent = delivery.copy.as_ref().filter(|_| delivery.packet.is_some());
+                    self.acknowledged.note_all(sent.and_then(|copy| copy.id));
                     memory.end(delivery);
                 }
                 if self.deliveries.is_empty() {

@@ -113,6 +113,22 @@ fn message_for_many_sessions_is_sent_and_kept_once() {
 }
 
 /// A connected client's time starts at the owner's last sign of life; an offline one's goes on.
+/// A merge drops one of two copies of a message. A later merge would drop the other, if it counted as acknowledged.
+#[test]
+fn only_a_sent_delivery_counts_as_acknowledged_when_it_ends() {
+    let (now, mut replica) = (now(), Replica::default());
+    let kept = |place, id| Change::Kept { place, copy: copy(place), id };
+    let gone = |place| Change::Gone { place, message: None };
+    apply(&mut replica, now, &begun(1, None));
+    apply(
+        &mut replica,
+        now,
+        &[Entry::Changes(1, vec![kept(1, Some(packet(1))), kept(2, None), gone(1), gone(2)])],
+    );
+    let snapshot = replica.take_session(now, now).unwrap().unwrap().snapshot;
+    assert_eq!(Vec::from_iter(snapshot.acknowledged().map(|id| id.seq)), [1]);
+}
+
 #[test]
 fn session_expiry_keeps_running_at_the_standby() {
     let (start, second) = (now(), Duration::from_secs(1));

@@ -59,6 +59,12 @@ enum Fault {
     Isolate,
 }
 
+impl Fault {
+    fn keeps_clients_in_place(self) -> bool {
+        matches!(self, Self::Pause | Self::Isolate | Self::Blackout | Self::DestroyAndIsolate | Self::Absence)
+    }
+}
+
 struct World {
     rng: SmallRng,
     sim: turmoil::Sim<'static>,
@@ -124,6 +130,7 @@ impl World {
             self.disturb()?;
             healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
             self.check_sessions()?;
+            self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(false));
         }
         self.manner = Manner::Settling;
         self.wait("the last messages", Self::is_everything_delivered)?;
@@ -145,13 +152,14 @@ impl World {
         kinds.extend([Fault::Crash, Fault::Blackout, Fault::Absence].into_iter().filter(|_| self.has_disks));
         kinds.extend((self.copies == 3).then_some(Fault::DestroyTwo));
         let fault = kinds.choose(&mut self.rng).copied().unwrap_or(Fault::Destroy);
-        if matches!(fault, Fault::Pause | Fault::Isolate | Fault::Blackout | Fault::DestroyAndIsolate) {
+        if fault.keeps_clients_in_place() {
             self.manner = Manner::Staying;
             self.wait("the connections", Self::is_everybody_connected)?;
             self.pass_up_to(500)?;
         }
         self.wait("the copies before a fault", Self::has_all_copies)?;
         *self.faults.entry(format!("{fault:?}")).or_default() += 1;
+        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
         let node = nodes[0];
@@ -240,6 +248,7 @@ impl World {
         others.iter().for_each(|other| self.crash(*other, true));
         clock::skip_ms(self.rng.random_range(1..=90) * DAY_MS);
         others.iter().for_each(|other| self.start(*other));
+        self.pass(Duration::from_secs(1))?;
         self.wait("the clients after the days", Self::is_everybody_connected)?;
         self.manner = Manner::Roaming;
         self.start(node);

@@ -184,6 +184,12 @@ impl Snapshot {
         self.spilled.retain(|spilled| stays(self.history.id(spilled.name), spilled.share().is_some()));
     }
 
+    /// The ids in the deduplication window.
+    #[cfg(test)]
+    pub fn acknowledged(&self) -> impl Iterator<Item = MessageId> {
+        self.history.acknowledged()
+    }
+
     /// Adds later acknowledgements to the deduplication window.
     pub fn add_acknowledged(&mut self, later: &History) {
         self.history.note_all(later.acknowledged());

@@ -4,6 +4,7 @@
 //! Even messengers publish at QoS 1 and odd ones at QoS 2. All keep their side of the session across connections.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ const ROAMS: f64 = 0.000_4;
 /// Longest pause after a lost connection, and after a voluntary disconnect.
 const RETRY_MS_MAX: u64 = 200;
 const AWAY_MS_MAX: u64 = 4_000;
+/// The end of a payload whose number need not follow its predecessor.
+const OVERTAKES: &str = "!";
 
 /// The behaviour of all messengers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +56,12 @@ pub struct Messenger {
     away_until: Duration,
     is_accepted: bool,
     is_subscribed: bool,
+    /// The node that has last accepted it.
+    served_by: Option<NodeAt>,
+    is_disturbed: bool,
+    /// The numbers that may overtake earlier ones: the first that it sent to another node during a fault. The two nodes
+    /// each spool for a subscriber that neither can reach.
+    overtaking: Range<usize>,
     published: usize,
     /// The unfinished messages by number, each with whether its PUBREC has come.
     pending: BTreeMap<usize, bool>,
@@ -80,6 +89,9 @@ impl Messenger {
             away_until: Duration::ZERO,
             is_accepted: false,
             is_subscribed: false,
+            served_by: None,
+            is_disturbed: false,
+            overtaking: 0..0,
             published: 0,
             pending: BTreeMap::new(),
             unreleased: BTreeSet::new(),
@@ -102,6 +114,11 @@ impl Messenger {
     /// A hash of its history, to compare two runs.
     pub fn fingerprint(&self) -> u64 {
         (self.last_arrival.as_millis() as u64) << 20 ^ self.deliveries as u64
+    }
+
+    /// Tells it whether a fault is on.
+    pub fn set_disturbed(&mut self, is_disturbed: bool) {
+        self.is_disturbed = is_disturbed;
     }
 
     /// An error unless it is connected and subscribed.
@@ -175,7 +192,8 @@ impl Messenger {
     }
 
     fn publish(&self, now: Duration, number: usize, dup: bool) {
-        let (topic, payload) = (self.topic(), number.to_string());
+        let mark = if self.overtaking.contains(&number) { OVERTAKES } else { "" };
+        let (topic, payload) = (self.topic(), format!("{number}{mark}"));
         let qos = if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce };
         let packet_id = Some(packet_id(number));
         debug!(at = ?now, messenger = self.number, number, dup, "publishes");
@@ -213,7 +231,8 @@ impl Messenger {
                 self.send(now, &Packet::PubComp(PubComp::new(release.packet_id, SUCCESS)));
             }
             Packet::Publish(Publish { packet_id: Some(id), qos, topic, payload, .. }) => {
-                let number = String::from_utf8_lossy(payload).parse().map_err(|_| "got no number")?;
+                let text = String::from_utf8_lossy(payload);
+                let number = text.trim_end_matches(OVERTAKES).parse().map_err(|_| "got no number")?;
                 debug!(at = ?now, messenger = self.number, number, topic, id = id.get(), "gets");
                 if *qos == Qos::AtLeastOnce {
                     self.send(now, &Packet::PubAck(PubAck::new(*id, SUCCESS)));
@@ -221,7 +240,7 @@ impl Messenger {
                     self.send(now, &Packet::PubRec(PubRec::new(*id, SUCCESS)));
                 }
                 if *qos == Qos::AtLeastOnce || self.unreleased.insert(*id) {
-                    self.on_message(now, topic, number, *qos)?;
+                    self.on_message(now, topic, number, *qos, text.ends_with(OVERTAKES))?;
                 }
             }
             _ => {}
@@ -232,6 +251,10 @@ impl Messenger {
     fn on_accepted(&mut self, now: Duration, has_session: bool) -> Result<(), String> {
         debug!(at = ?now, messenger = self.number, node = self.node, has_session, "accepted");
         self.is_accepted = true;
+        if self.served_by.replace(self.node) != Some(self.node) && self.is_disturbed {
+            let first = self.pending.keys().next().copied().unwrap_or(self.published);
+            self.overtaking = first..self.published + 1;
+        }
         if self.is_subscribed && !has_session {
             return Err("has lost its session".to_owned());
         }
@@ -251,13 +274,20 @@ impl Messenger {
         Ok(())
     }
 
-    fn on_message(&mut self, now: Duration, topic: &str, number: usize, qos: Qos) -> Result<(), String> {
+    fn on_message(
+        &mut self,
+        now: Duration,
+        topic: &str,
+        number: usize,
+        qos: Qos,
+        may_overtake: bool,
+    ) -> Result<(), String> {
         (self.deliveries, self.last_arrival) = (self.deliveries + 1, now);
         let arrived = self.arrived.entry(topic.to_owned()).or_default();
         if !arrived.insert(number) && qos == Qos::ExactlyOnce {
             return Err(format!("got {number} of {topic} twice at QoS 2"));
         }
-        if 0 < number && !arrived.contains(&(number - 1)) {
+        if 0 < number && !may_overtake && !arrived.contains(&(number - 1)) {
             return Err(format!("got {number} of {topic} before {}", number - 1));
         }
         Ok(())

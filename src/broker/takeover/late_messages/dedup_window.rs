@@ -84,9 +84,12 @@ impl DedupWindow {
             Some(false) => return,
             Some(true) => {
                 let clients = self.clients.all();
-                clients
-                    .iter()
-                    .for_each(|client| client.with_state(|state| state.session.narrow_dedup_window()));
+                for client in &clients {
+                    client.with_state(|state| {
+                        state.may_lack_history = false;
+                        state.session.narrow_dedup_window();
+                    });
+                }
                 DedupPhase::None
             }
         };

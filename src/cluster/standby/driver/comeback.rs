@@ -123,16 +123,17 @@ impl Comeback {
         let settings = &self.context.settings;
         let question =
             Question::Adopter { life: self.context.identity.incarnation, watermarks: self.watermarks() };
-        let (mut asked, mut until) = (BTreeSet::from([peer]), now() + settings.session_timeout);
+        // The two directions of a link, and the links to different nodes, may return seconds apart.
+        let patience = settings.dead_after + settings.session_timeout;
+        let (mut asked, mut until) = (BTreeSet::from([peer]), now() + patience);
         while now() < until {
             match self.questions.ask(&[peer], &question, settings.forward_timeout).await.pop() {
                 Some((_, Some(Answer::Done))) => return true,
                 Some((_, Some(Answer::AdoptedBy(adopter)))) if asked.insert(adopter) => {
-                    // The link to the adopter may return later than the one to the peer.
-                    (peer, until) = (adopter, now() + settings.dead_after + settings.session_timeout);
+                    (peer, until) = (adopter, now() + patience);
                     continue;
                 }
-                Some((_, Some(Answer::Wait))) => until = now() + settings.session_timeout,
+                Some((_, Some(Answer::Wait))) => until = now() + patience,
                 Some((_, None)) => {}
                 Some(_) | None => return false,
             }

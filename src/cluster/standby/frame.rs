@@ -110,6 +110,8 @@ pub enum Question {
     },
     /// Asks for the number of the receiver's sessions.
     Load,
+    /// Asks whether the receiver still sends a node's messages to an adopter.
+    Redirected(NodeId),
 }
 
 /// An adoption, as its adopter tells it.
@@ -144,7 +146,7 @@ pub enum Answer {
     Adopting(u64),
     /// A replica through this batch has been adopted.
     Adopted(u64),
-    /// The node has passed the asker's messages on to this adopter.
+    /// The node has passed the owner's messages on to this adopter.
     AdoptedBy(NodeId),
     /// The node has this many sessions.
     Sessions(u32),

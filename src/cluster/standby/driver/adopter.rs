@@ -238,18 +238,29 @@ impl Adopter {
     }
 
     /// Tells an owner that has returned where its adopted sessions are, and notes what it has received by itself.
-    pub(super) fn name_adopter(&self, owner: Life, watermarks: &[(NodeId, LogPosition)]) -> Answer {
+    pub(super) fn name_adopter(
+        self: &Arc<Self>,
+        owner: Life,
+        watermarks: &[(NodeId, LogPosition)],
+        reply: Reply,
+    ) {
         let look = |it: &mut Adoption| {
             (it.position.incarnation == owner.1).then(|| it.is_done.then(|| it.origins.received(watermarks)))
         };
-        match self.change(owner.0, look).flatten() {
-            Some(Some(received)) => {
-                self.context.standby_host().inspect(|host| host.note_received(owner.0, received));
-                Answer::Done
-            }
-            Some(None) => Answer::Wait,
-            None => self.relay.former_adopter(owner).map_or(Answer::No, Answer::AdoptedBy),
-        }
+        let received = match self.change(owner.0, look).flatten() {
+            Some(Some(received)) => received,
+            Some(None) => return reply(Answer::Wait),
+            None => return reply(self.relay.former_adopter(owner).map_or(Answer::No, Answer::AdoptedBy)),
+        };
+        self.context.standby_host().inspect(|host| host.note_received(owner.0, received));
+        // The sessions' routes leave with them, so every node must be sending to the owner again by then.
+        let this = Arc::clone(self);
+        self.context.tasks.spawn("mesh-hand-back", async move {
+            let (nodes, patience) = (this.questions.audience(), this.context.settings.forward_timeout / 2);
+            let answers = this.questions.ask(&nodes, &Question::Redirected(owner.0), patience).await;
+            let is_noticed = answers.iter().all(|(node, it)| *node == owner.0 || *it == Some(Answer::No));
+            reply(if is_noticed { Answer::Done } else { Answer::Wait });
+        });
     }
 
     /// Asks these nodes to send the owner's messages here.

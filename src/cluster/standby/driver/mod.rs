@@ -329,8 +329,9 @@ impl Respondent for StandbyDriver {
                 }
             }
             Question::Adopter { life, watermarks } => {
-                reply(self.adopter.name_adopter((from, life), &watermarks))
+                self.adopter.name_adopter((from, life), &watermarks, reply)
             }
+            Question::Redirected(owner) => reply(self.relay.end_redirect(owner)),
             Question::Load => {
                 reply(Answer::Sessions(self.context.metrics.sessions.get().try_into().unwrap_or_default()));
             }

@@ -113,7 +113,8 @@ impl Relay {
         });
         let has_routes =
             routes.seq == 0 || self.routing.table().position(adopter).is_some_and(|it| routes <= it);
-        if !is_gone {
+        // A node that has just started takes every peer from gossip for alive, and must not hold up the adoption.
+        if !is_gone && self.context.links.get(owner).is_some_and(|link| link.is_greeted()) {
             return Answer::OwnerAlive;
         }
         if !has_routes {
@@ -152,6 +153,14 @@ impl Relay {
             state.returned.insert((peer, redirect.position.incarnation), (adopter, now()));
         }
         self.context.queues.get(peer).inspect(|queue| queue.is_adopted.store(false, Ordering::Release));
+    }
+
+    /// Answers an adopter that wants to give sessions back. The redirect ends if this node sees the owner too.
+    pub(super) fn end_redirect(&self, owner: NodeId) -> Answer {
+        if self.membership.with_peers(|peers| peers.get(owner).is_some_and(|it| !it.state().is_gone())) {
+            self.on_returned(owner);
+        }
+        self.adoption_of(owner).map_or(Answer::No, |(adopter, _)| Answer::AdoptedBy(adopter))
     }
 
     /// The node that got the messages for an incarnation before its return.

@@ -37,6 +37,10 @@ pub(crate) struct Cell {
     pub(crate) switch: bool,
     /// Whether each node has a disk of its own, whose power can fail.
     pub(crate) disks: bool,
+    /// Whether the nodes have a `data_dir`.
+    pub(crate) data_dir: bool,
+    /// The value of `sessions.copies`; `None` for the broker's default.
+    pub(crate) copies: Option<u8>,
     /// Memory limit per node. The kernel kills a node that exceeds it.
     pub(crate) memory_mib: Option<u64>,
     /// Duration of the fault phase.
@@ -47,6 +51,10 @@ pub(crate) struct Cell {
     pub(crate) nemesis: Vec<Spec>,
     /// Number of faults from `nemesis` that are active at the same time.
     pub(crate) at_once: usize,
+    /// Whether faults hit the nodes in turn, each only after the cluster has restored its copies.
+    pub(crate) rolling: bool,
+    /// Silence after which the final drain stops waiting for missing messages, for brokers that redeliver late.
+    pub(crate) redelivery_s: u64,
     pub(crate) terms: Terms,
     pub(crate) floor: Floor,
     /// A seeded bug to enable in the broker.
@@ -73,12 +81,16 @@ impl Default for Cell {
             nodes: 3,
             switch: false,
             disks: false,
+            data_dir: true,
+            copies: None,
             memory_mib: None,
             seconds: 30,
             pause_ms: [500, 2_500],
             load: Load::default(),
             nemesis: Vec::new(),
             at_once: 1,
+            rolling: false,
+            redelivery_s: 0,
             terms: Terms::default(),
             floor: Floor::default(),
             bug: None,
@@ -104,18 +116,25 @@ impl Cell {
         let text = fs::read_to_string(path)?;
         let mut cell: Self = toml::from_str(&text).with_context(|| path.display().to_string())?;
         cell.name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        for check in cell.terms.checks.iter().chain(&cell.must_fail) {
-            ensure!(
-                check::NAMES.contains(&check.as_str()),
-                "{}: there is no check {check:?}",
-                path.display()
-            );
-        }
-        ensure!((1..=9).contains(&cell.nodes), "{}: 1 to 9 nodes", path.display());
-        ensure!(cell.floor.acked > 0 || cell.awaits.is_some(), "{}: no floor", path.display());
-        let has_faults = cell.nemesis.is_empty() || cell.floor.faults > 0 || cell.awaits.is_some();
-        ensure!(has_faults, "{}: faults without a floor for them", path.display());
+        cell.validate().with_context(|| path.display().to_string())?;
         Ok(cell)
+    }
+
+    /// Rejects settings with which a run could prove nothing.
+    pub(crate) fn validate(&self) -> Result<()> {
+        for check in self.terms.checks.iter().chain(&self.must_fail) {
+            ensure!(check::NAMES.contains(&check.as_str()), "there is no check {check:?}");
+        }
+        ensure!((1..=9).contains(&self.nodes), "1 to 9 nodes");
+        ensure!(self.floor.acked > 0 || self.awaits.is_some(), "no floor");
+        let has_faults = self.nemesis.is_empty() || self.floor.faults > 0 || self.awaits.is_some();
+        ensure!(has_faults, "faults without a floor for them");
+        ensure!(
+            !self.terms.strict || self.terms.sessions_outlive_nodes,
+            "strict needs sessions_outlive_nodes"
+        );
+        ensure!(!self.rolling || self.at_once == 1, "rolling faults come one at a time");
+        Ok(())
     }
 
     pub(crate) fn in_cluster(&self) -> bool {

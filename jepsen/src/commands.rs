@@ -1,4 +1,4 @@
-//! The command line: `list`, `cell`, `ci`, `controls`, `soak`.
+//! The command line: `list`, `cell`, `ci`, `controls`, `soak`, `report`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use crate::cell::{self, Cell};
 use crate::chance::Chance;
+use crate::comparison::{self, Plan};
 use crate::needs;
 use crate::net;
 use crate::report;
@@ -23,11 +24,15 @@ usage: jepsen/run COMMAND
   ci [--minutes M] [--seed S]          the cells of continuous integration, as many as fit (25 minutes unless given)
   controls [--seed S]                  what has to fail: another broker under faults, bugs that are put in
   soak --hours H [--seed S]            all cells, again and again with new seeds
+  report [--minutes M] [SYSTEM...]     one workload and the same faults for FlockMQ and other brokers, as a table
 options: --jobs N (runs at the same time, 2 unless given), --rate F (publishers send F times as much as the cells say),
 --out DIR (where files go), --keep (the history of a green run, too)";
 
 /// Time that a cell takes beside its faults: start, agreement, drain, checks.
 const AROUND: Duration = Duration::from_secs(16);
+
+/// Default time limit of `ci` and `controls`.
+const CI_MINUTES: f64 = 25.0;
 
 /// Time for cells that are run again.
 const AGAIN: Duration = Duration::from_secs(300);
@@ -37,7 +42,7 @@ const AGAIN: Duration = Duration::from_secs(300);
 struct Options {
     seed: u64,
     seconds: Option<u64>,
-    minutes: f64,
+    minutes: Option<f64>,
     hours: f64,
     /// Number of parallel runs.
     jobs: usize,
@@ -54,8 +59,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<bool> {
         // Internal command: a worker process of a crowd.
         return workload::crowd::idle(rest);
     }
-    let home = std::env::var_os("JEPSEN_HOME")
-        .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
+    let home = needs::home();
     let options = options(rest, &home)?;
     let cells = cell::all(&home)?;
     match command.as_str() {
@@ -63,12 +67,13 @@ pub(crate) fn run(arguments: &[String]) -> Result<bool> {
             list(&cells);
             Ok(true)
         }
-        "cell" => one(&cells, &options),
+        "cell" => one(&named(cells, &home, &options)?, &options),
         "ci" => several(&cells, &options, "ci"),
         "controls" => several(&cells, &options, "control"),
         "soak" => soak(&cells, &options),
+        "report" => compare(&Plan::read(&home)?, &options),
         // One run in a process of its own, so that its namespace is its own: see `apart`.
-        "apart" => apart_here(&cells, &options),
+        "apart" => apart_here(named(cells, &home, &options)?, &options),
         _ => bail!("{USAGE}"),
     }
 }
@@ -77,7 +82,7 @@ fn options(arguments: &[String], home: &Path) -> Result<Options> {
     let mut options = Options {
         seed: 1,
         seconds: None,
-        minutes: 25.0,
+        minutes: None,
         hours: 1.0,
         jobs: 2,
         rate: 1,
@@ -99,7 +104,7 @@ fn options(arguments: &[String], home: &Path) -> Result<Options> {
         match argument.as_str() {
             "--seed" => options.seed = value.parse().context("--seed")?,
             "--seconds" => options.seconds = Some(value.parse().context("--seconds")?),
-            "--minutes" => options.minutes = value.parse().context("--minutes")?,
+            "--minutes" => options.minutes = Some(value.parse().context("--minutes")?),
             "--hours" => options.hours = value.parse().context("--hours")?,
             "--jobs" => options.jobs = value.parse().context("--jobs")?,
             "--rate" => options.rate = value.parse().context("--rate")?,
@@ -117,9 +122,14 @@ fn list(cells: &[Cell]) {
     }
 }
 
-fn one(cells: &[Cell], options: &Options) -> Result<bool> {
+/// The cell that the command line names. The rows of the report count as cells.
+fn named(cells: Vec<Cell>, home: &Path, options: &Options) -> Result<Cell> {
     let name = options.names.iter().find(|name| !name.starts_with("--")).context("which cell?")?;
-    let cell = cells.iter().find(|cell| cell.name == *name).with_context(|| format!("no cell {name:?}"))?;
+    let rows = Plan::read(home)?.rows()?.into_iter().map(|row| row.cell).collect::<Vec<_>>();
+    cells.into_iter().chain(rows).find(|cell| cell.name == *name).with_context(|| format!("no cell {name:?}"))
+}
+
+fn one(cell: &Cell, options: &Options) -> Result<bool> {
     if let (_, notes) = runnable(vec![cell])
         && let Some(note) = notes.first()
     {
@@ -139,14 +149,13 @@ fn several(cells: &[Cell], options: &Options, tag: &str) -> Result<bool> {
         return Ok(true);
     }
     let (began, count) = (Instant::now(), chosen.len());
-    let end = began + Duration::from_secs_f64(options.minutes * 60.0);
+    let minutes = options.minutes.unwrap_or(CI_MINUTES);
+    let end = began + Duration::try_from_secs_f64(minutes * 60.0).context("--minutes")?;
     let (chosen, mut notes): (Vec<&Cell>, Vec<String>) = runnable(chosen);
     let chosen = cell::most_telling_first(chosen, AROUND);
     let mut done = side_by_side(chosen.iter().map(|cell| (*cell, options.seed)), end, options)?;
     run_invalid_again(&mut done, &chosen, options)?;
-    notes.extend(
-        done.skipped.iter().map(|cell| format!("{cell}: no time left of {} minutes", options.minutes)),
-    );
+    notes.extend(done.skipped.iter().map(|cell| format!("{cell}: no time left of {minutes} minutes")));
     for note in &notes {
         skipped(note);
     }
@@ -256,6 +265,34 @@ fn soak(cells: &[Cell], options: &Options) -> Result<bool> {
     Ok(done.all_green())
 }
 
+/// Runs the rows of the report and writes its page. Returns whether FlockMQ kept its promises and every seeded bug
+/// was seen.
+fn compare(plan: &Plan, options: &Options) -> Result<bool> {
+    net::available().context("network namespaces cannot be made here")?;
+    let minutes = options.minutes.unwrap_or(comparison::MINUTES);
+    ensure!(0.0 < minutes && minutes <= 60.0, "--minutes: the report takes at most 60");
+    let limit = Duration::from_secs_f64(minutes * 60.0);
+    let end = Instant::now() + limit;
+    let systems: Vec<&str> = options.names.iter().map(String::as_str).filter(|it| *it != "--keep").collect();
+    let (rows, notes) = plan.runnable(&systems)?;
+    notes.iter().for_each(|note| skipped(note));
+    let lanes = comparison::lanes(&rows);
+    let seconds = options.seconds.unwrap_or_else(|| comparison::seconds(&lanes, limit));
+    let alone = Options { jobs: 1, seconds: Some(seconds), ..options.clone() };
+    let run = |lane: &Vec<&Cell>| side_by_side(lane.iter().map(|cell| (*cell, options.seed)), end, &alone);
+    let done: Vec<Done> = std::thread::scope(|scope| {
+        let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(|| run(lane))).collect();
+        threads.into_iter().map(|it| it.join().map_err(|_| anyhow!("a run panicked"))?).collect::<Result<_>>()
+    })?;
+    let summaries: Vec<Summary> = done.into_iter().flat_map(|done| done.summaries).collect();
+    finish(&format!("report, seed {}", options.seed), &summaries, &notes, options)?;
+    let page = comparison::page(&rows, &summaries, &notes, seconds, options.seed);
+    let path = options.out.join("report.md");
+    fs::write(&path, &page)?;
+    println!("\n{page}\nreport: {}", path.display());
+    Ok(comparison::holds(&rows, &summaries))
+}
+
 /// Runs a cell in a process of its own: a thread that has moved into a namespace stays there.
 fn apart(cell: &Cell, seed: u64, options: &Options) -> Result<Summary> {
     let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -280,6 +317,9 @@ fn apart(cell: &Cell, seed: u64, options: &Options) -> Result<Summary> {
         // The child has printed its error. The other cells can still run.
         Err(_) => run::not_run(cell, seed, &directory, format!("could not be run: {status}")),
     };
+    if let Some(seconds) = options.seconds {
+        summary.command += &format!(" --seconds {seconds}");
+    }
     if options.rate != 1 {
         summary.command += &format!(" --rate {}", options.rate);
     }
@@ -300,9 +340,7 @@ fn remove_data(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-fn apart_here(cells: &[Cell], options: &Options) -> Result<bool> {
-    let name = options.names.first().context("which cell?")?;
-    let mut cell = cells.iter().find(|cell| cell.name == *name).context("no such cell")?.clone();
+fn apart_here(mut cell: Cell, options: &Options) -> Result<bool> {
     if let Some(seconds) = options.seconds {
         cell.seconds = seconds;
     }

@@ -11,6 +11,7 @@ mod chance;
 mod check;
 mod client;
 mod commands;
+mod comparison;
 mod disk;
 mod groups;
 mod history;

@@ -16,8 +16,10 @@ pub(crate) fn missing(cell: &Cell) -> Option<String> {
     if cell.disks && program("mkfs.xfs").is_none() {
         return Some(format!("there is no mkfs.xfs: {installs}"));
     }
-    if cell.broker == Kind::Mosquitto && program("mosquitto").is_none() {
-        return Some(format!("there is no mosquitto: {installs}"));
+    if cell.broker != Kind::Flockmq
+        && let Err(error) = cell.broker.program(false)
+    {
+        return Some(error.to_string());
     }
     if has(|kind| matches!(kind, nemesis::Kind::DiskErrors { .. })) && program("strace").is_none() {
         return Some(format!("there is no strace: {installs}"));
@@ -40,6 +42,11 @@ pub(crate) fn missing(cell: &Cell) -> Option<String> {
         return Some("FLOCKMQ_OTHER names no broker of another release".to_owned());
     }
     None
+}
+
+/// The folder of the harness, with its cells.
+pub(crate) fn home() -> PathBuf {
+    env::var_os("JEPSEN_HOME").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from)
 }
 
 /// Finds a program in the system directories, even those that are not in `PATH`.

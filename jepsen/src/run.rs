@@ -34,6 +34,9 @@ const QUIET: u64 = 2 * SECOND;
 /// Timeout for the final drain.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(40);
 
+/// Limit of the wait for redeliveries, in multiples of a cell's `redelivery_s`.
+const REDELIVERY_ROUNDS: u32 = 3;
+
 /// Timeout for a crowd to connect.
 const CROWD_PATIENCE: Duration = Duration::from_secs(90);
 
@@ -70,6 +73,8 @@ pub(crate) struct Summary {
     pub(crate) acked: u64,
     pub(crate) delivered: u64,
     pub(crate) faults: u64,
+    /// Whether the run reached the end of its final drain.
+    pub(crate) is_drained: bool,
     pub(crate) verdicts: Vec<Verdict>,
     pub(crate) files: PathBuf,
 }
@@ -96,6 +101,8 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
         in_cluster: cell.in_cluster(),
         has_switch: cell.switch,
         has_disks: cell.disks,
+        has_data_dir: cell.data_dir,
+        copies: cell.copies,
         bug: cell.bug.clone(),
         fakes_clock: cell.nemesis.iter().any(|spec| spec.kind.is_clock()),
         memory_mib: cell.memory_mib,
@@ -146,7 +153,10 @@ fn go_through(
     let is_cluster = cell.in_cluster();
     std::thread::sleep(WARM_UP);
     wait_crowd(history, brokers)?;
-    let mut nemesis = Nemesis::new(cell.nemesis.clone(), cell.at_once, cell.pause_ms, seed);
+    if cell.rolling {
+        wait_subscribed(history, brokers)?;
+    }
+    let mut nemesis = Nemesis::new(cell.nemesis.clone(), cell.at_once, cell.rolling, cell.pause_ms, seed);
     let mut field = Field { history, network, brokers, nodes: cell.nodes };
     nemesis.run(&mut field, Duration::from_secs(cell.seconds))?;
     history.note(What::Calm);
@@ -158,6 +168,7 @@ fn go_through(
     std::thread::sleep(Duration::from_millis(500));
     phase.send_replace(Phase::Drain);
     wait_quiet(history, brokers)?;
+    wait_redelivered(cell, history, brokers)?;
     history.note(What::Drained);
     let looked_at = cell.load.looked_at();
     if 0 < looked_at {
@@ -249,6 +260,52 @@ fn wait_quiet(history: &History, brokers: &mut Brokers) -> Result<()> {
     Ok(())
 }
 
+/// Waits until every subscriber is connected and has its SUBACK, which takes seconds in a new Raft cluster.
+fn wait_subscribed(history: &History, brokers: &mut Brokers) -> Result<()> {
+    let deadline = Instant::now() + AGREE_PATIENCE;
+    while !history.read(all_subscribed) {
+        ensure!(Instant::now() < deadline, "the clients cannot connect and subscribe");
+        brokers.assert_own()?;
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}
+
+/// Whether every client has connected once, and every client that subscribes has succeeded once.
+fn all_subscribed(log: &Log) -> bool {
+    let (mut begun, mut done) = (BTreeSet::new(), BTreeSet::new());
+    for event in &log.events {
+        match event.what {
+            What::Connecting { client, .. } => begun.insert((client, "connect")),
+            What::Connected { client, .. } => done.insert((client, "connect")),
+            What::Subscribe { client, .. } => begun.insert((client, "subscribe")),
+            What::Subscribed { client, granted: ..0x80, .. } => done.insert((client, "subscribe")),
+            _ => false,
+        };
+    }
+    begun == done
+}
+
+/// Waits while acknowledged messages are missing, until none of them has arrived for `redelivery_s`.
+fn wait_redelivered(cell: &Cell, history: &History, brokers: &mut Brokers) -> Result<()> {
+    let silence = Duration::from_secs(cell.redelivery_s);
+    let deadline = Instant::now() + silence * REDELIVERY_ROUNDS;
+    let (mut fewest, mut since) = (u64::MAX, Instant::now());
+    while Instant::now() < deadline && since.elapsed() < silence {
+        brokers.assert_own()?;
+        // A copy, so that the clients do not wait for the check.
+        let missing = check::lost(&history.read(Log::clone), &cell.terms);
+        if missing == 0 {
+            break;
+        }
+        if missing < fewest {
+            (fewest, since) = (missing, Instant::now());
+        }
+        std::thread::sleep(Duration::from_secs(3));
+    }
+    Ok(())
+}
+
 /// Whether every subscriber with a persistent session is connected, so that its queue can drain.
 fn all_connected(log: &Log) -> bool {
     let mut last: BTreeMap<Client, (Connection, bool)> = BTreeMap::new();
@@ -330,6 +387,7 @@ fn summarize(cell: &Cell, seed: u64, log: &Log, verdicts: Vec<Verdict>) -> Summa
         acked,
         delivered: count(|what| matches!(what, What::Delivered { .. })),
         faults,
+        is_drained: 0 < count(|what| *what == What::Drained),
         verdicts,
         ..not_run(cell, seed, Path::new(""), String::new())
     }
@@ -352,6 +410,7 @@ pub(crate) fn not_run(cell: &Cell, seed: u64, directory: &Path, why: String) -> 
         acked: 0,
         delivered: 0,
         faults: 0,
+        is_drained: false,
         verdicts: Vec::new(),
         files: directory.to_owned(),
     }

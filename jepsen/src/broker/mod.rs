@@ -1,6 +1,10 @@
-//! The brokers under test as real processes: FlockMQ, and mosquitto as a control that must fail.
+//! The brokers under test as real processes: FlockMQ, and others for controls and comparisons.
 
+mod copies;
+mod kind;
 mod operator;
+mod others;
+mod rabbitmq;
 mod said;
 
 use std::collections::BTreeSet;
@@ -14,27 +18,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
 use crate::groups::Group;
 use crate::history::Node;
-use crate::needs;
 use crate::net::{self, Network};
+pub(crate) use kind::Kind;
 pub(crate) use operator::Stop;
 pub(crate) use said::{Counted, Status, counted, status};
 
 /// Timeout for a node to become ready on a busy machine.
 const START_PATIENCE: Duration = Duration::from_secs(60);
-
-/// The broker implementation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Kind {
-    #[default]
-    Flockmq,
-    Mosquitto,
-}
 
 /// The user of all regular clients in cells with strangers, and the strangers' user. Each password equals the
 /// user name.
@@ -52,6 +46,10 @@ pub(crate) struct Plan {
     pub(crate) has_switch: bool,
     /// Whether each node's data is on a disk of its own.
     pub(crate) has_disks: bool,
+    /// Whether the nodes have a `data_dir`.
+    pub(crate) has_data_dir: bool,
+    /// The value of `sessions.copies`; `None` for the broker's default.
+    pub(crate) copies: Option<u8>,
     /// A seeded bug to enable. Requires a build with seeded bugs.
     pub(crate) bug: Option<String>,
     /// Whether each node's wall clock can be changed.
@@ -107,6 +105,8 @@ pub(crate) struct Brokers {
     directory: PathBuf,
     namespaces: Vec<String>,
     children: Vec<Option<Child>>,
+    /// Processes that the nodes need beside them, for the whole run.
+    companions: Vec<Child>,
     lives: Arc<[Lives]>,
     disks: Vec<Disk>,
     memories: Vec<Group>,
@@ -115,16 +115,30 @@ pub(crate) struct Brokers {
 impl Brokers {
     /// Starts all nodes; their files live in `directory`.
     pub(crate) fn start(plan: Plan, network: &Network, directory: &Path) -> Result<Self> {
-        // A copy, so that a build that goes on meanwhile changes nothing under a running test.
-        let program = directory.join("program");
-        fs::copy(program_of(&plan)?, &program).context("the program cannot be copied")?;
+        let mut program = plan.kind.program(plan.bug.is_some())?;
+        if plan.kind == Kind::Flockmq {
+            // A copy, so that a build that goes on meanwhile changes nothing under a running test.
+            let copy = directory.join("program");
+            fs::copy(&program, &copy).context("the program cannot be copied")?;
+            program = copy;
+        }
         let namespaces = (0..plan.nodes).map(|node| network.namespace(node)).collect();
         let children = (0..plan.nodes).map(|_| None).collect();
         let lives = (0..plan.nodes).map(|_| Lives::default()).collect();
         let directory = directory.to_owned();
-        let (changed, disks, memories) = (BTreeSet::new(), Vec::new(), Vec::new());
-        let mut brokers =
-            Self { plan, program, changed, directory, namespaces, children, lives, disks, memories };
+        let (changed, companions, disks, memories) = (BTreeSet::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut brokers = Self {
+            plan,
+            program,
+            changed,
+            directory,
+            namespaces,
+            children,
+            companions,
+            lives,
+            disks,
+            memories,
+        };
         if brokers.plan.has_users {
             brokers.add_users()?;
         }
@@ -190,6 +204,9 @@ impl Brokers {
         }
         let seeds = (0..self.plan.nodes).collect::<Vec<_>>();
         self.configure(node, &seeds)?;
+        if self.plan.kind == Kind::Rabbitmq {
+            self.prepare_rabbitmq(node)?;
+        }
         if self.plan.fakes_clock {
             fs::write(self.clock_file(node), "+0\n")?;
         }
@@ -200,14 +217,17 @@ impl Brokers {
     fn configure(&self, node: Node, seeds: &[Node]) -> Result<()> {
         let text = match self.plan.kind {
             Kind::Flockmq => self.flockmq_config(node, seeds),
-            Kind::Mosquitto => format!(
-                "listener 1883 {}\nallow_anonymous true\npersistence true\npersistence_location {}/\n\
-                 user root\nmax_queued_messages 0\nmax_inflight_messages 100\n",
-                net::client_address(node),
-                self.data(node).display()
-            ),
+            Kind::Mosquitto => others::mosquitto(node, &self.data(node)),
+            Kind::Rumqttd => others::rumqttd(node),
+            Kind::Nats => others::nats(node, seeds, &self.data(node)),
+            Kind::Rabbitmq => rabbitmq::config(node, seeds),
         };
-        Ok(fs::write(self.file(node, "conf"), text)?)
+        Ok(fs::write(self.config_file(node), text + &self.plan.lines)?)
+    }
+
+    fn config_file(&self, node: Node) -> PathBuf {
+        // rumqttd takes the format from the ending.
+        self.file(node, if self.plan.kind == Kind::Rumqttd { "toml" } else { "conf" })
     }
 
     fn flockmq_config(&self, node: Node, seeds: &[Node]) -> String {
@@ -224,12 +244,15 @@ impl Brokers {
             true => format!("allow_anonymous = false\npassword_file = {:?}", self.passwords()),
             false => "allow_anonymous = true".to_owned(),
         };
+        let data_dir = match self.plan.has_data_dir {
+            true => format!("data_dir = {:?}\n", self.data(node)),
+            false => String::new(),
+        };
+        let copies = self.plan.copies.map(|it| format!("[sessions]\ncopies = {it}\n")).unwrap_or_default();
         format!(
-            "data_dir = {:?}\n[node]\nname = {:?}\n{cluster}[[listener]]\nbind = \"{host}:1883\"\n\
-             [http]\nbind = \"{host}:8080\"\nallow_changes = true\n[auth]\n{users}\n{}",
-            self.data(node),
+            "{data_dir}[node]\nname = {:?}\n{cluster}[[listener]]\nbind = \"{host}:1883\"\n\
+             [http]\nbind = \"{host}:8080\"\nallow_changes = true\n[auth]\n{users}\n{copies}",
             name(node),
-            self.plan.lines
         )
     }
 
@@ -243,19 +266,29 @@ impl Brokers {
         if self.changed.contains(&node) { self.directory.join("other") } else { self.program.clone() }
     }
 
+    /// A command that runs `program` in a node's namespace.
+    fn inside(&self, node: Node, program: &Path) -> Command {
+        // Each program execs the next, so the PID is the last one's. `--pdeathsig` kills the process whenever
+        // the harness dies.
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL", "ip", "netns", "exec", &self.namespaces[usize::from(node)]]);
+        command.arg(program);
+        command
+    }
+
     /// Starts a node's process. A restart appends to the same log file.
     pub(crate) fn spawn(&mut self, node: Node) -> Result<()> {
         let log = || -> Result<File> {
             Ok(OpenOptions::new().create(true).append(true).open(self.file(node, "log"))?)
         };
-        // Each program execs the next, so the PID is the node's. `--pdeathsig` kills the node whenever the
-        // harness dies.
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "ip", "netns", "exec", &self.namespaces[usize::from(node)]]);
-        command.arg(self.program(node));
+        let mut command = self.inside(node, &self.program(node));
+        let config = self.config_file(node);
         match self.plan.kind {
-            Kind::Flockmq => command.args(["serve", "--config"]).arg(self.file(node, "conf")),
-            Kind::Mosquitto => command.arg("-v").arg("-c").arg(self.file(node, "conf")),
+            Kind::Flockmq => command.args(["serve", "--config"]).arg(config),
+            Kind::Mosquitto => command.arg("-v").arg("-c").arg(config),
+            Kind::Rumqttd => command.arg("-q").arg("-c").arg(config),
+            Kind::Nats => command.arg("-c").arg(config),
+            Kind::Rabbitmq => command.envs(self.rabbitmq_environment(node)),
         };
         if let Some(bug) = &self.plan.bug {
             command.env("FLOCKMQ_SEEDED_BUG", bug);
@@ -326,6 +359,10 @@ impl Brokers {
             if let Some(status) = child.try_wait()? {
                 bail!("{name} ended by itself: {status}");
             }
+            // RabbitMQ's program is a script that becomes the Erlang runtime.
+            if self.plan.kind == Kind::Rabbitmq {
+                continue;
+            }
             // Just after the start, the process is still one of the wrapper programs.
             let running = fs::read_link(format!("/proc/{}/exe", child.id())).unwrap_or_default();
             let is_on_its_way = ["setpriv", "ip"].iter().any(|it| running.file_name() == Some(it.as_ref()));
@@ -367,7 +404,7 @@ impl Brokers {
             self.assert_own()?;
             let is_ready = match self.plan.kind {
                 Kind::Flockmq => status(node).is_ok_and(|status| status.ready),
-                Kind::Mosquitto => std::net::TcpStream::connect(net::mqtt(node)).is_ok(),
+                _ => std::net::TcpStream::connect(net::mqtt(node)).is_ok(),
             };
             if is_ready {
                 return Ok(());
@@ -379,7 +416,7 @@ impl Brokers {
 
     /// Waits until all running nodes report convergence. Returns false on timeout.
     pub(crate) fn wait_agreed(&mut self, patience: Duration) -> Result<bool> {
-        if self.plan.kind == Kind::Mosquitto {
+        if self.plan.kind != Kind::Flockmq {
             return Ok(true);
         }
         let deadline = Instant::now() + patience;
@@ -401,19 +438,12 @@ impl Drop for Brokers {
             // The process may have exited already.
             let _ = self.kill(node);
         }
-        let _ = fs::remove_file(&self.program);
+        for companion in &mut self.companions {
+            let _ = companion.kill();
+            let _ = companion.wait();
+        }
+        let _ = fs::remove_file(self.directory.join("program"));
     }
-}
-
-fn program_of(plan: &Plan) -> Result<PathBuf> {
-    let path = match (plan.kind, &plan.bug) {
-        (Kind::Mosquitto, _) => needs::program("mosquitto").context("there is no mosquitto")?,
-        (Kind::Flockmq, None) => std::env::var_os("FLOCKMQ").context("FLOCKMQ names no broker")?.into(),
-        (Kind::Flockmq, Some(_)) => std::env::var_os("FLOCKMQ_SEEDED")
-            .context("FLOCKMQ_SEEDED names no broker that was built with --features seeded-bugs")?
-            .into(),
-    };
-    fs::canonicalize(&path).with_context(|| path.display().to_string())
 }
 
 /// The path of libfaketime, which fakes the wall clock.

@@ -41,9 +41,14 @@ impl Brokers {
         let other = self.any_other(node)?;
         let id = self.wait_down(node, other)?;
         self.ask(other, &["cluster", "forget", &id])?;
-        fs::remove_dir_all(self.data(node))?;
-        fs::create_dir_all(self.data(node))?;
+        self.delete_data(node)?;
         self.configure(node, &[])
+    }
+
+    /// Empties the data directory of a node that does not run.
+    pub(crate) fn delete_data(&self, node: Node) -> Result<()> {
+        fs::remove_dir_all(self.data(node))?;
+        Ok(fs::create_dir_all(self.data(node))?)
     }
 
     /// Joins a node without seeds to the cluster.
@@ -51,7 +56,7 @@ impl Brokers {
         self.ask(node, &["cluster", "join", &self.mesh(self.any_other(node)?)])
     }
 
-    fn any_other(&self, node: Node) -> Result<Node> {
+    pub(super) fn any_other(&self, node: Node) -> Result<Node> {
         let others = (0..self.plan.nodes).filter(|other| *other != node);
         others.into_iter().find(|other| self.runs(*other)).context("no other node runs")
     }
@@ -111,7 +116,7 @@ impl Brokers {
     }
 
     /// Runs a CLI command against a running node.
-    fn ask(&self, node: Node, arguments: &[&str]) -> Result<()> {
+    pub(super) fn ask(&self, node: Node, arguments: &[&str]) -> Result<()> {
         let address = format!("{}:8080", net::client_address(node));
         let arguments: Vec<&OsStr> =
             arguments.iter().copied().chain(["--node", &address]).map(OsStr::new).collect();

@@ -53,6 +53,16 @@ pub(crate) fn status(node: Node) -> std::io::Result<Status> {
     serde_json::from_str(&body).map_err(|error| std::io::Error::new(ErrorKind::InvalidData, error))
 }
 
+/// Whether a node is ready and has all the copies that it asks for.
+pub(super) fn has_copies(node: Node) -> bool {
+    #[derive(Deserialize)]
+    struct Health {
+        below_copies: bool,
+    }
+    let body = http::get((net::client_address(node), 8080).into(), "/health/ready", ASK_PATIENCE);
+    body.is_ok_and(|body| serde_json::from_str::<Health>(&body).is_ok_and(|health| !health.below_copies))
+}
+
 /// A node's counters since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counted {

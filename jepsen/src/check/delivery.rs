@@ -80,7 +80,9 @@ pub(super) fn at_least_once(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C1");
     let (missing, checked) = missing(facts);
     verdict.checked = checked;
-    let is_excused = |it: &&Missing<'_>| it.outage.is_some() || it.subscription.lags || it.is_left_out;
+    let is_excused = |it: &&Missing<'_>| {
+        !facts.terms.strict && (it.outage.is_some() || it.subscription.lags || it.is_left_out)
+    };
     let excused = missing.iter().filter(is_excused).count();
     for Missing { message, published, subscription, acked, .. } in missing.iter().filter(|it| !is_excused(it))
     {
@@ -211,7 +213,7 @@ pub(super) fn exactly_once(facts: &Facts<'_>) -> Verdict {
 /// has the DUP flag.
 pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C4");
-    let (mut duplicates, mut late) = (0, 0);
+    let (mut duplicates, mut late, mut disordered) = (0, 0, 0);
     for (holder, arrivals) in &facts.arrivals {
         let mut last: HashMap<(u32, u32, u8), Message> = HashMap::new();
         let mut seen: HashMap<Message, u32> = HashMap::new();
@@ -237,9 +239,12 @@ pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
             }
             let row = (published.connection, arrival.topic, published.qos);
             let before = last.get(&row).filter(|before| **before > arrival.message);
-            if before.is_some() && moves::comes_behind(facts, holder.client, published, arrival.at) {
+            let is_exempt =
+                || !facts.terms.strict && moves::comes_behind(facts, holder.client, published, arrival.at);
+            if before.is_some() && is_exempt() {
                 late += 1;
             } else if let Some(before) = before {
+                disordered += 1;
                 verdict.violation(|| {
                     let time = at(arrival.at);
                     format!(
@@ -252,6 +257,7 @@ pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
         }
     }
     verdict.figure("duplicates", f64::from(duplicates));
+    verdict.figure("disordered", f64::from(disordered));
     verdict.figure("behind_a_move", f64::from(late));
     verdict
 }

@@ -36,6 +36,8 @@ pub(crate) struct Terms {
     pub(crate) checks: Vec<String>,
     /// Whether persistent sessions survive a crash of their node.
     pub(crate) sessions_outlive_nodes: bool,
+    /// Whether C1, C3 and C4 exempt nothing, whatever the faults. Needs `sessions_outlive_nodes`.
+    pub(crate) strict: bool,
     /// Silence after which peers may declare a node down, with a safety margin.
     pub(crate) give_up_ms: u64,
     /// Time limit for convergence after a fault.
@@ -63,6 +65,7 @@ impl Default for Terms {
         Self {
             checks: Vec::new(),
             sessions_outlive_nodes: false,
+            strict: false,
             give_up_ms: 1_800,
             agree_ms: 3_000,
             gap_ms: 2_000,
@@ -135,9 +138,9 @@ impl Verdict {
 }
 
 /// All checks by name.
-pub(crate) const NAMES: [&str; 19] = [
+pub(crate) const NAMES: [&str; 20] = [
     "C1", "C2", "C3", "C4", "C5", "C6", "C7", "C8", "C9", "C11", "C12", "C13", "C14", "C15", "C16", "C17",
-    "C18", "C19", "C20",
+    "C18", "C19", "C20", "C21",
 ];
 
 /// Runs the checks of a cell.
@@ -147,6 +150,11 @@ pub(crate) fn judge(log: &Log, terms: &Terms) -> Vec<Verdict> {
     let mut verdicts: Vec<Verdict> = wanted.map(|name| run(name, &facts)).collect();
     verdicts.push(calm::whole(&facts));
     verdicts
+}
+
+/// The number of owed deliveries that have not arrived so far.
+pub(crate) fn lost(log: &Log, terms: &Terms) -> u64 {
+    delivery::at_least_once(&Facts::new(log, terms)).violations
 }
 
 fn run(name: &'static str, facts: &Facts<'_>) -> Verdict {
@@ -170,6 +178,7 @@ fn run(name: &'static str, facts: &Facts<'_>) -> Verdict {
         "C18" => devices::heard(facts),
         "C19" => devices::followed(facts),
         "C20" => strangers::kept_out(facts),
+        "C21" => sessions::present(facts),
         other => unreachable!("{other} is not in the list"),
     }
 }

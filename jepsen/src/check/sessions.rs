@@ -1,10 +1,10 @@
-//! C8: a client has at most one connection.
+//! C8 and C21: a client has at most one connection, and finds its session again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Facts;
 use super::{Verdict, at};
-use crate::history::{Client, MS, Nanos};
+use crate::history::{Client, MS, Nanos, What};
 
 /// C8: of two connections of one client, the older one ends soon after the newer one is accepted; where a fault keeps
 /// nodes apart, soon after its end.
@@ -49,5 +49,25 @@ pub(super) fn single(facts: &Facts<'_>) -> Verdict {
         }
     }
     verdict.times(["overlap_ms_p50", "overlap_ms_p99", "overlap_ms_max"], &mut overlaps);
+    verdict
+}
+
+/// C21: every CONNACK of a persistent session after its first has Session Present 1.
+pub(super) fn present(facts: &Facts<'_>) -> Verdict {
+    let mut verdict = Verdict::new("C21");
+    let mut known = BTreeSet::new();
+    for event in &facts.log.events {
+        let What::Connected { client, connection, present } = event.what else { continue };
+        let Some(met) = facts.connections.get(&connection).filter(|met| !met.clean) else { continue };
+        if known.insert(client) {
+            continue;
+        }
+        verdict.checked += 1;
+        if !present {
+            verdict.violation(|| {
+                format!("client {client} found no session at n{}, at {}", met.node + 1, at(event.at))
+            });
+        }
+    }
     verdict
 }

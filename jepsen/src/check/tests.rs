@@ -794,3 +794,48 @@ fn c20_a_stranger_gets_nothing_and_is_refused_where_the_session_can_be_reached()
     trespass(0, true, 0, true).check("C20", 1);
     trespass(0, false, 2, true).check("C20", 1);
 }
+
+fn strict() -> Terms {
+    Terms { sessions_outlive_nodes: true, strict: true, ..Terms::default() }
+}
+
+#[test]
+fn c21_a_persistent_session_is_found_again() {
+    let mut told = Told::default();
+    told.connect(0, 0, 0, false);
+    told.connect(0, 1, 0, true);
+    told.connect_slowly(100, 10, 0, 1, true);
+    told.connect(200, 1, 1, true);
+    told.check("C21", 0);
+    told.connect_slowly(300, 10, 0, 2, false);
+    told.check("C21", 1);
+}
+
+#[test]
+fn strict_c1_exempts_no_loss_around_a_restart() {
+    let mut told = Told::default();
+    let subscriber = told.connect(0, 1, 1, false);
+    told.subscribe(100, subscriber, TOPIC, 1);
+    let fault = told.fault(1_000, Severity::Dead, &[(0, 1)], &[0]);
+    told.note(2_000, What::Started { node: 0 });
+    told.heal(2_100, fault);
+    let publisher = told.connect(2_200, 0, 0, false);
+    told.publish(2_300, publisher, 1, 1);
+    told.drained(9_000);
+    assert_eq!(told.judge_with("C1", Terms { strict: false, ..strict() }).violations, 0);
+    assert_eq!(told.judge_with("C1", strict()).violations, 1);
+    assert_eq!(super::lost(&told.log, &strict()), 1);
+}
+
+#[test]
+fn strict_c4_exempts_no_disorder_after_a_slow_connect() {
+    let mut told = Told::default();
+    let publisher = told.connect(0, 0, 0, false);
+    let (older, newer) = (told.publish(100, publisher, 1, 1), told.publish(200, publisher, 2, 1));
+    let subscriber = told.connect_slowly(300, 2_500, 1, 1, true);
+    told.deliver(2_900, subscriber, newer, 1);
+    told.deliver(3_000, subscriber, older, 1);
+    told.check("C4", 0);
+    let verdict = told.judge_with("C4", strict());
+    assert_eq!((verdict.violations, verdict.figures["disordered"]), (1, 1.0));
+}

@@ -26,6 +26,7 @@ pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Cha
                 field.history.note(What::Died { node: *node });
             }
         }
+        Kind::Destroy { cut_ms, .. } => destroy(&active.nodes, Duration::from_millis(*cut_ms), field)?,
         Kind::Power { .. } => {
             // Pause all nodes first, so that none acknowledges a message after its disk has lost power.
             for node in &active.nodes {
@@ -109,6 +110,7 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
         Kind::Flap { .. } => field.network.mend(Traffic::All)?,
         Kind::Air { .. } => field.network.set_air(&active.pairs, None)?,
         Kind::Damage { .. } => start_damaged(active.nodes[0], field)?,
+        Kind::Destroy { .. } => start_empty(&active.nodes, field)?,
         Kind::Replace => {
             let node = active.nodes[0];
             field.brokers.forget(node)?;
@@ -148,6 +150,43 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
     }
     field.history.note(What::Healed { id: active.id });
     Ok(())
+}
+
+/// Kills nodes and deletes their data. With a `cut`, their peers hear nothing from that long before.
+fn destroy(nodes: &[Node], cut: Duration, field: &mut Field<'_>) -> Result<()> {
+    if !cut.is_zero() {
+        let peers = (0..field.nodes).filter(|peer| !nodes.contains(peer));
+        let ways = peers.flat_map(|peer| nodes.iter().flat_map(move |node| [(*node, peer), (peer, *node)]));
+        field.network.cut(Traffic::All, &ways.collect::<Vec<_>>())?;
+        std::thread::sleep(cut);
+    }
+    // Pause all nodes first, so that none outlives another.
+    for node in nodes {
+        field.brokers.signal(*node, Signal::STOP)?;
+    }
+    for node in nodes {
+        field.brokers.kill(*node)?;
+        field.history.note(What::Died { node: *node });
+        // The kernel would go on sending from the sockets of the dead process.
+        field.network.reset(*node)?;
+        field.brokers.delete_data(*node)?;
+    }
+    Ok(())
+}
+
+/// Starts empty nodes in the places of destroyed ones, with the steps that an operator would take.
+fn start_empty(nodes: &[Node], field: &mut Field<'_>) -> Result<()> {
+    field.network.mend(Traffic::All)?;
+    for node in nodes {
+        field.brokers.vacate(*node)?;
+        field.brokers.spawn(*node)?;
+        field.history.note(What::Started { node: *node });
+    }
+    for node in nodes {
+        field.brokers.wait_ready(*node)?;
+        field.history.note(What::Ready { node: *node });
+    }
+    nodes.iter().try_for_each(|node| field.brokers.take_place(*node))
 }
 
 /// Prepares a node for its restart.

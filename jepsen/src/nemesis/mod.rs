@@ -55,6 +55,13 @@ pub(crate) enum Kind {
         #[serde(default)]
         all: bool,
     },
+    /// SIGKILL of `nodes` nodes, whose data is deleted. Empty nodes take their places at the end.
+    Destroy {
+        nodes: Node,
+        /// Time for which the nodes are cut off before they die, so that unsent data dies with them.
+        #[serde(default)]
+        cut_ms: u64,
+    },
     /// A power failure of one node or all, which loses unsynced data. The nodes restart at the end.
     Power {
         #[serde(default)]
@@ -107,6 +114,7 @@ impl Kind {
             Self::Reset { .. } => "reset",
             Self::Air { .. } => "air",
             Self::Kill { .. } => "kill",
+            Self::Destroy { .. } => "destroy",
             Self::Power { .. } => "power",
             Self::DiskFull => "disk_full",
             Self::DiskSlow { .. } => "disk_slow",
@@ -135,9 +143,12 @@ impl Kind {
     /// The fault's default effect on messages. For a full partition, the shape decides instead.
     fn severity(&self) -> Severity {
         match self {
-            Self::Kill { .. } | Self::Power { .. } | Self::DiskDies | Self::Damage { .. } | Self::Replace => {
-                Severity::Dead
-            }
+            Self::Kill { .. }
+            | Self::Destroy { .. }
+            | Self::Power { .. }
+            | Self::DiskDies
+            | Self::Damage { .. }
+            | Self::Replace => Severity::Dead,
             Self::Restart | Self::Leave | Self::Drain | Self::Upgrade => Severity::Left,
             Self::Stop => Severity::Severed,
             Self::Cpu { .. } | Self::Flap { .. } | Self::Air { .. } => Severity::Slow,
@@ -181,6 +192,8 @@ struct Active {
 pub(crate) struct Nemesis {
     specs: Vec<Spec>,
     at_once: usize,
+    /// Whether faults hit the nodes in turn, each only after the cluster has restored its copies.
+    rolling: bool,
     pause_ms: [u64; 2],
     chance: Chance,
     active: Vec<Active>,
@@ -190,9 +203,24 @@ pub(crate) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(crate) fn new(specs: Vec<Spec>, at_once: usize, pause_ms: [u64; 2], seed: u64) -> Self {
+    pub(crate) fn new(
+        specs: Vec<Spec>,
+        at_once: usize,
+        rolling: bool,
+        pause_ms: [u64; 2],
+        seed: u64,
+    ) -> Self {
         let chance = Chance::new(seed, "nemesis");
-        Self { specs, at_once, pause_ms, chance, active: Vec::new(), count: 0, used: BTreeMap::new() }
+        Self {
+            specs,
+            at_once,
+            rolling,
+            pause_ms,
+            chance,
+            active: Vec::new(),
+            count: 0,
+            used: BTreeMap::new(),
+        }
     }
 
     /// Injects faults for `time`, then heals them all.
@@ -214,6 +242,11 @@ impl Nemesis {
             }
             let is_time = next <= Instant::now() && self.active.len() < self.at_once.max(1);
             if is_time && !self.specs.is_empty() {
+                if self.rolling && !field.brokers.wait_copies(self.turn(field.nodes))? {
+                    let why = "the cluster did not restore its copies".to_owned();
+                    field.history.note(What::Broken { why });
+                    break;
+                }
                 self.strike(field)?;
                 next = Instant::now() + self.pause();
             }
@@ -223,6 +256,11 @@ impl Nemesis {
             deeds::heal(active, field)?;
         }
         Ok(())
+    }
+
+    /// The target of the next rolling fault.
+    fn turn(&self, nodes: Node) -> Node {
+        (self.count % u32::from(nodes)) as Node
     }
 
     fn pause(&mut self) -> Duration {
@@ -248,7 +286,10 @@ impl Nemesis {
         let Some(chosen) = self.choose() else { return Ok(()) };
         let Spec { kind, hold_ms } = self.specs[chosen].clone();
         let hold = Duration::from_millis(self.chance.within(hold_ms));
-        let node = self.chance.below(usize::from(field.nodes)) as Node;
+        let node = match self.rolling {
+            true => self.turn(field.nodes),
+            false => self.chance.below(usize::from(field.nodes)) as Node,
+        };
         let is_busy = |node: &Node| self.active.iter().any(|active| active.nodes.contains(node));
         if is_busy(&node) {
             return Ok(());
@@ -277,6 +318,9 @@ impl Nemesis {
             }
             Kind::Kill { all: true } | Kind::Power { all: true } => {
                 active.nodes = (0..field.nodes).collect();
+            }
+            Kind::Destroy { nodes, .. } => {
+                active.nodes = (0..field.nodes.min(*nodes)).map(|step| (node + step) % field.nodes).collect();
             }
             _ => {}
         }

@@ -66,6 +66,12 @@ pub(crate) struct Load {
     pub(crate) crowd: usize,
     /// Range of the time that a reconnecting client stays at one node.
     pub(crate) stay_ms: [u64; 2],
+    /// Whether publishers and subscribers connect to another node after a broken or refused connection.
+    pub(crate) fails_over: bool,
+    /// Whether the subscribers of `persistent` that come and go return to another node.
+    pub(crate) roams: bool,
+    /// Whether all publishers and subscribers use MQTT 3.1.1, for brokers without MQTT 5.
+    pub(crate) only_v311: bool,
 }
 
 impl Default for Load {
@@ -83,11 +89,20 @@ impl Default for Load {
             strangers: 0,
             crowd: 0,
             stay_ms: [400, 2_000],
+            fails_over: false,
+            roams: false,
+            only_v311: false,
         }
     }
 }
 
 impl Load {
+    /// The identity of a publisher or subscriber.
+    fn identity(&self, client: Client, clean: bool) -> Identity {
+        let identity = Identity::new(client, clean);
+        if self.only_v311 { Identity { version: Version::V311, ..identity } } else { identity }
+    }
+
     /// Number of retained topics that a new subscriber at each node looks at in the end.
     pub(crate) fn looked_at(&self) -> usize {
         match self.kind.as_str() {
@@ -208,12 +223,14 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
         let places = (0..world.nodes).flat_map(|node| (0..load.publishers).map(move |_| node));
         places
             .map(|node| {
-                let identity = Identity::new(next(), !resumes);
+                let identity = load.identity(next(), !resumes);
                 publisher::Publisher {
                     topics: (0..load.topics).map(|topic| format!("t/{}/{topic}", identity.client)).collect(),
                     identity,
                     node,
                     stay_ms: (load.kind == "publishers_hop").then_some(load.stay_ms),
+                    fails_over: load.fails_over,
+                    trusts_pubrec: load.kind == "persistent",
                     bytes: load.bytes,
                     qos: load.qos,
                     rate: load.rate,
@@ -234,7 +251,8 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
     let subscribers = |next: &mut dyn FnMut() -> Client, habit: subscriber::Habit, clean: bool| {
         let places = (0..world.nodes).flat_map(|node| (0..load.subscribers).map(move |_| node));
         let all = places.map(|node| subscriber::Subscriber {
-            identity: Identity::new(next(), clean),
+            identity: load.identity(next(), clean),
+            fails_over: load.fails_over,
             node,
             habit,
             filters: filters.clone(),
@@ -262,6 +280,13 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
         "publishers_hop" => (publishers(&mut next, true), subscribers(&mut next, Habit::Stays, true)),
         // Subscribers with sessions, which come and go at one node.
         "durable" => (publishers(&mut next, false), subscribers(&mut next, Habit::ComesAndGoes, false)),
+        // Persistent clients only. Half of the subscribers come and go, so that messages wait in their queues.
+        "persistent" => {
+            let mut all = subscribers(&mut next, Habit::Stays, false);
+            let habit = if load.roams { Habit::Roams } else { Habit::ComesAndGoes };
+            all.extend(subscribers(&mut next, habit, false));
+            (publishers(&mut next, true), all)
+        }
         // Normal subscribers, plus slow ones that repeatedly stop reading.
         "lagging" => {
             for node in 0..world.nodes {

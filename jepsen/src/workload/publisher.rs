@@ -30,6 +30,10 @@ pub(crate) struct Publisher {
     pub(crate) node: Node,
     /// Time at one node before moving to another without DISCONNECT. `None` for a publisher that stays.
     pub(crate) stay_ms: Option<[u64; 2]>,
+    /// Whether a broken or refused connection is followed by one to another node.
+    pub(crate) fails_over: bool,
+    /// Whether PUBREC, and not only PUBCOMP, counts as the acknowledgement of a QoS 2 message.
+    pub(crate) trusts_pubrec: bool,
     pub(crate) topics: Vec<String>,
     pub(crate) qos: u8,
     /// Messages in a second.
@@ -74,6 +78,9 @@ impl Publisher {
                     break;
                 }
                 work.world.pause(Duration::from_millis(chance.within([50, 250]))).await;
+                if work.publisher.fails_over {
+                    node = other_node(&mut chance, work.world.nodes, node);
+                }
                 continue;
             };
             if !present {
@@ -93,6 +100,7 @@ impl Publisher {
                     node = other_node(&mut chance, work.world.nodes, node);
                     continue;
                 }
+                Err(_) if work.publisher.fails_over => node = other_node(&mut chance, work.world.nodes, node),
                 Err(_) => {}
             }
             work.world.pause(Duration::from_millis(chance.within([20, 150]))).await;
@@ -109,7 +117,8 @@ impl Work {
     }
 
     fn give_up_unacked(&mut self) {
-        for unacked in self.unacked.drain(..) {
+        let trusts_pubrec = self.publisher.trusts_pubrec;
+        for unacked in self.unacked.drain(..).filter(|it| !(trusts_pubrec && it.released)) {
             self.world.history.note(What::Unknown { message: unacked.message });
         }
     }
@@ -160,6 +169,7 @@ impl Work {
                 let place = self.unacked.iter().position(|unacked| unacked.publish.id == id);
                 if let Some(unacked) =
                     place.filter(|_| kind == expected).and_then(|it| self.unacked.remove(it))
+                    && !(self.publisher.trusts_pubrec && unacked.released)
                 {
                     self.world.history.note(What::Acked { message: unacked.message, reason });
                 }
@@ -174,7 +184,11 @@ impl Work {
                     self.world.history.note(What::Acked { message, reason });
                     return Ok(());
                 }
-                self.unacked[place].released = true;
+                let unacked = &mut self.unacked[place];
+                if self.publisher.trusts_pubrec && !unacked.released {
+                    self.world.history.note(What::Acked { message: unacked.message, reason });
+                }
+                unacked.released = true;
                 link.send(&codec::ack(Ack::Pubrel, id)).await.map_err(|_| None)
             }
             Packet::Disconnect { reason } => Err(Some(reason)),

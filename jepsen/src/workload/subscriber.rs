@@ -25,6 +25,8 @@ pub(crate) enum Habit {
     Hops,
     /// Goes away for a while and comes back to the same node.
     ComesAndGoes,
+    /// Goes away for a while and comes back to another node.
+    Roams,
 }
 
 /// The settings of one subscriber.
@@ -34,6 +36,8 @@ pub(crate) struct Subscriber {
     /// The node of the first connection.
     pub(crate) node: Node,
     pub(crate) habit: Habit,
+    /// Whether a broken or refused connection is followed by one to another node.
+    pub(crate) fails_over: bool,
     pub(crate) filters: Vec<(String, u8)>,
     pub(crate) stay_ms: [u64; 2],
 }
@@ -56,7 +60,7 @@ impl Subscriber {
         while world.phase() != Phase::Over {
             let Some((mut link, connection, present)) = self.identity.connect(&world, node).await else {
                 world.pause(Duration::from_millis(chance.within([50, 250]))).await;
-                if self.habit == Habit::Hops {
+                if self.habit == Habit::Hops || self.fails_over {
                     node = other_node(&mut chance, world.nodes, node);
                 }
                 continue;
@@ -71,6 +75,9 @@ impl Subscriber {
             match end {
                 End::Broken(reason) => {
                     world.history.note(closed(reason, false));
+                    if self.fails_over {
+                        node = other_node(&mut chance, world.nodes, node);
+                    }
                     world.pause(Duration::from_millis(chance.within([20, 150]))).await;
                 }
                 End::Over => {
@@ -79,9 +86,10 @@ impl Subscriber {
                 }
                 End::TimeUp => {
                     self.leave(link, receiver, &mut chance).await;
-                    if self.habit == Habit::Hops {
+                    if matches!(self.habit, Habit::Hops | Habit::Roams) {
                         node = other_node(&mut chance, world.nodes, node);
-                    } else {
+                    }
+                    if self.habit != Habit::Hops {
                         world.pause(Duration::from_millis(chance.within(self.stay_ms))).await;
                     }
                 }

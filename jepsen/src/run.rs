@@ -116,6 +116,8 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
     }
     ensure!(brokers.wait_agreed(AGREE_PATIENCE)?, "the nodes do not agree at the beginning");
 
+    brokers.warm_up()?;
+
     let history = Arc::new(History::new());
     let is_flock = brokers.kind() == Kind::Flockmq;
     let watchers = Watchers::start(&history, &brokers.lives(), is_flock)?;

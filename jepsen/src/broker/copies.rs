@@ -1,4 +1,4 @@
-//! Restores a cluster's redundancy between two faults, with the steps that each broker asks of its operator.
+//! Establishes a cluster's redundancy before each fault, with the steps that each broker asks of its operator.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,19 @@ use crate::{http, net};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Brokers {
+    /// Lets a new NATS cluster elect its leaders and create its MQTT streams, through one client at a time. Clients
+    /// that arrive together make the nodes race to create them.
+    pub(crate) fn warm_up(&mut self) -> Result<()> {
+        if self.plan.kind != Kind::Nats {
+            return Ok(());
+        }
+        for node in 0..self.plan.nodes {
+            ensure!(self.wait_copies(node)?, "JetStream does not become healthy");
+            self.insist(|_| others::visit(node))?;
+        }
+        Ok(())
+    }
+
     /// Waits until the cluster reports that it can lose the node `next`. Returns false on timeout.
     pub(crate) fn wait_copies(&mut self, next: Node) -> Result<bool> {
         self.wait_until(|brokers| brokers.has_copies(next))

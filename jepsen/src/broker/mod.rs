@@ -28,7 +28,7 @@ pub(crate) use operator::Stop;
 pub(crate) use said::{Counted, Status, counted, status};
 
 /// Timeout for a node to become ready on a busy machine.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_PATIENCE: Duration = Duration::from_secs(120);
 
 /// The user of all regular clients in cells with strangers, and the strangers' user. Each password equals the
 /// user name.

@@ -1,8 +1,13 @@
-//! Configuration files of mosquitto, rumqttd and NATS.
+//! The setup of mosquitto, rumqttd and NATS.
 
 use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
 
 use super::name;
+use crate::client::codec::{Connect, Version};
+use crate::client::connection::Link;
 use crate::history::Node;
 use crate::net;
 
@@ -45,4 +50,24 @@ pub(super) fn nats(node: Node, nodes: &[Node], data: &Path) -> String {
         routes.join(", "),
         nodes.len()
     )
+}
+
+/// Connects one client with a clean session, and disconnects it.
+pub(super) fn visit(node: Node) -> Result<()> {
+    let connect = Connect {
+        version: Version::V311,
+        id: format!("visitor-{node}"),
+        clean: true,
+        keep_alive_s: 30,
+        expiry_s: 0,
+        receive_maximum: 1,
+        will: None,
+        user: None,
+    };
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let opened = Link::open(net::mqtt(node), &connect, Duration::from_secs(20)).await;
+        let (link, _) = opened.map_err(|refusal| anyhow!("{} refuses a client: {refusal}", name(node)))?;
+        link.disconnect().await;
+        Ok(())
+    })
 }

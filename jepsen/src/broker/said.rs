@@ -43,7 +43,8 @@ impl Status {
 
     /// Whether the nodes also have the same retained messages. Briefly false during retained writes.
     pub(super) fn agrees(&self, nodes: usize) -> bool {
-        self.agrees_on_routes(nodes) && self.nodes.iter().all(|node| node.retained_agrees == Some(true))
+        let mut live = self.nodes.iter().filter(|node| node.state == "live");
+        self.agrees_on_routes(nodes) && live.all(|node| node.retained_agrees == Some(true))
     }
 }
 

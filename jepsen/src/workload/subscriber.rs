@@ -57,6 +57,7 @@ impl Subscriber {
         let mut chance = world.chance(client);
         let mut node = self.node;
         let unreleased = Unreleased::default();
+        let mut is_subscribed = false;
         while world.phase() != Phase::Over {
             let Some((mut link, connection, present)) = self.identity.connect(&world, node).await else {
                 world.pause(Duration::from_millis(chance.within([50, 250]))).await;
@@ -67,10 +68,11 @@ impl Subscriber {
             };
             if !present {
                 unreleased.clear();
+                is_subscribed = false;
             }
             let receiver =
                 Receiver { world: world.clone(), client, connection, unreleased: unreleased.clone() };
-            let end = self.serve(&mut link, &receiver, present, &mut chance).await;
+            let end = self.serve(&mut link, &receiver, &mut is_subscribed, &mut chance).await;
             let closed = |reason, by_client| What::Closed { client, connection, reason, by_client };
             match end {
                 End::Broken(reason) => {
@@ -98,13 +100,20 @@ impl Subscriber {
     }
 
     /// Subscribes if need be and receives until something ends that.
-    async fn serve(&self, link: &mut Link, receiver: &Receiver, present: bool, chance: &mut Chance) -> End {
-        if !present {
+    async fn serve(
+        &self,
+        link: &mut Link,
+        receiver: &Receiver,
+        is_subscribed: &mut bool,
+        chance: &mut Chance,
+    ) -> End {
+        if !*is_subscribed {
             for (place, (filter, qos)) in self.filters.iter().enumerate() {
                 if let Err(reason) = subscribe(link, receiver, place as u16 + 1, filter, *qos).await {
                     return End::Broken(reason);
                 }
             }
+            *is_subscribed = true;
         }
         let world = &receiver.world;
         let leaves_at = Instant::now() + Duration::from_millis(chance.within(self.stay_ms));

@@ -41,13 +41,18 @@ pub(super) fn nats(node: Node, nodes: &[Node], data: &Path) -> String {
     let host = net::client_address(node);
     let routes: Vec<String> =
         nodes.iter().map(|peer| format!("\"nats://{}:6222\"", net::client_address(*peer))).collect();
+    let cluster = match nodes {
+        [_] => String::new(),
+        _ => format!(
+            "cluster {{\n  name: jepsen\n  listen: \"{host}:6222\"\n  routes: [{}]\n}}\n",
+            routes.join(", ")
+        ),
+    };
     format!(
         "server_name: {}\nlisten: \"{host}:4222\"\nhttp: \"{host}:{NATS_HTTP}\"\n\
          jetstream {{\n  store_dir: {data:?}\n}}\n\
-         cluster {{\n  name: jepsen\n  listen: \"{host}:6222\"\n  routes: [{}]\n}}\n\
-         mqtt {{\n  listen: \"{host}:1883\"\n  stream_replicas: {}\n}}\n",
+         {cluster}mqtt {{\n  listen: \"{host}:1883\"\n  stream_replicas: {}\n}}\n",
         name(node),
-        routes.join(", "),
         nodes.len()
     )
 }

@@ -245,6 +245,10 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
     if load.kind == "devices" {
         filters.push(("s/#".to_owned(), 1));
     }
+    if load.kind == "persistent" {
+        // NATS would make two consumers for a filter that ends in `#`.
+        filters = vec![("t/+/+".to_owned(), load.qos)];
+    }
     if load.kind == "shared" {
         filters = vec![("$share/group/t/#".to_owned(), load.qos)];
     }

@@ -270,7 +270,11 @@ fn soak(cells: &[Cell], options: &Options) -> Result<bool> {
 fn compare(plan: &Plan, options: &Options) -> Result<bool> {
     net::available().context("network namespaces cannot be made here")?;
     let minutes = options.minutes.unwrap_or(comparison::MINUTES);
-    ensure!(0.0 < minutes && minutes <= 60.0, "--minutes: the report takes at most 60");
+    // The last runs may drain for some minutes beyond the limit.
+    ensure!(
+        0.0 < minutes && minutes <= 50.0,
+        "--minutes: at most 50, so that the report ends within an hour"
+    );
     let limit = Duration::from_secs_f64(minutes * 60.0);
     let end = Instant::now() + limit;
     let systems: Vec<&str> = options.names.iter().map(String::as_str).filter(|it| *it != "--keep").collect();

@@ -28,7 +28,7 @@ pub(crate) use operator::Stop;
 pub(crate) use said::{Counted, Status, counted, status};
 
 /// Timeout for a node to become ready on a busy machine.
-const START_PATIENCE: Duration = Duration::from_secs(120);
+const START_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The user of all regular clients in cells with strangers, and the strangers' user. Each password equals the
 /// user name.
@@ -399,7 +399,9 @@ impl Brokers {
 
     /// Waits until a node takes clients and says that it is ready.
     pub(crate) fn wait_ready(&mut self, node: Node) -> Result<()> {
-        let deadline = Instant::now() + START_PATIENCE;
+        let patience =
+            if self.plan.kind == Kind::Rabbitmq { rabbitmq::START_PATIENCE } else { START_PATIENCE };
+        let deadline = Instant::now() + patience;
         while Instant::now() < deadline {
             self.assert_own()?;
             let is_ready = match self.plan.kind {
@@ -411,7 +413,7 @@ impl Brokers {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        bail!("{} is not ready after {START_PATIENCE:?}", name(node))
+        bail!("{} is not ready after {patience:?}", name(node))
     }
 
     /// Waits until all running nodes report convergence. Returns false on timeout.

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Result, ensure};
@@ -10,6 +11,9 @@ use anyhow::{Result, ensure};
 use super::{Brokers, kind};
 use crate::history::Node;
 use crate::net;
+
+/// Timeout for a node to start, which can take two minutes on a busy machine.
+pub(super) const START_PATIENCE: Duration = Duration::from_secs(240);
 
 /// The shared secret of the nodes and tools of a run.
 const COOKIE: &str = "known-to-these-nodes-only";

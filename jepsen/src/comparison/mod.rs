@@ -40,8 +40,8 @@ pub(crate) fn seconds(lanes: &[Vec<&Cell>], limit: Duration) -> u64 {
 /// Typical seconds of a run beside its fault phase: the start, the last recovery, and the wait for missing messages.
 fn around(broker: Kind) -> u64 {
     match broker {
-        Kind::Flockmq => 25,
-        Kind::Mosquitto | Kind::Rumqttd => 35,
+        Kind::Flockmq => 35,
+        Kind::Mosquitto | Kind::Rumqttd => 40,
         Kind::Nats | Kind::Rabbitmq => 120,
     }
 }

@@ -43,7 +43,8 @@ impl Status {
 
     /// Whether the nodes also have the same retained messages. Briefly false during retained writes.
     pub(super) fn agrees(&self, nodes: usize) -> bool {
-        self.agrees_on_routes(nodes) && self.nodes.iter().all(|node| node.retained_agrees == Some(true))
+        let mut live = self.nodes.iter().filter(|node| node.state == "live");
+        self.agrees_on_routes(nodes) && live.all(|node| node.retained_agrees == Some(true))
     }
 }
 
@@ -51,6 +52,16 @@ impl Status {
 pub(crate) fn status(node: Node) -> std::io::Result<Status> {
     let body = http::get((net::client_address(node), 8080).into(), "/api/v1/cluster", ASK_PATIENCE)?;
     serde_json::from_str(&body).map_err(|error| std::io::Error::new(ErrorKind::InvalidData, error))
+}
+
+/// Whether a node is ready and has all the copies that it asks for.
+pub(super) fn has_copies(node: Node) -> bool {
+    #[derive(Deserialize)]
+    struct Health {
+        below_copies: bool,
+    }
+    let body = http::get((net::client_address(node), 8080).into(), "/health/ready", ASK_PATIENCE);
+    body.is_ok_and(|body| serde_json::from_str::<Health>(&body).is_ok_and(|health| !health.below_copies))
 }
 
 /// A node's counters since its start.

@@ -25,6 +25,8 @@ pub(crate) enum Habit {
     Hops,
     /// Goes away for a while and comes back to the same node.
     ComesAndGoes,
+    /// Goes away for a while and comes back to another node.
+    Roams,
 }
 
 /// The settings of one subscriber.
@@ -34,6 +36,8 @@ pub(crate) struct Subscriber {
     /// The node of the first connection.
     pub(crate) node: Node,
     pub(crate) habit: Habit,
+    /// Whether a broken or refused connection is followed by one to another node.
+    pub(crate) fails_over: bool,
     pub(crate) filters: Vec<(String, u8)>,
     pub(crate) stay_ms: [u64; 2],
 }
@@ -53,24 +57,29 @@ impl Subscriber {
         let mut chance = world.chance(client);
         let mut node = self.node;
         let unreleased = Unreleased::default();
+        let mut is_subscribed = false;
         while world.phase() != Phase::Over {
             let Some((mut link, connection, present)) = self.identity.connect(&world, node).await else {
                 world.pause(Duration::from_millis(chance.within([50, 250]))).await;
-                if self.habit == Habit::Hops {
+                if self.habit == Habit::Hops || self.fails_over {
                     node = other_node(&mut chance, world.nodes, node);
                 }
                 continue;
             };
             if !present {
                 unreleased.clear();
+                is_subscribed = false;
             }
             let receiver =
                 Receiver { world: world.clone(), client, connection, unreleased: unreleased.clone() };
-            let end = self.serve(&mut link, &receiver, present, &mut chance).await;
+            let end = self.serve(&mut link, &receiver, &mut is_subscribed, &mut chance).await;
             let closed = |reason, by_client| What::Closed { client, connection, reason, by_client };
             match end {
                 End::Broken(reason) => {
                     world.history.note(closed(reason, false));
+                    if self.fails_over {
+                        node = other_node(&mut chance, world.nodes, node);
+                    }
                     world.pause(Duration::from_millis(chance.within([20, 150]))).await;
                 }
                 End::Over => {
@@ -79,9 +88,10 @@ impl Subscriber {
                 }
                 End::TimeUp => {
                     self.leave(link, receiver, &mut chance).await;
-                    if self.habit == Habit::Hops {
+                    if matches!(self.habit, Habit::Hops | Habit::Roams) {
                         node = other_node(&mut chance, world.nodes, node);
-                    } else {
+                    }
+                    if self.habit != Habit::Hops {
                         world.pause(Duration::from_millis(chance.within(self.stay_ms))).await;
                     }
                 }
@@ -90,13 +100,20 @@ impl Subscriber {
     }
 
     /// Subscribes if need be and receives until something ends that.
-    async fn serve(&self, link: &mut Link, receiver: &Receiver, present: bool, chance: &mut Chance) -> End {
-        if !present {
+    async fn serve(
+        &self,
+        link: &mut Link,
+        receiver: &Receiver,
+        is_subscribed: &mut bool,
+        chance: &mut Chance,
+    ) -> End {
+        if !*is_subscribed {
             for (place, (filter, qos)) in self.filters.iter().enumerate() {
                 if let Err(reason) = subscribe(link, receiver, place as u16 + 1, filter, *qos).await {
                     return End::Broken(reason);
                 }
             }
+            *is_subscribed = true;
         }
         let world = &receiver.world;
         let leaves_at = Instant::now() + Duration::from_millis(chance.within(self.stay_ms));

@@ -324,6 +324,26 @@ fn partition_with_adoptions_on_both_sides_doubles_nothing() {
 }
 
 #[test]
+fn restarted_node_spools_nothing_for_a_stopped_one_that_was_adopted() {
+    let mut flock = start(3, 2, false);
+    let sleeper = sleeper(&flock, 2);
+    flock.nodes[2].terminate();
+    let adoptions = || total(&flock, &[0, 1], "flockmq_adoptions_total");
+    wait_until("the adoption", PATIENCE, adoptions, |it| *it == 1.0);
+    wait_copies(&flock, [0, 1], 2);
+    for node in [0, 1] {
+        flock.nodes[node].terminate();
+        assert!(flock.nodes[node].wait_exit().success());
+        flock.nodes[node].restart();
+        flock.nodes[node].wait_ready();
+        wait_copies(&flock, [0, 1], 2);
+    }
+    publish(&flock, 0, 0..10);
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..10));
+    wait_total(&flock, &[0, 1], "flockmq_cluster_spool_messages", 0.0);
+}
+
+#[test]
 fn forgetting_a_node_that_has_just_died_waits_for_its_adoption() {
     let mut flock = start(3, 2, false);
     let sleeper = sleeper(&flock, 2);

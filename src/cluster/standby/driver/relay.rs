@@ -16,7 +16,7 @@ use crate::cluster::context::Context;
 use crate::cluster::forwarding::driver::ForwardingDriver;
 use crate::cluster::frame::feature_bits::FEATURE_DISK;
 use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::PeerState;
+use crate::cluster::membership::peers::{Peer, PeerState};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::retained::Arrival;
 use crate::cluster::routing::driver::RoutingDriver;
@@ -139,8 +139,13 @@ impl Relay {
             self.start_sending(owner);
             return Answer::Wait;
         }
-        if self.context.links.get(owner).is_some_and(|link| link.is_greeted() && !link.has(FEATURE_DISK)) {
-            self.routing.drop_offline_interest(owner); // Such a node never returns.
+        // Nothing is spooled for an incarnation that cannot return, not even after a restart of this node.
+        let has_left =
+            |peer: &Peer| peer.state() == PeerState::Left && peer.incarnation == position.incarnation;
+        if is_done && self.membership.with_peers(|peers| peers.get(owner).is_some_and(has_left))
+            || self.context.links.get(owner).is_some_and(|link| link.is_greeted() && !link.has(FEATURE_DISK))
+        {
+            self.routing.drop_offline_interest(owner);
             self.routing.forget_wanted(owner, LogPosition::MAX);
         }
         Answer::Done

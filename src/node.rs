@@ -332,6 +332,10 @@ impl Node {
         // Handle the packets already received. The timeout keeps a client that never stops sending from
         // delaying shutdown.
         _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, self.broker.clients().all_last_packets()).await;
+        // Delayed messages would be published by this node too, if it were the first to start again.
+        if let Some(cluster) = self.cluster.as_ref().filter(|it| 0 < it.standby().status().delayed) {
+            cluster.standby().stay_for_adoption();
+        }
         let sessions = self.broker.shutdown(clock::now());
         if let Some(cluster) = &self.cluster {
             self.see_off(cluster, sessions).await;

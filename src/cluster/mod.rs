@@ -410,6 +410,7 @@ impl Cluster {
         _ = tokio::time::timeout_at(parting.into(), self.standby.hand_over()).await;
         come_true(|| self.takeover.start_leaving(parting <= now())).await;
         self.say_everything(deadline).await;
+        _ = tokio::time::timeout_at(deadline.into(), self.standby.await_own_adoption()).await;
         self.gossip.stop().await;
         // Flush again: peers that had not yet received the goodbye may have requested retained messages.
         if !self.say_everything(deadline).await {

@@ -344,6 +344,21 @@ fn restarted_node_spools_nothing_for_a_stopped_one_that_was_adopted() {
 }
 
 #[test]
+fn delayed_message_is_kept_once_when_nodes_stop_and_start_in_the_same_order() {
+    let mut flock = start(2, 2, false);
+    client(&flock, 0, "publisher").publish("$delayed/600/post/later", b"1", 2);
+    for node in &mut flock.nodes {
+        node.terminate();
+        assert!(node.wait_exit().success());
+    }
+    for node in &mut flock.nodes {
+        node.restart();
+        node.wait_ready();
+    }
+    assert_eq!(total(&flock, &[0, 1], "flockmq_delayed_messages"), 1.0);
+}
+
+#[test]
 fn forgetting_a_node_that_has_just_died_waits_for_its_adoption() {
     let mut flock = start(3, 2, false);
     let sleeper = sleeper(&flock, 2);

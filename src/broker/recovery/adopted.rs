@@ -14,11 +14,13 @@ impl Recovery {
     /// log for standbys. Call before [`Recovery::recover`], and before the cluster starts.
     pub async fn settle_ownership(&self, recovered: &mut Recovered) {
         let Some(store) = &self.context.store else { return };
-        let mut verdict = None;
+        let (mut verdict, mut is_adopted) = (None, false);
         if let Some(cluster) = &self.context.cluster {
             cluster.standby().recover(&recovered.adoptions);
             if let Some(Coverage { life, from: Some(seq) }) = recovered.coverage {
-                verdict = cluster.standby().await_verdict(LogPosition { incarnation: life, seq }).await;
+                let covered_from = LogPosition { incarnation: life, seq };
+                verdict = cluster.standby().await_verdict(covered_from).await;
+                is_adopted = cluster.standby().knows_own_adoption(covered_from);
             }
         }
         let _transaction = self.context.transaction();
@@ -32,6 +34,9 @@ impl Recovery {
         }
         if let Some(verdict) = verdict {
             self.drop_adopted(store, recovered, verdict);
+        } else if is_adopted {
+            // The adopter is not running yet. Sessions merge when it does, but delayed messages would come twice.
+            drop_delayed(store, recovered);
         }
     }
 
@@ -45,9 +50,7 @@ impl Recovery {
             let epoch = Stamp { node: NodeId::new(0), ..epoch };
             self.late_messages.note_moved(&session.client, epoch, session.snapshot, &peers);
         }
-        for (serial, ..) in recovered.delayed.drain(..) {
-            store.push(Write::Undelayed { serial });
-        }
+        drop_delayed(store, recovered);
         for spooled in recovered.spooled.extract_if(.., |spooled| spooled_through < spooled.place) {
             store.push(Write::Unspooled { peer: spooled.peer, place: spooled.place });
         }
@@ -55,5 +58,11 @@ impl Recovery {
             sessions,
             delayed, "another node has adopted the sessions of the data directory: they are dropped here"
         );
+    }
+}
+
+fn drop_delayed(store: &Store, recovered: &mut Recovered) {
+    for (serial, ..) in recovered.delayed.drain(..) {
+        store.push(Write::Undelayed { serial });
     }
 }

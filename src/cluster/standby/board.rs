@@ -24,6 +24,13 @@ pub struct Adopted {
     pub unix_seconds: u64,
 }
 
+impl Adopted {
+    /// Whether the adopted replica had at least this position of the same incarnation.
+    pub(super) fn covers(&self, from: LogPosition) -> bool {
+        self.position.incarnation == from.incarnation && from <= self.position
+    }
+}
+
 /// One node's knowledge of adoptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Board {
@@ -57,6 +64,10 @@ impl Board {
 
     pub(super) fn get(&self, owner: NodeId) -> Option<Adopted> {
         self.adopted.iter().find(|it| it.owner == owner).copied()
+    }
+
+    pub(super) fn remove(&mut self, owner: NodeId) -> Option<Adopted> {
+        self.adopted.extract_if(.., |it| it.owner == owner).last()
     }
 
     /// Takes the records that are later than the known ones. Returns true if anything has changed.

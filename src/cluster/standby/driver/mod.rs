@@ -72,6 +72,7 @@ pub struct StandbyDriver {
     /// Whether any peer has ever wanted standbys. Until then claims and ticks cost nothing.
     is_used: AtomicBool,
     is_retiring: AtomicBool,
+    stays_for_adoption: AtomicBool,
 }
 
 impl StandbyDriver {
@@ -120,6 +121,7 @@ impl StandbyDriver {
                 comeback,
                 is_used: AtomicBool::new(false),
                 is_retiring: AtomicBool::new(false),
+                stays_for_adoption: AtomicBool::new(false),
             }
         })
     }
@@ -157,6 +159,24 @@ impl StandbyDriver {
     /// [`crate::cluster::Cluster::start`].
     pub async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
         self.records.await_verdict(covered_from).await
+    }
+
+    /// Whether this node had learnt of that adoption before it stopped.
+    #[must_use]
+    pub fn knows_own_adoption(&self, covered_from: LogPosition) -> bool {
+        self.records.knows_own_adoption(covered_from)
+    }
+
+    /// Makes this node stay after its goodbye until it has learnt of its adoption.
+    pub fn stay_for_adoption(&self) {
+        self.stays_for_adoption.store(self.context.settings.keeps_sessions, Ordering::Relaxed);
+    }
+
+    /// Does what [`Self::stay_for_adoption`] has asked for.
+    pub(in crate::cluster) async fn await_own_adoption(&self) {
+        if self.stays_for_adoption.load(Ordering::Relaxed) {
+            self.records.await_own_adoption().await;
+        }
     }
 
     /// Whether a claim that has found no session may have missed one: its node is silent, or has just been adopted.

@@ -34,6 +34,8 @@ pub(super) struct Records {
     context: Arc<Context>,
     gossip: Arc<dyn Membership>,
     board: Mutex<Board>,
+    /// The adoption of this node that its data directory knows of.
+    own: Mutex<Option<Adopted>>,
     /// Whether gossip has a value, which must be overwritten from then on.
     is_advertised: Mutex<bool>,
 }
@@ -41,11 +43,39 @@ pub(super) struct Records {
 impl Records {
     pub(super) fn new(context: &Arc<Context>, gossip: Arc<dyn Membership>) -> Arc<Self> {
         let (board, is_advertised) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { context: Arc::clone(context), gossip, board, is_advertised })
+        Arc::new(Self { context: Arc::clone(context), gossip, board, own: Mutex::default(), is_advertised })
     }
 
+    /// Restores the board, without this node's own record. A node that starts alone must keep its sessions: no running
+    /// node knows where they are now, so their messages would be lost.
     pub(super) fn recover(&self, bytes: &[u8]) {
-        self.board.lock().merge(&Board::decode(bytes));
+        let mut stored = Board::decode(bytes);
+        *self.own.lock() = stored.remove(self.context.me());
+        self.board.lock().merge(&stored);
+    }
+
+    /// Whether the data directory records the adoption of a replica with at least this position.
+    pub(super) fn knows_own_adoption(&self, covered_from: LogPosition) -> bool {
+        self.own.lock().is_some_and(|it| it.covers(covered_from))
+    }
+
+    /// Waits until the adoption of this incarnation is on the board, or no node is going to adopt it.
+    pub(super) async fn await_own_adoption(&self) {
+        let life = (self.context.me(), self.context.identity.incarnation);
+        let would_adopt = |member: &Member| {
+            let board = Board::decode(member.advertised.adoptions.as_deref().unwrap_or_default());
+            !member.advertised.leaving && board.pending.contains(&life)
+        };
+        loop {
+            let members = self.gossip.members().await;
+            self.on_members(&members);
+            let is_adopted =
+                self.board.lock().get(life.0).is_some_and(|it| it.position.incarnation == life.1);
+            if is_adopted || !members.iter().any(would_adopt) {
+                return;
+            }
+            tokio::time::sleep(self.context.settings.gossip_interval / 4).await;
+        }
     }
 
     pub(super) fn add(&self, adopted: Adopted) {
@@ -94,10 +124,7 @@ impl Records {
                 let is_running = heard.get(&life).is_some_and(|at| now < *at + settings.dead_after);
                 is_pending |= is_running && board.pending.contains(&(me, covered_from.incarnation));
             }
-            let is_enough = |it: &Adopted| {
-                it.position.incarnation == covered_from.incarnation && covered_from <= it.position
-            };
-            let adopted = self.board.lock().get(me).filter(is_enough);
+            let adopted = self.board.lock().get(me).filter(|it| it.covers(covered_from));
             if let Some(Adopted { spooled_through, .. }) = adopted {
                 let peers = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
                 return Some(Verdict { spooled_through, peers });

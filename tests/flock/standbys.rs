@@ -355,7 +355,7 @@ fn delayed_message_is_kept_once_when_nodes_stop_and_start_in_the_same_order() {
         node.restart();
         node.wait_ready();
     }
-    assert_eq!(total(&flock, &[0, 1], "flockmq_delayed_messages"), 1.0);
+    assert_eq!(total(&flock, &[0, 1], "flockmq_delayed"), 1.0);
 }
 
 #[test]

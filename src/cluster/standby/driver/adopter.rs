@@ -39,7 +39,7 @@ const SESSIONS_PER_TURN: usize = 256;
 const VOTE_PAUSE: Duration = Duration::from_millis(100);
 const COLLECT_PAUSE: Duration = Duration::from_millis(10);
 const REMINDER_PAUSE: Duration = Duration::from_secs(1);
-/// Time without moves after which a returned owner has taken back every session that it has.
+/// Time without moves and without its reminders after which a returned owner has taken back every session that it has.
 const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
 /// Time for which an adoption is kept after its owner is forgotten or has started anew.
 const LINGER: Duration = Duration::from_secs(60);
@@ -81,6 +81,8 @@ struct Adoption {
     ticket: u64,
     /// The last time that messages arrived.
     progressed_at: Instant,
+    /// The last time that the owner has asked for its sessions.
+    asked_at: Option<Instant>,
     is_done: bool,
 }
 
@@ -136,6 +138,7 @@ impl Adopter {
                 origins: Origins::default(),
                 ticket: 0,
                 progressed_at: began,
+                asked_at: None,
                 is_done: false,
             };
             self.state.lock().by_owner.insert(owner.0, adoption);
@@ -245,7 +248,10 @@ impl Adopter {
         reply: Reply,
     ) {
         let look = |it: &mut Adoption| {
-            (it.position.incarnation == owner.1).then(|| it.is_done.then(|| it.origins.received(watermarks)))
+            (it.position.incarnation == owner.1).then(|| {
+                it.asked_at = Some(now());
+                it.is_done.then(|| it.origins.received(watermarks))
+            })
         };
         let received = match self.change(owner.0, look).flatten() {
             Some(Some(received)) => received,
@@ -406,7 +412,11 @@ impl Adopter {
             {
                 needed_at = now;
             }
-            let is_superseded = moved_at + TAKEN_BACK_AFTER <= now;
+            // An owner that has not asked yet may still be waiting for other nodes.
+            let is_superseded = match self.change(owner.0, |adoption| adoption.asked_at).flatten() {
+                Some(asked_at) => moved_at.max(asked_at) + TAKEN_BACK_AFTER <= now,
+                None => moved_at + LINGER <= now,
+            };
             if is_superseded || needed_at + LINGER <= now {
                 // The entry blocks a new adoption until the broker has forgotten this one.
                 let block = |it: &mut Adoption| (it.position == position).then(|| it.is_done = false);

@@ -22,6 +22,8 @@ use crate::net::clock::now;
 
 /// Pause between two questions, and between two looks at the merges.
 const PAUSE: Duration = Duration::from_millis(10);
+/// Pause between two reminders to an adopter.
+const REMINDER_PAUSE: Duration = Duration::from_millis(500);
 /// Longest time for which one return holds messages back.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 
@@ -95,50 +97,63 @@ impl Comeback {
 
     async fn run(&self, peer: NodeId) {
         let until = (now() + HOLD_MAX).into();
-        let was_adopted = timeout_at(until, self.was_adopted(peer)).await.unwrap_or(true);
+        let adopter = timeout_at(until, self.find_adopter(peer)).await.unwrap_or(Some(peer));
         self.takeover.resume_fetches();
-        if was_adopted {
-            self.running.fetch_add(1, Ordering::Relaxed);
-            if timeout_at(until, self.await_merges()).await.is_err() {
-                warn!("adopted sessions are slow to return: their messages may follow newer ones");
-            }
-            self.running.fetch_sub(1, Ordering::Relaxed);
+        let release = || self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));
+        let Some(adopter) = adopter else {
+            release();
+            return;
+        };
+        self.running.fetch_add(1, Ordering::Relaxed);
+        let is_late = timeout_at(until, self.await_merges(adopter)).await.is_err();
+        release();
+        if is_late {
+            warn!("adopted sessions are slow to return: their messages may follow newer ones");
+            self.await_merges(adopter).await;
         }
-        self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));
+        self.running.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// The adopter lists its sessions when the link opens, and this node fetches those that it has.
-    async fn await_merges(&self) {
-        let mut fetched_at = now();
-        while now() < fetched_at + self.context.settings.forward_timeout {
+    /// The adopter lists its sessions when the link opens, and this node fetches those that it has. The adopter keeps
+    /// them for as long as it is reminded.
+    async fn await_merges(&self, adopter: NodeId) {
+        let (time, mut fetched_at, mut reminded_at) = (self.context.settings.forward_timeout, now(), now());
+        while now() < fetched_at + time {
             sleep(PAUSE).await;
             if self.takeover.is_fetching_sessions() {
                 fetched_at = now();
             }
+            if reminded_at + REMINDER_PAUSE <= now() {
+                reminded_at = now();
+                self.questions.tell(&[adopter], &self.question());
+            }
         }
     }
 
-    /// Asks the peer, and the adopter that it names. Returns true once that one can hand the sessions back.
-    async fn was_adopted(&self, mut peer: NodeId) -> bool {
-        let settings = &self.context.settings;
-        let question =
-            Question::Adopter { life: self.context.identity.incarnation, watermarks: self.watermarks() };
+    fn question(&self) -> Question {
+        Question::Adopter { life: self.context.identity.incarnation, watermarks: self.watermarks() }
+    }
+
+    /// Asks the peer, and the adopter that it names. Returns the adopter once it can hand the sessions back, or a node
+    /// that has not answered.
+    async fn find_adopter(&self, mut peer: NodeId) -> Option<NodeId> {
+        let (settings, question) = (&self.context.settings, self.question());
         // The two directions of a link, and the links to different nodes, may return seconds apart.
         let patience = settings.dead_after + settings.session_timeout;
         let (mut asked, mut until) = (BTreeSet::from([peer]), now() + patience);
         while now() < until {
             match self.questions.ask(&[peer], &question, settings.forward_timeout).await.pop() {
-                Some((_, Some(Answer::Done))) => return true,
+                Some((_, Some(Answer::Done))) => break,
                 Some((_, Some(Answer::AdoptedBy(adopter)))) if asked.insert(adopter) => {
                     (peer, until) = (adopter, now() + patience);
                     continue;
                 }
                 Some((_, Some(Answer::Wait))) => until = now() + patience,
                 Some((_, None)) => {}
-                Some(_) | None => return false,
+                Some(_) | None => return None,
             }
             sleep(PAUSE).await;
         }
-        false
+        Some(peer)
     }
 }

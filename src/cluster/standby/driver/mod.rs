@@ -216,7 +216,9 @@ impl StandbyDriver {
             let has = |wanted| answers.iter().any(|(_, answer)| *answer == Some(wanted));
             // An adoption that has begun is never given up on, however many sessions it has.
             let is_adopting = has(Answer::Adopting(0));
-            if has(Answer::Done) || !(is_adopting || has(Answer::Wait)) {
+            // A node that is too busy to answer may be the standby.
+            let is_open = has(Answer::Wait) || answers.iter().any(|(_, answer)| answer.is_none());
+            if has(Answer::Done) || !(is_adopting || is_open) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
             if !is_adopting && self.adoption_time().is_none_or(|time| began + time <= now()) {

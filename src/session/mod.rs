@@ -515,8 +515,7 @@ impl Session {
         self.pump(now, out);
     }
 
-    /// Queues QoS 1 and 2 messages instead of sending them. Returns false, and does nothing, unless the session is
-    /// persistent.
+    /// Queues QoS 1 and 2 messages instead of sending them. Returns false and does nothing for a clean session.
     pub fn hold_queue(&mut self) -> bool {
         let is_persistent = self.is_persistent();
         if is_persistent {

@@ -24,6 +24,8 @@ use crate::net::clock::now;
 const PAUSE: Duration = Duration::from_millis(10);
 /// Pause between two reminders to an adopter.
 const REMINDER_PAUSE: Duration = Duration::from_millis(500);
+/// Longest wait for a node that does not answer.
+const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// Longest time for which one return holds messages back.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 
@@ -139,10 +141,13 @@ impl Comeback {
     async fn find_adopter(&self, mut peer: NodeId) -> Option<NodeId> {
         let (settings, question) = (&self.context.settings, self.question());
         // The two directions of a link, and the links to different nodes, may return seconds apart.
-        let patience = settings.dead_after + settings.session_timeout;
+        let patience = (settings.dead_after + settings.session_timeout).min(SILENCE_MAX);
         let (mut asked, mut until) = (BTreeSet::from([peer]), now() + patience);
+        // An answer is lost while the peer's own connection is not open yet, so the first repetitions come soon.
+        let mut wait = PAUSE;
         while now() < until {
-            match self.questions.ask(&[peer], &question, settings.forward_timeout).await.pop() {
+            wait = (2 * wait).min(settings.forward_timeout);
+            match self.questions.ask(&[peer], &question, wait).await.pop() {
                 Some((_, Some(Answer::Done))) => break,
                 Some((_, Some(Answer::AdoptedBy(adopter)))) if asked.insert(adopter) => {
                     (peer, until) = (adopter, now() + patience);

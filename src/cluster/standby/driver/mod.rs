@@ -175,7 +175,8 @@ impl StandbyDriver {
     /// Does what [`Self::stay_for_adoption`] has asked for.
     pub(in crate::cluster) async fn await_own_adoption(&self) {
         if self.stays_for_adoption.load(Ordering::Relaxed) {
-            self.records.await_own_adoption().await;
+            let standbys: Vec<NodeId> = self.sender.status().standbys.iter().map(|it| it.id).collect();
+            self.records.await_own_adoption(&standbys).await;
         }
     }
 

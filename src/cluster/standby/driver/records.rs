@@ -59,13 +59,10 @@ impl Records {
         self.own.lock().is_some_and(|it| it.covers(covered_from))
     }
 
-    /// Waits until the adoption of this incarnation is on the board, or no node is going to adopt it.
-    pub(super) async fn await_own_adoption(&self) {
+    /// Waits until the adoption of this incarnation is on the board, or all these standbys are leaving too.
+    pub(super) async fn await_own_adoption(&self, standbys: &[NodeId]) {
         let life = (self.context.me(), self.context.identity.incarnation);
-        let would_adopt = |member: &Member| {
-            let board = Board::decode(member.advertised.adoptions.as_deref().unwrap_or_default());
-            !member.advertised.leaving && board.pending.contains(&life)
-        };
+        let would_adopt = |member: &Member| !member.advertised.leaving && standbys.contains(&member.id);
         loop {
             let members = self.gossip.members().await;
             self.on_members(&members);

@@ -11,12 +11,13 @@ use parking_lot::Mutex;
 
 use crate::broker::clients::Clients;
 use crate::broker::context::Context;
+use crate::cluster::Cluster;
 
 /// Time for which all nodes must be reachable. By then duplicate sessions have been merged and their late
 /// messages have arrived.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 /// Time after the last node has become reachable in which duplicate sessions find each other.
-const MERGED_AFTER: Duration = Duration::from_secs(5);
+const MERGED_AFTER: Duration = Duration::from_secs(3);
 
 /// Whether sessions on this node need a wide deduplication window.
 #[derive(Debug, Default)]
@@ -35,11 +36,18 @@ pub(in crate::broker) struct DedupWindow {
     context: Context,
     clients: Arc<Clients>,
     phase: Mutex<DedupPhase>,
+    /// The last time at which some node was found unreachable, or had just left a claim unanswered.
+    unheard_at: Mutex<Option<Instant>>,
 }
 
 impl DedupWindow {
     pub(in crate::broker) fn new(context: &Context, clients: &Arc<Clients>) -> Self {
-        Self { context: context.clone(), clients: Arc::clone(clients), phase: Mutex::default() }
+        Self {
+            context: context.clone(),
+            clients: Arc::clone(clients),
+            phase: Mutex::default(),
+            unheard_at: Mutex::default(),
+        }
     }
 
     /// Whether some node is unreachable, so that duplicates may arrive after a session has resumed.
@@ -52,13 +60,15 @@ impl DedupWindow {
         must_widen
     }
 
-    /// Whether a duplicate session may still be waiting to be merged, by the last look at the nodes.
+    /// Whether a duplicate session may still be waiting to be merged.
     pub(in crate::broker) fn expects_merges(&self, now: Instant) -> bool {
-        match *self.phase.lock() {
-            DedupPhase::None => false,
-            DedupPhase::Present => true,
-            DedupPhase::OverSince(at) => now < at + MERGED_AFTER,
+        let is_heard = |it: &Arc<Cluster>| it.takeover().has_heard_everybody_for(now, MERGED_AFTER);
+        let is_heard = self.context.cluster.as_ref().is_none_or(is_heard);
+        let mut unheard_at = self.unheard_at.lock();
+        if !is_heard {
+            *unheard_at = Some(now);
         }
+        unheard_at.is_some_and(|at| now < at + MERGED_AFTER)
     }
 
     /// Records that some session has widened its window.
@@ -77,6 +87,8 @@ impl DedupWindow {
             DedupPhase::OverSince(at) => Some(SETTLED_AFTER <= now.saturating_duration_since(at)),
         };
         if self.must_widen(now) {
+            // Notes the time, for late messages that come just after the node is reachable again.
+            self.expects_merges(now);
             return;
         }
         let next = match is_over {

@@ -119,7 +119,13 @@ impl TakeoverDriver {
     /// left counts if it will return with persistent sessions.
     #[must_use]
     pub fn hears_everybody(&self, now: Instant) -> bool {
-        let is_late = |at: Instant| now.saturating_duration_since(at) < UNANSWERED_MAX;
+        self.has_heard_everybody_for(now, UNANSWERED_MAX)
+    }
+
+    /// Like [`Self::hears_everybody`], with the time for which no claim may have timed out.
+    #[must_use]
+    pub fn has_heard_everybody_for(&self, now: Instant, time: Duration) -> bool {
+        let is_late = |at: Instant| now.saturating_duration_since(at) < time;
         let was_unanswered = self.unanswered_at.lock().is_some_and(is_late);
         !was_unanswered
             && self.routing.offline_interest().is_empty()

@@ -4,6 +4,8 @@
 
 mod machine;
 mod messenger;
+mod visitor;
+mod visits;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,6 +20,7 @@ use tracing::debug;
 
 use self::machine::Machine;
 use self::messenger::{Manner, Messenger};
+use self::visits::{DELAY_MAX, Visits};
 use crate::entropy;
 use crate::history::NodeAt;
 use crate::host::MESH_PORT;
@@ -33,6 +36,8 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 const FAULT_MS_MAX: u64 = 6_000;
 /// The times after a death in which its adoption may be running.
 const ADOPTING_MS: RangeInclusive<u64> = 2_000..=3_200;
+/// The time that a Will gets to reach its holders, for which its CONNACK does not wait.
+const WILL_SPREADS_WITHIN: Duration = Duration::from_millis(150);
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +76,7 @@ struct World {
     tick: Duration,
     machines: Vec<Arc<Machine>>,
     messengers: Vec<Messenger>,
+    visits: Visits,
     manner: Manner,
     copies: usize,
     has_disks: bool,
@@ -113,8 +119,9 @@ impl World {
         for (node, machine) in machines.iter().cloned().enumerate() {
             sim.host(name(node).as_str(), move || Arc::clone(&machine).run());
         }
-        let (messengers, faults) = (Vec::new(), BTreeMap::new());
-        Self { rng, sim, tick, machines, messengers, manner: Manner::Settling, copies, has_disks, faults }
+        let (messengers, visits, faults) = (Vec::new(), Visits::new(seed), BTreeMap::new());
+        let manner = Manner::Settling;
+        Self { rng, sim, tick, machines, messengers, visits, manner, copies, has_disks, faults }
     }
 
     fn run(&mut self) -> Result<Outcome, String> {
@@ -129,14 +136,18 @@ impl World {
             self.pass_up_to(1_000)?;
             self.disturb()?;
             healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
+            self.visits.vanish(self.sim.elapsed());
             self.check_sessions()?;
+            self.wait("the Wills", |world| world.are_visitors_heard(false))?;
             self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(false));
         }
         self.manner = Manner::Settling;
         self.wait("the last messages", Self::is_everything_delivered)?;
+        self.wait("the delayed messages", |world| world.are_visitors_heard(true))?;
         // Long enough for adopted sessions to merge or end, which may bring repetitions.
         self.pass(Duration::from_secs(2))?;
         self.check_sessions()?;
+        self.are_visitors_heard(true)?;
         let messages = self.messengers.iter().map(Messenger::published).sum();
         let deliveries = self.messengers.iter().map(Messenger::deliveries).sum();
         let simulated = self.sim.elapsed();
@@ -159,17 +170,25 @@ impl World {
         }
         self.wait("the copies before a fault", Self::has_all_copies)?;
         *self.faults.entry(format!("{fault:?}")).or_default() += 1;
-        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
         let node = nodes[0];
+        if self.visits.is_on {
+            self.receive_visitors(node)?;
+        }
+        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
         debug!(at = ?self.sim.elapsed(), ?fault, ?nodes, "fault");
         match fault {
             Fault::Destroy => self.kill(&nodes[..1], false),
-            Fault::DestroyTwo => self.kill(&nodes[..2], false),
+            Fault::DestroyTwo => {
+                self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + DELAY_MAX);
+                self.kill(&nodes[..2], false)
+            }
             Fault::DestroyAndIsolate => {
                 self.crash(node, false);
+                self.visits.split_holders();
                 let time = Duration::from_millis(self.rng.random_range(ADOPTING_MS));
+                self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + time);
                 self.pass(time)?;
                 self.interrupt(|world, is_on| world.set_cut(nodes[1], is_on))?;
                 self.start(node);
@@ -197,14 +216,34 @@ impl World {
         }
     }
 
+    /// Returns at the moment at which the last errand is acknowledged.
+    fn receive_visitors(&mut self, victim: NodeAt) -> Result<(), String> {
+        self.visits.bring_will(self.sim.elapsed(), &self.machines, victim);
+        self.wait("a visitor", |world| world.visits.are_done())?;
+        self.pass(WILL_SPREADS_WITHIN)?;
+        self.visits.bring_errands(self.sim.elapsed(), &self.machines, victim);
+        self.wait_in_steps(self.tick, "the visitors", |world| world.visits.are_done()).map(drop)
+    }
+
     /// Turns a fault on and off that ends no process.
     fn interrupt(&mut self, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
         let time = Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX));
+        self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + time + Duration::from_secs(3));
         set(self, true);
         self.pass(time)?;
         set(self, false);
         // A stream that has lost a segment stays silent until one end gives up.
-        self.pass(Duration::from_secs(3))
+        self.pass(Duration::from_secs(3))?;
+        let counts: Vec<usize> = self.messengers.iter().map(Messenger::published).collect();
+        let has_arrived = |world: &Self| {
+            let has_all = |receiver: &Messenger| {
+                let mut senders =
+                    world.messengers.iter().zip(&counts).filter(|(it, _)| it.is_served().is_ok());
+                senders.try_for_each(|(sender, count)| receiver.has_first_of(sender, *count))
+            };
+            world.messengers.iter().filter(|it| it.is_served().is_ok()).try_for_each(has_all)
+        };
+        self.wait("the streams after a fault", has_arrived).map(drop)
     }
 
     /// Kills the nodes, and starts each again after a while.
@@ -228,6 +267,7 @@ impl World {
         if self.rng.random_bool(0.6) {
             self.set_cut(node, true);
         }
+        self.visits.doubt(self.sim.elapsed()..self.sim.elapsed());
         self.sim.crash(name(node));
         self.machines[node].on_killed(keeps_disk);
     }
@@ -252,7 +292,9 @@ impl World {
         self.wait("the clients after the days", Self::is_everybody_connected)?;
         self.manner = Manner::Roaming;
         self.start(node);
-        Ok(())
+        self.visits.vanish(self.sim.elapsed());
+        // A node doubts its clock after such a leap, so the delayed messages have no known due time.
+        self.wait("the delayed messages after the days", |world| world.are_visitors_heard(true)).map(drop)
     }
 
     fn set_cut(&mut self, node: NodeAt, is_cut: bool) {
@@ -277,6 +319,7 @@ impl World {
                 let step = messenger.step(now, self.manner, &self.machines, &mut self.rng);
                 step.map_err(|problem| format!("at {now:?}: {problem}"))?;
             }
+            self.visits.step(now, &self.machines)?;
             self.sim.step().map_err(|error| error.to_string())?;
         }
         Ok(())
@@ -284,6 +327,15 @@ impl World {
 
     /// Lets time pass until the check holds, and returns that time.
     fn wait(&mut self, what: &str, check: impl Fn(&Self) -> Result<(), String>) -> Result<Duration, String> {
+        self.wait_in_steps(LOOK_PAUSE, what, check)
+    }
+
+    fn wait_in_steps(
+        &mut self,
+        step: Duration,
+        what: &str,
+        check: impl Fn(&Self) -> Result<(), String>,
+    ) -> Result<Duration, String> {
         let start = self.sim.elapsed();
         loop {
             let waited = self.sim.elapsed() - start;
@@ -292,7 +344,7 @@ impl World {
                 Err(problem) if SETTLED_WITHIN < waited => {
                     return Err(format!("waited for {what}: {problem}"));
                 }
-                Err(_) => self.pass(LOOK_PAUSE)?,
+                Err(_) => self.pass(step)?,
             }
         }
     }
@@ -313,11 +365,16 @@ impl World {
         self.messengers.iter().try_for_each(has_all)
     }
 
+    fn are_visitors_heard(&self, with_delayed: bool) -> Result<(), String> {
+        self.messengers.iter().try_for_each(|messenger| self.visits.are_heard_by(messenger, with_delayed))
+    }
+
     /// Checks that every client has one session, and that no node has lost count of a message.
     fn check_sessions(&mut self) -> Result<(), String> {
         let is_single = |world: &Self| {
             let sessions: i64 = world.machines.iter().map(|machine| machine.sessions()).sum();
-            if sessions == MESSENGERS as i64 { Ok(()) } else { Err(format!("there are {sessions}")) }
+            let expected = (MESSENGERS + world.visits.sessions()) as i64;
+            if sessions == expected { Ok(()) } else { Err(format!("there are {sessions}, not {expected}")) }
         };
         self.wait("one session for each client", is_single)?;
         self.machines.iter().try_for_each(|machine| machine.is_balanced())

@@ -366,7 +366,7 @@ impl DelayedMessages {
         })
     }
 
-    /// Drops adopted messages that still wait, because their node runs after all.
+    /// Drops adopted messages that still wait, because another node has them too.
     pub(in crate::broker) fn give_back(&self, places: &[DueKey]) {
         self.with_delayed(|delayed, account| {
             for place in places {

@@ -134,6 +134,21 @@ impl StandbyHost for Standby {
         self.context.ticket().number()
     }
 
+    fn add_tail(&self, now: Instant, owner: NodeId, client: &ClientId, epoch: Stamp, tail: Snapshot) {
+        let Some(adoption) = self.adoption(owner) else { return };
+        let _transaction = self.context.transaction();
+        if let Some(client) = adoption.collecting.lock().get(client) {
+            self.takeover.add_unconfirmed_tail(now, client, epoch, tail);
+        }
+    }
+
+    fn give_delayed_back(&self, owner: NodeId) {
+        if let Some(adoption) = self.adoption(owner) {
+            let delayed = std::mem::take(&mut *adoption.delayed.lock());
+            self.delayed.give_back(&delayed);
+        }
+    }
+
     fn admit(&self, now: Instant, owner: NodeId, count_max: usize) -> Vec<(ClientId, Stamp)> {
         let Some(adoption) = self.adoption(owner) else { return Vec::new() };
         let _transaction = self.context.transaction();
@@ -144,9 +159,8 @@ impl StandbyHost for Standby {
 
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
         self.takeover.inheritance().set_owner_alive(owner, is_alive);
-        if let Some(adoption) = self.adoption(owner).filter(|_| is_alive) {
-            let delayed = std::mem::take(&mut *adoption.delayed.lock());
-            self.delayed.give_back(&delayed);
+        if is_alive {
+            self.give_delayed_back(owner);
         }
     }
 

@@ -45,6 +45,24 @@ impl Takeover {
         self.join(now, client, tail, Place::Behind);
     }
 
+    /// Adds messages from the node at which the session had this epoch, unless they are another session's.
+    pub(in crate::broker) fn add_unconfirmed_tail(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        epoch: Stamp,
+        mut tail: Snapshot,
+    ) {
+        let is_foreign = client.with_state(|state| {
+            state.has_ended_before(epoch)
+                || self.access.is_kept_from(tail.user.as_ref(), state.session.user().map(|user| &**user))
+        });
+        if !is_foreign {
+            self.access.withhold_from(client, &mut tail);
+            self.add_adopted_tail(now, client, tail);
+        }
+    }
+
     /// Gives late messages to the session that was adopted with this epoch. Returns them if it is not here.
     pub(in crate::broker) fn add_late(
         &self,

@@ -84,6 +84,7 @@ impl Sessions for Takeover {
         let must_widen = self.dedup_window.must_widen(now);
         let mut burst = Burst::default();
         let from = client.with_state(|state| state.address());
+        let was_kept = self.clients.is_kept(&client);
         let (reply, was_connected, farewell, generation) = client.with_state(|state| {
             if !state.is_here() {
                 return (TakeoverReply::Nothing, false, None, state.generation);
@@ -127,7 +128,12 @@ impl Sessions for Takeover {
         burst.flush(&self.context);
         self.wills.replicate(now, client.id());
         drop(client.with_state(ClientState::end_will));
-        reply
+        // Clients still connect while the store is failing.
+        let is_stored = was_kept && self.context.store.as_ref().is_some_and(|store| !store.is_failing());
+        match reply {
+            TakeoverReply::Nothing if is_stored => TakeoverReply::Ended(self.context.ticket().number()),
+            reply => reply,
+        }
     }
 
     fn keep_session(&self, now: Instant, client: &ClientId, id: MoveId) {

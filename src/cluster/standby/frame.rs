@@ -112,6 +112,23 @@ pub enum Question {
     Load,
     /// Asks whether the receiver still sends a node's messages to an adopter.
     Redirected(NodeId),
+    /// Messages for an adopted session that its owner may never have got from the session's old node.
+    Tail(Tail),
+}
+
+/// The tail of a session that was moving to an adopted node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tail {
+    /// The adopted node.
+    pub owner: NodeId,
+    /// The Client Identifier.
+    pub client: String,
+    /// The session's epoch on the sender.
+    pub epoch: Stamp,
+    /// The user that owns the session.
+    pub user: Option<String>,
+    /// A snapshot that has only a queue.
+    pub messages: Vec<u8>,
 }
 
 /// An adoption, as its adopter tells it.

@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::message::{Message, MessageId};
-use crate::session::ClientId;
+use crate::session::{ClientId, Snapshot};
 use crate::session_log::{Later, Log, SessionCopy};
 
 /// This node's sessions, as owner and as adopter. Implemented by the broker. A ticket names writes of the store.
@@ -27,6 +27,12 @@ pub trait StandbyHost: Send + Sync {
 
     /// Gives the adopted sessions messages that were spooled for their owner. Returns a ticket.
     fn deliver(&self, now: Instant, owner: NodeId, messages: &[(MessageId, Arc<Message>)]) -> u64;
+
+    /// Gives a collecting session the messages that its old node had for it at this epoch.
+    fn add_tail(&self, now: Instant, owner: NodeId, client: &ClientId, epoch: Stamp, tail: Snapshot);
+
+    /// Drops the owner's delayed messages that still wait, because another node will publish them.
+    fn give_delayed_back(&self, owner: NodeId);
 
     /// Makes some of the collecting sessions this node's own, and returns them; none after the last.
     fn admit(&self, now: Instant, owner: NodeId, count_max: usize) -> Vec<(ClientId, Stamp)>;

@@ -17,6 +17,8 @@ pub(super) struct Origins {
     redirected: BTreeSet<NodeId>,
     /// The nodes that are being asked to.
     asked: BTreeSet<NodeId>,
+    /// The incarnations whose messages have come from their own adopters. Each still has them if it runs after all.
+    inherited: BTreeSet<(NodeId, u64)>,
     /// The first messages that each node had spooled for the owner, with their positions.
     first: BTreeMap<NodeId, Vec<(LogPosition, MessageId)>>,
 }
@@ -24,7 +26,8 @@ pub(super) struct Origins {
 impl Origins {
     /// The nodes that may have sent messages for the owner to the adopter alone.
     pub(super) fn redirected(&self) -> BTreeSet<NodeId> {
-        &self.redirected | &self.asked
+        let inherited = self.inherited.iter().map(|(origin, _)| origin);
+        self.redirected.iter().chain(&self.asked).chain(inherited).copied().collect()
     }
 
     /// Records that these nodes are about to be asked for their spools.
@@ -41,12 +44,20 @@ impl Origins {
     }
 
     /// Records the next message of a spool. The origin may be dead, and the message passed on by its own adopter.
-    pub(super) fn on_message(&mut self, origin: NodeId, position: LogPosition, id: MessageId) {
-        self.redirected.insert(origin);
+    pub(super) fn on_message(&mut self, from: NodeId, origin: NodeId, position: LogPosition, id: MessageId) {
+        match from == origin {
+            true => self.redirected.insert(origin),
+            false => self.inherited.insert((origin, position.incarnation)),
+        };
         let first = self.first.entry(origin).or_default();
         if first.len() < FIRST_MAX {
             first.push((position, id));
         }
+    }
+
+    /// Records that these incarnations run, and so send the owner what their adopters have passed on for them.
+    pub(super) fn on_running(&mut self, running: &BTreeSet<(NodeId, u64)>) {
+        self.inherited.retain(|origin| !running.contains(origin));
     }
 
     /// The messages that the owner had received, given the last position that it took from each spool. Only a position
@@ -86,9 +97,23 @@ mod tests {
     }
 
     #[test]
+    fn adopted_origin_answers_for_its_messages_only_if_the_same_incarnation_runs() {
+        let (adopter, id) = (NodeId::new(2), MessageId { node: 1, incarnation: 7, seq: 1 });
+        for (from, running, is_redirected) in [(adopter, 7, false), (adopter, 8, true), (PEER, 7, true)] {
+            let mut origins = Origins::default();
+            origins.on_message(from, PEER, LogPosition { incarnation: 7, seq: 1 }, id);
+            assert!(origins.redirected().contains(&PEER));
+            origins.on_running(&BTreeSet::from([(PEER, running)]));
+            assert_eq!(origins.redirected().contains(&PEER), is_redirected, "{from} {running}");
+        }
+    }
+
+    #[test]
     fn owner_has_the_redirected_messages_through_its_watermark() {
         let (mut origins, at) = (Origins::default(), |seq| LogPosition { incarnation: 7, seq });
-        (5..=8).for_each(|seq| origins.on_message(PEER, at(seq), MessageId { node: 1, incarnation: 7, seq }));
+        (5..=8).for_each(|seq| {
+            origins.on_message(PEER, PEER, at(seq), MessageId { node: 1, incarnation: 7, seq })
+        });
         for (watermark, count) in [(4, 0), (5, 1), (7, 3), (8, 4), (9, 0)] {
             assert_eq!(origins.received(&[(PEER, at(watermark))]).len(), count, "{watermark}");
         }

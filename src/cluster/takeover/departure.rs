@@ -220,7 +220,7 @@ impl Takeover {
                 }
                 return;
             }
-            TakeoverReply::Nothing => {
+            TakeoverReply::Nothing | TakeoverReply::Ended(_) => {
                 let late_messages = departure.late_messages.take();
                 let late_messages = late_messages.or_else(|| {
                     let is_for_them = takeover_request.joins || takeover_request.clean;
@@ -343,6 +343,20 @@ impl Takeover {
         {
             self.end_departure(now, id, out);
         }
+    }
+
+    /// Copies of the messages that sessions on this peer may lack: unconfirmed tails, and all late messages. Each has
+    /// its session's client and epoch.
+    #[must_use]
+    pub fn unconfirmed_tails(&self, peer: NodeId) -> Vec<(ClientId, Stamp, Snapshot)> {
+        let tail = |departure: &Departure| {
+            let State::Tail(epoch, tail) = &departure.state else { return None };
+            let TakeoverRequest { client, by, .. } = &departure.takeover_request;
+            Some((client.clone(), *epoch, Snapshot::clone(tail).of_user(by.user().cloned())))
+        };
+        let tails = self.departures.iter().filter(|(id, _)| id.to == peer).filter_map(|(_, it)| tail(it));
+        let late = self.late_messages.iter().map(|(client, late)| late.copy(client));
+        late.chain(tails).filter(|(.., messages)| !messages.queue.is_empty()).collect()
     }
 
     /// Processes deferred takeover requests.

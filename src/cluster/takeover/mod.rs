@@ -90,12 +90,21 @@ pub struct Demand {
 pub enum TakeoverReply {
     /// There is no such session, or no more.
     Nothing,
+    /// The session has just ended. The peer is told so when the store has written this ticket.
+    Ended(u64),
     /// The session here has a higher epoch.
     Newer(Stamp),
     /// The session belongs to another user.
     NotTheirs,
     /// The session, and its epoch. Its client is gone, and it stays here until the move ends.
     Session(Box<Snapshot>, Stamp),
+}
+
+impl TakeoverReply {
+    /// The writes that must be stored before the peer gets its answer.
+    fn ticket(&self) -> Option<u64> {
+        if let Self::Ended(ticket) = self { Some(*ticket) } else { None }
+    }
 }
 
 /// The sessions that arrived for one client, highest epoch first. The others' messages are merged into the

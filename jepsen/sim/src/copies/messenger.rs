@@ -17,6 +17,7 @@ use rand::rngs::SmallRng;
 use tracing::debug;
 
 use super::machine::Machine;
+use super::visitor::ONCE_TOPIC;
 use crate::history::NodeAt;
 use crate::line::{V5, each_packet};
 use crate::stream::Stream;
@@ -68,6 +69,8 @@ pub struct Messenger {
     unreleased: BTreeSet<PacketId>,
     /// The numbers that have arrived, by topic.
     arrived: BTreeMap<String, BTreeSet<usize>>,
+    /// The numbers of the visitors whose messages have arrived, with repetitions.
+    visitors: Vec<usize>,
     deliveries: usize,
     last_arrival: Duration,
 }
@@ -96,6 +99,7 @@ impl Messenger {
             pending: BTreeMap::new(),
             unreleased: BTreeSet::new(),
             arrived: BTreeMap::new(),
+            visitors: Vec::new(),
             deliveries: 0,
             last_arrival: Duration::ZERO,
         }
@@ -109,6 +113,11 @@ impl Messenger {
     /// The number of messages that it got, with repetitions.
     pub fn deliveries(&self) -> usize {
         self.deliveries
+    }
+
+    /// The number of messages that it got from this visitor.
+    pub fn times_heard(&self, visitor: usize) -> usize {
+        self.visitors.iter().filter(|number| **number == visitor).count()
     }
 
     /// A hash of its history, to compare two runs.
@@ -129,12 +138,19 @@ impl Messenger {
 
     /// An error unless the sender's messages are all acknowledged and have all arrived here, if they are for this one.
     pub fn has_all_of(&self, sender: &Self) -> Result<(), String> {
-        let (number, expected) = (self.number, self.arrived.get(&sender.topic()).map_or(0, BTreeSet::len));
+        if !sender.pending.is_empty() {
+            return Err(format!("messenger{} has no answer to {:?}", sender.number, sender.pending));
+        }
+        self.has_first_of(sender, sender.published)
+    }
+
+    /// An error unless this many of the sender's messages have arrived here, if they are for this one.
+    pub fn has_first_of(&self, sender: &Self, count: usize) -> Result<(), String> {
+        let (number, arrived) = (self.number, self.arrived.get(&sender.topic()).map_or(0, BTreeSet::len));
         let is_addressed = self.hears_all || sender.next == number;
-        match (sender.pending.is_empty(), !is_addressed || expected == sender.published) {
-            (false, _) => Err(format!("messenger{} has no answer to {:?}", sender.number, sender.pending)),
-            (_, false) => Err(format!("messenger{number} has {expected} of {} messages", sender.published)),
-            (true, true) => Ok(()),
+        match is_addressed && arrived < count {
+            true => Err(format!("messenger{number} has {arrived} of {count} messages")),
+            false => Ok(()),
         }
     }
 
@@ -261,7 +277,8 @@ impl Messenger {
         if !self.is_subscribed {
             let filter = &if self.hears_all { "to/+".to_owned() } else { format!("to/{}", self.number) };
             let options = SubscribeOptions::with_qos(Qos::ExactlyOnce);
-            let (filters, user) = (vec![SubscribeFilter { filter, options }], UserProperties::default());
+            let filters = [filter, ONCE_TOPIC].map(|filter| SubscribeFilter { filter, options }).to_vec();
+            let user = UserProperties::default();
             let subscribe = Subscribe { packet_id: packet_id(0), subscription_id: None, user, filters };
             self.send(now, &Packet::Subscribe(subscribe));
         }
@@ -283,6 +300,10 @@ impl Messenger {
         may_overtake: bool,
     ) -> Result<(), String> {
         (self.deliveries, self.last_arrival) = (self.deliveries + 1, now);
+        if topic == ONCE_TOPIC {
+            self.visitors.push(number);
+            return Ok(());
+        }
         let arrived = self.arrived.entry(topic.to_owned()).or_default();
         if !arrived.insert(number) && qos == Qos::ExactlyOnce {
             return Err(format!("got {number} of {topic} twice at QoS 2"));

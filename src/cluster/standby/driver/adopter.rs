@@ -186,6 +186,7 @@ impl Adopter {
         loop {
             let mut peers = self.questions.audience();
             peers.retain(|node| ![me, owner.0].contains(node) && !seeded_bugs::has(Bug::StaleAdopter));
+            let before = self.replicas.through(owner);
             let answers = self.questions.ask(&peers, &question, settings.forward_timeout).await;
             let Some(own) = self.replicas.through(owner).filter(|_| self.is_gone(owner) && self.may_adopt())
             else {
@@ -218,7 +219,9 @@ impl Adopter {
             let is_awaited = adopter.is_some()
                 && !has_answered
                 && now() < adopter_heard_at + settings.dead_after + settings.session_timeout;
-            if !is_busy && !is_awaited && !answers.iter().any(is_obstacle) {
+            // The answers are older than the last batch, so each standby might take its own replica for the longest.
+            let is_growing = before != Some(own);
+            if !is_busy && !is_awaited && !is_growing && !answers.iter().any(is_obstacle) {
                 return true;
             }
             sleep(VOTE_PAUSE).await;
@@ -237,6 +240,16 @@ impl Adopter {
             Some(Adoption { position, is_done: false, .. }) => Answer::Adopting(position.seq),
             Some(Adoption { position, .. }) => Answer::Adopted(position.seq),
             None => Answer::No,
+        }
+    }
+
+    /// Leaves the delayed messages to another adopter of the same incarnation, if that one would have won the vote.
+    pub(super) fn on_rival(&self, rival: NodeId, Redirect { owner, position, is_done, .. }: &Redirect) {
+        let is_outdone = |own: LogPosition| {
+            own.incarnation == position.incarnation && (own, self.context.me()) < (*position, rival)
+        };
+        if *is_done && self.change(*owner, |adoption| adoption.position).is_some_and(is_outdone) {
+            self.context.standby_host().inspect(|host| host.give_delayed_back(*owner));
         }
     }
 
@@ -259,6 +272,14 @@ impl Adopter {
             None => return reply(self.relay.former_adopter(owner).map_or(Answer::No, Answer::AdoptedBy)),
         };
         self.context.standby_host().inspect(|host| host.note_received(owner.0, received));
+        let running: BTreeSet<Life> = self.membership.with_peers(|peers| {
+            peers
+                .iter()
+                .filter(|(_, it)| !it.state().is_gone())
+                .map(|(id, it)| (id, it.incarnation))
+                .collect()
+        });
+        self.change_origins(owner.0, |origins| origins.on_running(&running));
         // The sessions' routes leave with them, so every node must be sending to the owner again by then.
         let this = Arc::clone(self);
         self.context.tasks.spawn("mesh-hand-back", async move {
@@ -443,8 +464,15 @@ impl Adopter {
         }
     }
 
-    /// Delivers messages that another node had spooled for an adopted one.
-    pub(super) fn take(&self, origin: NodeId, owner: NodeId, messages: &[Spooled], reply: Reply) {
+    /// Delivers messages that `origin` had spooled for an adopted node. They come from it, or from its own adopter.
+    pub(super) fn take(
+        &self,
+        from: NodeId,
+        origin: NodeId,
+        owner: NodeId,
+        messages: &[Spooled],
+        reply: Reply,
+    ) {
         let Some((inbound, host)) = self.context.inbound().zip(self.context.standby_host()) else {
             return reply(Answer::Wait);
         };
@@ -462,7 +490,7 @@ impl Adopter {
         };
         let new = || messages.iter().filter(|spooled| before < spooled.place);
         self.change_origins(owner, |it| {
-            new().for_each(|new| it.on_message(origin, new.place, id_of(origin, new)))
+            new().for_each(|new| it.on_message(from, origin, new.place, id_of(origin, new)))
         });
         let (mut plain, mut burst) = (Vec::new(), inbound.burst());
         for spooled in new() {

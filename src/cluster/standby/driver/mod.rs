@@ -8,6 +8,7 @@ mod relay;
 mod replicas;
 mod sender;
 mod spreader;
+mod tails;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -23,6 +24,7 @@ pub use self::records::Verdict;
 use self::relay::{MetAt, Relay};
 use self::replicas::Replicas;
 use self::sender::LogSender;
+use self::tails::Tails;
 use super::CopiesStatus;
 use super::frame::{Answer, FEATURE_STANDBY, Progress, Question, StandbyFrame};
 use crate::cluster::context::{Context, come_true};
@@ -69,6 +71,7 @@ pub struct StandbyDriver {
     records: Arc<Records>,
     adopter: Arc<Adopter>,
     comeback: Arc<Comeback>,
+    tails: Tails,
     /// Whether any peer has ever wanted standbys. Until then claims and ticks cost nothing.
     is_used: AtomicBool,
     is_retiring: AtomicBool,
@@ -107,6 +110,11 @@ impl StandbyDriver {
                 questions: Arc::clone(&questions),
                 running: AtomicUsize::new(0),
             });
+            let tails = Tails {
+                context: Arc::clone(context),
+                takeover: Arc::clone(takeover),
+                questions: Arc::clone(&questions),
+            };
             Self {
                 context: Arc::clone(context),
                 membership: Arc::clone(membership),
@@ -119,6 +127,7 @@ impl StandbyDriver {
                 records,
                 adopter,
                 comeback,
+                tails,
                 is_used: AtomicBool::new(false),
                 is_retiring: AtomicBool::new(false),
                 stays_for_adoption: AtomicBool::new(false),
@@ -341,7 +350,14 @@ impl Respondent for StandbyDriver {
         let client = |text: &str| ClientId::parse(text, usize::MAX).ok();
         match question {
             Question::Standing(owner, life) => reply(self.adopter.standing((owner, life))),
-            Question::Redirect(redirect) => reply(self.relay.on_redirect(from, redirect)),
+            Question::Redirect(redirect) => {
+                self.adopter.on_rival(from, &redirect);
+                match self.relay.on_redirect(from, redirect) {
+                    Answer::Done if !redirect.is_done => self.tails.send(redirect.owner, from, reply),
+                    answer => reply(answer),
+                }
+            }
+            Question::Tail(tail) => reply(self.tails.take(tail)),
             Question::Session { client: text, waited_ms } => {
                 let waited = Duration::from_millis(waited_ms);
                 reply(client(&text).map_or(Answer::No, |client| self.adopter.find(&client, waited)));
@@ -367,7 +383,7 @@ impl Respondent for StandbyDriver {
                 let messages = replica.take_contents().spooled;
                 match target == self.context.me() {
                     true => self.relay.take(origin, &messages, reply),
-                    false => self.adopter.take(origin, target, &messages, reply),
+                    false => self.adopter.take(from, origin, target, &messages, reply),
                 }
             }
         }

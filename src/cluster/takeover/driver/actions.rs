@@ -1,5 +1,6 @@
 //! Performs the actions of the takeover state machine.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tracing::debug;
@@ -193,7 +194,15 @@ impl TakeoverDriver {
         let Some(this) = self.this.upgrade() else { return };
         let client = takeover_request.client.clone();
         let answer = move || {
-            this.drive(|takeover, out| takeover.on_takeover_reply(now(), takeover_request, reply, out))
+            let (context, ended) = (Arc::clone(&this.context), reply.ticket());
+            let answer = move || {
+                this.drive(|takeover, out| takeover.on_takeover_reply(now(), takeover_request, reply, out));
+            };
+            // A session that has ended only in memory would return with this node's disk or standby.
+            match context.inbound().zip(ended) {
+                Some((inbound, ticket)) => inbound.when_written(ticket, Box::new(answer)),
+                None => answer(),
+            }
         };
         self.publish_order.await_publishes(client, received_by, Box::new(answer));
     }

@@ -82,6 +82,11 @@ impl TakeoverDriver {
         self.drive(|takeover, _| takeover.on_late_messages(now(), client, epoch, messages));
     }
 
+    /// Copies of the messages that sessions on this peer may lack, each with its session's client and epoch.
+    pub(in crate::cluster) fn unconfirmed_tails(&self, peer: NodeId) -> Vec<(ClientId, Stamp, Snapshot)> {
+        self.takeover.lock().unconfirmed_tails(peer)
+    }
+
     /// Looks for the session of some late messages. `epoch` is the session's epoch when they were queued.
     pub(super) fn seek_session(&self, client: ClientId, epoch: Stamp) {
         let is_here = self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten().is_some();

@@ -34,6 +34,12 @@ pub(super) struct LateMessages {
     until: Instant,
 }
 
+impl LateMessages {
+    pub(super) fn copy(&self, client: &ClientId) -> (ClientId, Stamp, Snapshot) {
+        (client.clone(), self.epoch, Snapshot::clone(&self.messages).of_user(self.of.user().cloned()))
+    }
+}
+
 impl Takeover {
     /// Queues late messages for a session with this epoch that is no longer here.
     pub fn on_late_messages(&mut self, now: Instant, client: ClientId, epoch: Stamp, messages: Snapshot) {

@@ -1,0 +1,74 @@
+//! Gives an adopter the tails of the sessions that were moving to its owner, so that they precede newer messages. The
+//! old node keeps each tail too, and later offers it as late messages, which the session then knows as duplicates.
+
+use std::sync::Arc;
+
+use super::questions::{Questions, Reply};
+use crate::cluster::context::Context;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::standby::frame::{Answer, Question, Tail};
+use crate::cluster::takeover::driver::TakeoverDriver;
+use crate::net::clock::now;
+use crate::session::{ClientId, Queued, Snapshot};
+
+/// Most bytes of messages that are sent of one tail. The rest follows as late messages.
+const TAIL_BYTES_MAX: usize = 8 << 20;
+
+/// Both ends of the way from an old node to an adopter.
+pub(super) struct Tails {
+    pub(super) context: Arc<Context>,
+    pub(super) takeover: Arc<TakeoverDriver>,
+    pub(super) questions: Arc<Questions>,
+}
+
+impl Tails {
+    /// Sends the tails that the owner may lack, and then tells the adopter that this node is done.
+    pub(super) fn send(&self, owner: NodeId, adopter: NodeId, reply: Reply) {
+        let tails = self.takeover.unconfirmed_tails(owner);
+        if tails.is_empty() {
+            return reply(Answer::Done);
+        }
+        let (questions, patience) = (Arc::clone(&self.questions), self.context.settings.forward_timeout);
+        self.context.tasks.spawn("mesh-tails", async move {
+            for (client, epoch, tail) in tails {
+                let (client, user) = (client.as_str().to_owned(), tail.user.as_deref().map(str::to_owned));
+                let question = Question::Tail(Tail { owner, client, epoch, user, messages: encode(tail) });
+                if questions.ask(&[adopter], &question, patience).await.iter().any(|(_, it)| it.is_none()) {
+                    return reply(Answer::Wait);
+                }
+            }
+            reply(Answer::Done);
+        });
+    }
+
+    /// Adds a tail to its adopted session. Nothing waits for the disk, since the sender keeps the tail.
+    pub(super) fn take(&self, Tail { owner, client, epoch, user, messages }: Tail) -> Answer {
+        let mut tail = Snapshot::default();
+        let client = ClientId::parse(&client, usize::MAX).ok();
+        let Some(client) = client.filter(|_| tail.take_piece(now(), &messages).is_ok() && tail.is_whole())
+        else {
+            self.context.count_rejected("mesh_log");
+            return Answer::No;
+        };
+        let Some(host) = self.context.standby_host() else { return Answer::No };
+        host.add_tail(
+            now(),
+            owner,
+            &client,
+            epoch,
+            Snapshot::of_queue(tail.queue).of_user(user.map(Arc::from)),
+        );
+        Answer::Done
+    }
+}
+
+/// Encodes the first messages. Those without an id are left out, because their second copy would be delivered too.
+fn encode(tail: Snapshot) -> Vec<u8> {
+    let mut bytes = 0;
+    let fits = |queued: &Queued| {
+        bytes += queued.bytes();
+        bytes <= TAIL_BYTES_MAX
+    };
+    let messages = tail.queue.into_iter().filter(|queued| queued.id.is_some()).take_while(fits);
+    Snapshot::of_queue(messages).give_piece(now(), usize::MAX).unwrap_or_default()
+}

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::standbys::wait_copies;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::PROGRAM;
@@ -64,6 +65,19 @@ fn takeover_by_another_user_is_refused_and_leaves_the_session_intact() {
         assert!(lamp.session_present);
         assert_eq!(lamp.expect_message().payload, b"2");
     }
+}
+
+#[test]
+fn adopted_session_still_belongs_to_its_user() {
+    let mut flock = start("");
+    wait_copies(&flock, 0..2, 2);
+    let options = Options::new(Version::V311, "lamp").persistent();
+    let mine = options.clone().user("fin", "feather");
+    Client::connect(flock.nodes[0].mqtt(), &mine).subscribe("keys/#", 1);
+    flock.nodes[0].kill();
+    let other = flock.nodes[1].mqtt();
+    assert_eq!(Client::refusal(other, &options.user("ann", "down")), Some(5));
+    assert!(Client::connect(other, &mine).session_present);
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod last_wills;
 mod retained;
 mod shortage;
 mod spilling;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

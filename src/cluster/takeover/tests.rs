@@ -351,6 +351,25 @@ fn takeover_tail_waits_for_direct_messages_in_flight() {
     assert!(out.is_empty(), "{out:?}");
 }
 
+#[test]
+fn takeover_tail_is_ready_for_an_adopter_until_the_new_node_confirms_it() {
+    for is_confirmed in [false, true] {
+        let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
+        let (epoch, id) = (Stamp { time: 1, node: node(1) }, MoveId { to: node(1), request: 7 });
+        takeover.on_frame(now, node(1), SessionFrame::Done { request: 7, client: client(), epoch }, &mut out);
+        takeover.on_withdrawn(now, id, world::snapshot(&["one".to_owned()]), &mut out);
+        let lengths = |takeover: &Takeover, peer| {
+            Vec::from_iter(takeover.unconfirmed_tails(node(peer)).iter().map(|(.., tail)| tail.queue.len()))
+        };
+        assert_eq!((lengths(&takeover, 1), lengths(&takeover, 3)), (vec![1], vec![]));
+        if is_confirmed {
+            takeover.on_frame(now, node(1), SessionFrame::Closed { request: 7 }, &mut out);
+        }
+        takeover.on_gone(now, node(1), true, &mut out);
+        assert_eq!(lengths(&takeover, 1), if is_confirmed { vec![] } else { vec![1] });
+    }
+}
+
 /// A tail that arrives after the new node has dropped the claim is refused, so the old node keeps it.
 #[test]
 fn unexpected_takeover_tail_stays_on_the_old_node() {

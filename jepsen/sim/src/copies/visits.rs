@@ -17,6 +17,8 @@ const RUNS_WITH_VISITS: f64 = 0.5;
 const AT_THE_FAULT: f64 = 0.75;
 /// The longest delay of a message.
 pub const DELAY_MAX: Duration = Duration::from_secs(8);
+/// An owner's message may be published by its adopter, by the adopter's own adopter, and by its second standby.
+const DOUBTFUL_TIMES_MAX: usize = 3;
 /// The time around a due date in which a delayed message may be on its way.
 const DUE_MARGIN: Duration = Duration::from_millis(250);
 
@@ -27,7 +29,7 @@ pub struct Visits {
     /// Whether this run has visitors.
     pub is_on: bool,
     visitors: Vec<Visitor>,
-    /// The times at which a delayed message may be published twice.
+    /// The times at which a delayed message may be published more than once.
     doubtful: Vec<Range<Duration>>,
     /// The visitors whose Wills may be published by each side of a partition.
     split: Vec<usize>,
@@ -77,7 +79,7 @@ impl Visits {
         self.visitors.iter().for_each(|visitor| visitor.vanish(now));
     }
 
-    /// Allows delayed messages that are due in this time to come twice.
+    /// Allows delayed messages that are due in this time to come more than once.
     pub fn doubt(&mut self, time: Range<Duration>) {
         self.doubtful.push(time.start.saturating_sub(DUE_MARGIN)..time.end + DUE_MARGIN);
     }
@@ -101,7 +103,7 @@ impl Visits {
                 Errand::Delay { seconds } => {
                     let due = visitor.done_at().unwrap_or_default() + Duration::from_secs(seconds);
                     let is_doubtful = self.doubtful.iter().any(|time| time.contains(&due));
-                    usize::from(with_delayed)..=1 + usize::from(is_doubtful)
+                    usize::from(with_delayed)..=if is_doubtful { DOUBTFUL_TIMES_MAX } else { 1 }
                 }
                 Errand::End { .. } => continue,
             };

@@ -513,7 +513,8 @@ impl Adopter {
     pub(super) fn find(&self, client: &ClientId, waited: Duration) -> Answer {
         // A session goes from a replica to an adoption to the broker, so look in this order.
         let owners = self.replicas.owners_of(client);
-        let is_collecting = self.state.lock().by_owner.values().any(|it| it.collecting.contains(client));
+        let is_collecting = |it: &&Adoption| it.collecting.contains(client);
+        let adopting = self.state.lock().by_owner.values().find(is_collecting).map(|it| it.position.seq);
         if self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or_default() {
             return Answer::Done;
         }
@@ -528,11 +529,11 @@ impl Adopter {
             let spoke_at = self.membership.with_peers(|peers| peers.get(*owner).map(|it| it.last_sign));
             spoke_at.is_none_or(|at| at + self.context.settings.dead_after <= now() + DUE_MAX)
         };
-        match () {
-            () if is_collecting => Answer::Adopting(0),
-            () if !owners.iter().any(|owner| is_due_soon(owner) || self.is_gone(*owner)) => Answer::No,
-            () if owners.iter().all(has_spoken) => Answer::OwnerAlive,
-            () => Answer::Wait,
+        match adopting {
+            Some(through) => Answer::Adopting(through),
+            None if !owners.iter().any(|owner| is_due_soon(owner) || self.is_gone(*owner)) => Answer::No,
+            None if owners.iter().all(has_spoken) => Answer::OwnerAlive,
+            None => Answer::Wait,
         }
     }
 

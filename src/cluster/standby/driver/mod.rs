@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Notify;
 use tracing::warn;
 
 use self::adopter::Adopter;
@@ -72,6 +73,8 @@ pub struct StandbyDriver {
     adopter: Arc<Adopter>,
     comeback: Arc<Comeback>,
     tails: Tails,
+    /// Wakes the clients that wait for their sessions when an adoption is complete.
+    adopted: Notify,
     /// Whether any peer has ever wanted standbys. Until then claims and ticks cost nothing.
     is_used: AtomicBool,
     is_retiring: AtomicBool,
@@ -128,6 +131,7 @@ impl StandbyDriver {
                 adopter,
                 comeback,
                 tails,
+                adopted: Notify::new(),
                 is_used: AtomicBool::new(false),
                 is_retiring: AtomicBool::new(false),
                 stays_for_adoption: AtomicBool::new(false),
@@ -220,12 +224,13 @@ impl StandbyDriver {
         let (settings, began) = (&self.context.settings, now());
         let (mut pause, mut waited_ms) = (INQUIRY_PAUSES.0, 0);
         loop {
+            let adopted = self.adopted.notified();
             let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
             let answers =
                 self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
             let has = |wanted| answers.iter().any(|(_, answer)| *answer == Some(wanted));
             // An adoption that has begun is never given up on, however many sessions it has.
-            let is_adopting = has(Answer::Adopting(0));
+            let is_adopting = answers.iter().any(|(_, answer)| matches!(answer, Some(Answer::Adopting(_))));
             // A node that is too busy to answer may be the standby.
             let is_open = has(Answer::Wait) || answers.iter().any(|(_, answer)| answer.is_none());
             if has(Answer::Done) || !(is_adopting || is_open) {
@@ -235,7 +240,7 @@ impl StandbyDriver {
                 warn!(%client, "the session of a client has not been adopted in time: it gets a new one, and both merge");
                 return false;
             }
-            tokio::time::sleep(pause).await;
+            _ = tokio::time::timeout(pause, adopted).await; // Either is a reason to ask again.
             pause = (2 * pause).min(INQUIRY_PAUSES.1);
             waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
         }
@@ -352,6 +357,9 @@ impl Respondent for StandbyDriver {
             Question::Standing(owner, life) => reply(self.adopter.standing((owner, life))),
             Question::Redirect(redirect) => {
                 self.adopter.on_rival(from, &redirect);
+                if redirect.is_done {
+                    self.adopted.notify_waiters();
+                }
                 match self.relay.on_redirect(from, redirect) {
                     Answer::Done if !redirect.is_done => self.tails.send(redirect.owner, from, reply),
                     answer => reply(answer),

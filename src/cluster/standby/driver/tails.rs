@@ -9,7 +9,7 @@ use crate::cluster::node_id::NodeId;
 use crate::cluster::standby::frame::{Answer, Question, Tail};
 use crate::cluster::takeover::driver::TakeoverDriver;
 use crate::net::clock::now;
-use crate::session::{ClientId, Queued, Snapshot};
+use crate::session::{ClientId, Snapshot};
 
 /// Most bytes of messages that are sent of one tail. The rest follows as late messages.
 const TAIL_BYTES_MAX: usize = 8 << 20;
@@ -65,10 +65,9 @@ impl Tails {
 /// Encodes the first messages. Those without an id are left out, because their second copy would be delivered too.
 fn encode(tail: Snapshot) -> Vec<u8> {
     let mut bytes = 0;
-    let fits = |queued: &Queued| {
+    let messages = tail.queue.into_iter().filter(|queued| queued.id.is_some()).take_while(|queued| {
         bytes += queued.bytes();
         bytes <= TAIL_BYTES_MAX
-    };
-    let messages = tail.queue.into_iter().filter(|queued| queued.id.is_some()).take_while(fits);
+    });
     Snapshot::of_queue(messages).give_piece(now(), usize::MAX).unwrap_or_default()
 }

@@ -4,7 +4,7 @@
 //! Even messengers publish at QoS 1 and odd ones at QoS 2. All keep their side of the session across connections.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,15 +141,19 @@ impl Messenger {
         if !sender.pending.is_empty() {
             return Err(format!("messenger{} has no answer to {:?}", sender.number, sender.pending));
         }
-        self.has_first_of(sender, sender.published)
+        self.has_count_of(sender, sender.published..=sender.published)
     }
 
     /// An error unless this many of the sender's messages have arrived here, if they are for this one.
     pub fn has_first_of(&self, sender: &Self, count: usize) -> Result<(), String> {
+        self.has_count_of(sender, count..=usize::MAX)
+    }
+
+    fn has_count_of(&self, sender: &Self, counts: RangeInclusive<usize>) -> Result<(), String> {
         let (number, arrived) = (self.number, self.arrived.get(&sender.topic()).map_or(0, BTreeSet::len));
         let is_addressed = self.hears_all || sender.next == number;
-        match is_addressed && arrived < count {
-            true => Err(format!("messenger{number} has {arrived} of {count} messages")),
+        match is_addressed && !counts.contains(&arrived) {
+            true => Err(format!("messenger{number} has {arrived} of {} messages", counts.start())),
             false => Ok(()),
         }
     }

@@ -20,18 +20,18 @@ pub const ONCE_TOPIC: &str = "once";
 /// The purpose of a visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Errand {
-    /// It stays connected, with a Will, until its node or its own connection ends.
+    /// Stays connected, with a Will, until its node or its own connection ends.
     Will { is_persistent: bool },
-    /// It publishes a message with this delay.
+    /// Publishes a message with this delay.
     Delay { seconds: u64 },
-    /// It begins a persistent session, and ends it with a Clean Start at this node.
+    /// Begins a persistent session, and ends it with a Clean Start at this node.
     End { at: NodeAt },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Connecting,
-    /// It waits for the last acknowledgement of its errand.
+    /// Waits for the last acknowledgement of its errand.
     Finishing,
     Done {
         at: Duration,
@@ -41,7 +41,7 @@ enum Stage {
 /// One client.
 #[derive(Debug)]
 pub struct Visitor {
-    /// Its position among all visitors of the run.
+    /// The position among all visitors of the run.
     pub number: usize,
     /// The purpose of its visit.
     pub errand: Errand,

@@ -8,6 +8,7 @@ pub mod cli;
 pub mod cluster;
 pub mod codec;
 pub mod config;
+pub mod hashing;
 pub mod http;
 pub mod incidents;
 pub mod log_position;

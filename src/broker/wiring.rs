@@ -4,8 +4,6 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use foldhash::fast::RandomState;
-
 use super::Broker;
 use super::access::Access;
 use super::admin::{AccessReload, Admin, AdminPublisher, Explainer, Listings, RetainedAdmin, SysTopics};
@@ -29,6 +27,7 @@ use super::topics::TopicRules;
 use super::wills::Wills;
 use crate::auth::{Authenticator, RulesSettings};
 use crate::cluster::Cluster;
+use crate::hashing::RandomState;
 use crate::metrics::Metrics;
 use crate::session;
 use crate::storage::Store;

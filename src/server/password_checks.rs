@@ -6,7 +6,6 @@ use std::hash::BuildHasher as _;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -14,6 +13,7 @@ use super::login_backoff::LoginBackoff;
 use super::logins::{Full, Logins, Presenter};
 use crate::broker::UserName;
 use crate::codec::ReasonCode;
+use crate::hashing::RandomState;
 use crate::net::places::Source;
 use crate::tasks::Tasks;
 

@@ -2,8 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use foldhash::HashMap;
-
+use crate::hashing::HashMap;
 use crate::message::Message;
 
 /// Smallest cached payload; a copy of a smaller one costs little more than its cache entry.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use foldhash::HashSet;
+use crate::hashing::HashSet;
 
 /// Time that a QoS 1 delivery is in flight before it is persisted.
 pub(super) const WRITTEN_AFTER: Duration = Duration::from_millis(50);

@@ -6,8 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use foldhash::{HashMap, HashMapExt as _};
-
 use super::batch::Batch;
 use super::bodies::Bodies;
 use super::engine::{Engine, EngineError};
@@ -19,6 +17,7 @@ use super::record::{
     body_key, delayed_key, retained_key, session_key, session_prefix, spooled_key, taken_key, wanted_key,
 };
 use super::{Head, Later, Moment, Write};
+use crate::hashing::{HashMap, HashMapExt as _};
 use crate::message::Message;
 use crate::session::{Absent, Change, Queued, ReadCopy, Snapshot};
 use crate::topic::TopicName;

@@ -7,7 +7,8 @@ use std::hash::BuildHasher;
 
 use hashbrown::HashTable;
 
-use super::{RandomState, TopicFilter};
+use super::TopicFilter;
+use crate::hashing::RandomState;
 
 /// Shards of one table; a million filters make about 4,000 for each.
 pub(super) const SHARDS: usize = 256;

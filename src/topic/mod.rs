@@ -24,11 +24,6 @@ mod template;
 mod topic_index;
 mod trie;
 
-#[cfg(feature = "simulation")]
-use foldhash::fast::FixedState as RandomState; // The same order in every run.
-#[cfg(not(feature = "simulation"))]
-use foldhash::fast::RandomState;
-
 pub use automatic::{FilterTemplate, FilterTemplateError};
 pub use delay::{DELAY_PREFIX, split_delay};
 pub use filter::{FilterError, TopicFilter};

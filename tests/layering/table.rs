@@ -176,13 +176,14 @@ pub(crate) const TABLE: &[Row] = &[
     row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),
     row("message", &[all("topic"), all("codec")], false),
     row("log_position", &[], false),
-    row("topic", &[], false),
+    row("topic", &[all("hashing")], false),
     row("codec", &[], false),
     row("tls", &[all("net")], true),
     row("net", &[all("simulated")], false),
     row("metrics", &[all("incidents")], false),
     row("incidents", &[], false),
     row("visible", &[], false),
+    row("hashing", &[], false),
     row("tasks", &[all("simulated")], false),
     row("seeded_bugs", &[], false),
     // A leaf of the simulation only, not part of a normal build.
@@ -193,7 +194,7 @@ pub(crate) const TABLE: &[Row] = &[
 pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER, crate::cluster::CLUSTER];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
-pub(crate) const LEAVES: &[&str] = &["incidents", "metrics", "tasks", "visible"];
+pub(crate) const LEAVES: &[&str] = &["hashing", "incidents", "metrics", "tasks", "visible"];
 
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] = &["net", "incidents", "metrics", "tasks", "visible"];

@@ -38,6 +38,10 @@ const FAULT_MS_MAX: u64 = 6_000;
 const ADOPTING_MS: RangeInclusive<u64> = 2_000..=3_200;
 /// The time that a Will gets to reach its holders, for which its CONNACK does not wait.
 const WILL_SPREADS_WITHIN: Duration = Duration::from_millis(150);
+/// The share of deaths that hit a node while the log of a QoS 2 message is on its way to the standbys.
+const AIMED_DEATHS: f64 = 0.5;
+/// The longest wait for such a message.
+const AIM_MAX: Duration = Duration::from_millis(300);
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +69,10 @@ enum Fault {
 }
 
 impl Fault {
+    fn destroys_disk(self) -> bool {
+        matches!(self, Self::Destroy | Self::DestroyTwo | Self::DestroyAndIsolate | Self::DestroyAndForget)
+    }
+
     fn keeps_clients_in_place(self) -> bool {
         matches!(self, Self::Pause | Self::Isolate | Self::Blackout | Self::DestroyAndIsolate | Self::Absence)
     }
@@ -74,6 +82,7 @@ struct World {
     rng: SmallRng,
     sim: turmoil::Sim<'static>,
     tick: Duration,
+    latency_ms_max: u64,
     machines: Vec<Arc<Machine>>,
     messengers: Vec<Messenger>,
     visits: Visits,
@@ -103,12 +112,13 @@ impl World {
         let (count, copies, has_disks) =
             (rng.random_range(3..=4), rng.random_range(2..=3), rng.random_bool(0.7));
         let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
+        let latency_ms_max = rng.random_range(1..=20);
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
             .tick_duration(tick)
             .simulation_duration(Duration::from_secs(600))
             .min_message_latency(Duration::from_micros(100))
-            .max_message_latency(Duration::from_millis(rng.random_range(1..=20)))
+            .max_message_latency(Duration::from_millis(latency_ms_max))
             .tcp_capacity(4_096)
             .udp_capacity(1_024)
             .build();
@@ -121,7 +131,19 @@ impl World {
         }
         let (messengers, visits, faults) = (Vec::new(), Visits::new(seed), BTreeMap::new());
         let manner = Manner::Settling;
-        Self { rng, sim, tick, machines, messengers, visits, manner, copies, has_disks, faults }
+        Self {
+            rng,
+            sim,
+            tick,
+            latency_ms_max,
+            machines,
+            messengers,
+            visits,
+            manner,
+            copies,
+            has_disks,
+            faults,
+        }
     }
 
     fn run(&mut self) -> Result<Outcome, String> {
@@ -175,6 +197,8 @@ impl World {
         let node = nodes[0];
         if self.visits.is_on {
             self.receive_visitors(node)?;
+        } else if fault.destroys_disk() && self.rng.random_bool(AIMED_DEATHS) {
+            self.aim_at(node)?;
         }
         self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
         debug!(at = ?self.sim.elapsed(), ?fault, ?nodes, "fault");
@@ -223,6 +247,18 @@ impl World {
         self.pass(WILL_SPREADS_WITHIN)?;
         self.visits.bring_errands(self.sim.elapsed(), &self.machines, victim);
         self.wait_in_steps(self.tick, "the visitors", |world| world.visits.are_done()).map(drop)
+    }
+
+    /// Returns just after a QoS 2 message has reached the node, if one does soon.
+    fn aim_at(&mut self, victim: NodeAt) -> Result<(), String> {
+        let count = |world: &Self| -> usize {
+            world.messengers.iter().filter(|it| it.sends_once_to(victim)).map(Messenger::published).sum()
+        };
+        let (before, until) = (count(self), self.sim.elapsed() + AIM_MAX);
+        while count(self) == before && self.sim.elapsed() < until {
+            self.pass(self.tick)?;
+        }
+        self.pass_up_to(self.latency_ms_max)
     }
 
     /// Turns a fault on and off that ends no process.

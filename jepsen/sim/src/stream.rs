@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use flockmq::codec::Packet;
 use flockmq::server::Socket;
 use parking_lot::Mutex;
+
+use crate::line::V5;
 
 /// Both ends of one connection.
 #[derive(Debug, Default)]
@@ -46,6 +49,14 @@ impl Stream {
         let mut state = self.0.lock();
         state.arrived.extend_from_slice(bytes);
         state.noticed_at.get_or_insert(noticed_at);
+    }
+
+    /// Sends a packet, which the node notices at the given time.
+    pub fn send_packet(&self, packet: &Packet<'_>, noticed_at: Duration) {
+        let mut bytes = Vec::new();
+        if packet.encode(V5, &mut bytes).is_ok() {
+            self.send(&bytes, noticed_at);
+        }
     }
 
     /// Ends the connection. Bytes that were sent stay in the node's socket.

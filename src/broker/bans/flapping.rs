@@ -2,10 +2,9 @@
 
 use std::time::Instant;
 
-use foldhash::HashMap;
-
 use super::who::Banned;
 use crate::broker::settings::FlappingSettings;
+use crate::hashing::HashMap;
 
 /// Maximum number of clients tracked per window. Further clients are ignored until the next window.
 const CLIENTS_MAX: usize = 100_000;

@@ -21,12 +21,12 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use dashmap::{DashMap, Entry};
-use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
 use super::context::Context;
 use super::settings::SessionsSettings;
 use crate::codec::ReasonCode;
+use crate::hashing::RandomState;
 use crate::session::{self, ClientId};
 pub use burst::Burst;
 pub use client::{Arrival, Attached, Client, Duty, Generation, Gone, Wire};

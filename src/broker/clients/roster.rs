@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use foldhash::HashMap;
 use parking_lot::Mutex;
 
 use super::member_load::MemberLoad;
 use crate::broker::strategy::Choice;
 use crate::codec::Qos;
+use crate::hashing::HashMap;
 use crate::session::Room;
 
 /// Names a member; see [`super::member_load::LoadCell::name`].

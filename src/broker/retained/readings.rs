@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use foldhash::HashMap;
 use parking_lot::Mutex;
 
+use crate::hashing::HashMap;
 use crate::message::{Message, Reading, Wanted};
 use crate::storage::Store;
 

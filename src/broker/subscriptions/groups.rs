@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use foldhash::{HashMap, HashMapExt as _};
-
 use super::found::{Asked, FoundGroup};
 use super::{Subscriber, Target, key};
 use crate::broker::clients::{Client, Roster};
 use crate::broker::strategy::{Choice, Chooser, MemberCandidate, Members, MessageKey, Turns};
 use crate::codec::Qos;
+use crate::hashing::{HashMap, HashMapExt as _};
 use crate::message::Publication;
 use crate::session::Room;
 use crate::topic::{ShareName, SubscriptionFilter};

@@ -7,7 +7,6 @@ mod groups;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use foldhash::{HashMap, HashMapExt as _};
 use parking_lot::{Mutex, RwLock};
 use smallvec::SmallVec;
 
@@ -16,6 +15,7 @@ use super::settings::{Overlapping, SharedStrategy};
 use super::strategy::Chooser;
 use crate::cluster::GroupState;
 use crate::codec::{Qos, SubscribeOptions};
+use crate::hashing::{HashMap, HashMapExt as _};
 use crate::message::Publication;
 use crate::session::{Room, Subscription};
 use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind};

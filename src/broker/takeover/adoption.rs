@@ -53,11 +53,7 @@ impl Takeover {
         epoch: Stamp,
         mut tail: Snapshot,
     ) {
-        let is_foreign = client.with_state(|state| {
-            state.has_ended_before(epoch)
-                || self.access.is_kept_from(tail.user.as_ref(), state.session.user().map(|user| &**user))
-        });
-        if !is_foreign {
+        if client.with_state(|state| self.continues(state, epoch, &tail)) {
             self.access.withhold_from(client, &mut tail);
             self.add_adopted_tail(now, client, tail);
         }
@@ -92,12 +88,9 @@ impl Takeover {
             if known.with_state(|state| !state.is_here()) {
                 self.clients.remove(&known);
             } else if let Some((older, snapshot)) = self.dissolve(now, &known, is_older) {
-                let is_foreign = adopted.with_state(|state| {
-                    self.access.is_kept_from(snapshot.user.as_ref(), state.session.user().map(|user| &**user))
-                });
-                match is_foreign || adopted.with_state(|state| state.has_ended_before(older)) {
-                    true => self.count_ended(&snapshot),
-                    false => self.join(now, adopted, snapshot, Place::Before),
+                match adopted.with_state(|state| self.continues(state, older, &snapshot)) {
+                    true => self.join(now, adopted, snapshot, Place::Before),
+                    false => self.count_ended(&snapshot),
                 }
             } else {
                 if let Some((_, snapshot)) = self.dissolve(now, adopted, |_| true) {
@@ -114,6 +107,11 @@ impl Takeover {
         self.clients.set_timers(adopted, adopted.generation());
         self.wills.replicate(now, id);
         epoch
+    }
+
+    /// Whether the session continues an older one, which had this epoch.
+    fn continues(&self, state: &ClientState, epoch: Stamp, older: &Snapshot) -> bool {
+        !state.has_ended_before(epoch) && self.is_same_user(state, older)
     }
 
     fn merge_into_known(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) {

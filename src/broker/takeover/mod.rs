@@ -271,10 +271,7 @@ impl Sessions for Takeover {
             return None;
         }
         let _transaction = self.context.transaction();
-        let is_theirs = |state: &ClientState| {
-            state.is_here()
-                && !self.access.is_kept_from(tail.user.as_ref(), state.session.user().map(|user| &**user))
-        };
+        let is_theirs = |state: &ClientState| state.is_here() && self.is_same_user(state, &tail);
         let is_ready = |client: &Arc<Client>| {
             client.with_state(|state| is_theirs(state)) && !self.awaits_history(now, client)
         };
@@ -413,6 +410,11 @@ impl Takeover {
             })
         };
         clients.iter().filter_map(epoch).collect()
+    }
+
+    /// Whether the session's user may have the messages of the other one.
+    fn is_same_user(&self, state: &ClientState, other: &Snapshot) -> bool {
+        !self.access.is_kept_from(other.user.as_ref(), state.session.user().map(|user| &**user))
     }
 
     /// Whether late messages must wait. The client may have acknowledged them in an older session that has not been

@@ -14,7 +14,6 @@ use std::hash::{BuildHasher, Hasher};
 use std::mem;
 use std::ops::Range;
 
-use super::RandomState;
 use hashbrown::HashTable;
 use slab::Slab;
 use smallvec::SmallVec;
@@ -23,6 +22,7 @@ use self::link::{Child, Link};
 use self::place::{Place, Step};
 use super::filter::levels_match;
 use super::{LEVELS_MAX, TopicFilter, TopicRef, split_level};
+use crate::hashing::RandomState;
 
 /// The node of the empty prefix; it is never removed.
 const ROOT: u32 = 0;

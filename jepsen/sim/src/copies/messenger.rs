@@ -110,6 +110,11 @@ impl Messenger {
         self.published
     }
 
+    /// Whether it publishes at QoS 2 to this node.
+    pub fn sends_once_to(&self, node: NodeAt) -> bool {
+        self.node == node && self.qos() == Qos::ExactlyOnce
+    }
+
     /// The number of messages that it got, with repetitions.
     pub fn deliveries(&self) -> usize {
         self.deliveries
@@ -207,6 +212,10 @@ impl Messenger {
         self.send(now, &Packet::Connect(connect));
     }
 
+    fn qos(&self) -> Qos {
+        if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce }
+    }
+
     fn topic(&self) -> String {
         format!("to/{}", self.next)
     }
@@ -214,8 +223,7 @@ impl Messenger {
     fn publish(&self, now: Duration, number: usize, dup: bool) {
         let mark = if self.overtaking.contains(&number) { OVERTAKES } else { "" };
         let (topic, payload) = (self.topic(), format!("{number}{mark}"));
-        let qos = if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce };
-        let packet_id = Some(packet_id(number));
+        let (qos, packet_id) = (self.qos(), Some(packet_id(number)));
         debug!(at = ?now, messenger = self.number, number, dup, "publishes");
         self.send(
             now,
@@ -224,10 +232,7 @@ impl Messenger {
     }
 
     fn send(&self, now: Duration, packet: &Packet<'_>) {
-        let mut bytes = Vec::new();
-        if let (Some(stream), Ok(())) = (&self.stream, packet.encode(V5, &mut bytes)) {
-            stream.send(&bytes, now);
-        }
+        self.stream.iter().for_each(|stream| stream.send_packet(packet, now));
     }
 
     fn on_packet(&mut self, now: Duration, packet: &Packet<'_>) -> Result<(), String> {

@@ -84,7 +84,7 @@ impl Visitor {
                 let (topic, payload) = (format!("$delayed/{seconds}/{ONCE_TOPIC}"), self.number.to_string());
                 let (qos, packet_id) = (Qos::ExactlyOnce, PacketId::new(1));
                 let publish = Publish { qos, packet_id, ..Publish::new(&topic, payload.as_bytes()) };
-                self.send(now, &Packet::Publish(publish));
+                self.stream.send_packet(&Packet::Publish(publish), now);
                 self.stage = Stage::Finishing;
             }
             (Packet::ConnAck(_), Errand::End { at }, Stage::Connecting) => {
@@ -98,7 +98,8 @@ impl Visitor {
                 self.finish(now);
             }
             (Packet::PubRec(answer), ..) => {
-                self.send(now, &Packet::PubRel(PubRel::new(answer.packet_id, ReasonCode::Success)));
+                self.stream
+                    .send_packet(&Packet::PubRel(PubRel::new(answer.packet_id, ReasonCode::Success)), now);
                 self.disconnect(now);
                 self.finish(now);
             }
@@ -126,18 +127,11 @@ impl Visitor {
         let properties = ConnectProperties { session_expiry, ..ConnectProperties::default() };
         let connect =
             Connect { clean_start: true, keep_alive: 0, will, properties, ..Connect::new(V5, &name) };
-        self.send(now, &Packet::Connect(connect));
+        self.stream.send_packet(&Packet::Connect(connect), now);
     }
 
     fn disconnect(&self, now: Duration) {
-        self.send(now, &Packet::Disconnect(Disconnect::new(ReasonCode::Success)));
+        self.stream.send_packet(&Packet::Disconnect(Disconnect::new(ReasonCode::Success)), now);
         self.vanish(now);
-    }
-
-    fn send(&self, now: Duration, packet: &Packet<'_>) {
-        let mut bytes = Vec::new();
-        if packet.encode(V5, &mut bytes).is_ok() {
-            self.stream.send(&bytes, now);
-        }
     }
 }

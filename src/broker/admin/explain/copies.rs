@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use foldhash::{HashMap, HashMapExt as _};
-
 use super::report::{CopyReport, GroupReport, Outcome};
 use crate::broker::clients::{Prospect, is_withheld};
 use crate::broker::settings::SharedStrategy;
 use crate::broker::subscriptions::{Found, FoundGroup, FoundPlain, Sink, Subscriptions, Target, key};
 use crate::codec::Qos;
+use crate::hashing::{HashMap, HashMapExt as _};
 use crate::message::{Message, Publication};
 use crate::session::{Ahead, Backlog, Outlook, Room, Wait, queued_bytes};
 use crate::topic::SubscriptionFilter;

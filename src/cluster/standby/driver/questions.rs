@@ -108,7 +108,7 @@ impl Questions {
         patience: Duration,
     ) -> Vec<(NodeId, Option<Answer>)> {
         let deadline = now() + patience;
-        let bytes = Bytes::from(postcard::to_stdvec(question).unwrap_or_default());
+        let bytes = encode(question);
         let asked: Vec<Asked<'_>> = nodes.iter().map(|node| self.send(*node, question, &bytes)).collect();
         let mut answers = Vec::with_capacity(asked.len());
         for mut asked in asked {
@@ -118,9 +118,22 @@ impl Questions {
         answers
     }
 
+    /// Asks one node several questions at once. Returns true if all are answered within `patience`.
+    pub(super) async fn ask_all(&self, node: NodeId, questions: Vec<Question>, patience: Duration) -> bool {
+        let send = |question| self.send(node, &question, &encode(&question));
+        let asked: Vec<Asked<'_>> = questions.into_iter().map(send).collect();
+        let answered = async {
+            for mut asked in asked {
+                (&mut asked.told).await.ok()?;
+            }
+            Some(())
+        };
+        tokio::time::timeout(patience, answered).await == Ok(Some(()))
+    }
+
     /// Sends a question whose answer does not matter.
     pub(super) fn tell(&self, nodes: &[NodeId], question: &Question) {
-        let bytes = Bytes::from(postcard::to_stdvec(question).unwrap_or_default());
+        let bytes = encode(question);
         nodes.iter().for_each(|node| drop(self.send(*node, question, &bytes)));
     }
 
@@ -193,6 +206,10 @@ impl Questions {
             _ = tell.send(answer); // The asker may have given up.
         }
     }
+}
+
+fn encode(question: &Question) -> Bytes {
+    postcard::to_stdvec(question).unwrap_or_default().into()
 }
 
 impl Drop for Asked<'_> {

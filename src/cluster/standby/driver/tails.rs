@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::questions::{Questions, Reply};
 use crate::cluster::context::Context;
 use crate::cluster::node_id::NodeId;
+use crate::cluster::stamp::Stamp;
 use crate::cluster::standby::frame::{Answer, Question, Tail};
 use crate::cluster::takeover::driver::TakeoverDriver;
 use crate::net::clock::now;
@@ -30,14 +31,13 @@ impl Tails {
         }
         let (questions, patience) = (Arc::clone(&self.questions), self.context.settings.forward_timeout);
         self.context.tasks.spawn("mesh-tails", async move {
-            for (client, epoch, tail) in tails {
+            let question = |(client, epoch, tail): (ClientId, Stamp, Snapshot)| {
                 let (client, user) = (client.as_str().to_owned(), tail.user.as_deref().map(str::to_owned));
-                let question = Question::Tail(Tail { owner, client, epoch, user, messages: encode(tail) });
-                if questions.ask(&[adopter], &question, patience).await.iter().any(|(_, it)| it.is_none()) {
-                    return reply(Answer::Wait);
-                }
-            }
-            reply(Answer::Done);
+                Question::Tail(Tail { owner, client, epoch, user, messages: encode(tail) })
+            };
+            let is_taken =
+                questions.ask_all(adopter, tails.into_iter().map(question).collect(), patience).await;
+            reply(if is_taken { Answer::Done } else { Answer::Wait });
         });
     }
 

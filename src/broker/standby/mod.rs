@@ -31,6 +31,8 @@ pub(super) struct Standby {
 
 /// The sessions and delayed messages of one adopted node.
 struct Adoption {
+    /// The last batch of the replica.
+    through: u64,
     /// The sessions that collect messages and cannot be claimed yet. Held while one of them gets messages or is
     /// admitted, so that nothing falls between the two.
     collecting: Mutex<BTreeMap<ClientId, Arc<Client>>>,
@@ -74,10 +76,11 @@ impl StandbyHost for Standby {
         Box::new(Fill::new(self.context.store.clone(), &self.delayed, clients))
     }
 
-    fn begin_adoption(&self, owner: NodeId, delayed: Vec<(Instant, Later)>) -> u64 {
+    fn begin_adoption(&self, owner: NodeId, through: u64, delayed: Vec<(Instant, Later)>) -> u64 {
         let _transaction = self.context.transaction();
         self.takeover.inheritance().forget(owner);
         let adoption = Adoption {
+            through,
             collecting: Mutex::default(),
             subscribers: MovedSessions::unlimited(),
             delayed: Mutex::new(self.delayed.adopt(delayed)),
@@ -97,8 +100,8 @@ impl StandbyHost for Standby {
             if collecting.contains_key(&id) {
                 continue;
             }
-            let epoch =
-                adopted_epoch(cluster.context().recover_stamp(cluster_stamp(epoch)), cluster.identity().id);
+            let original = cluster.context().recover_stamp(cluster_stamp(epoch));
+            let epoch = adopted_epoch(original, cluster.identity().id, adoption.through);
             let (user, subscriptions) = (snapshot.user.clone(), snapshot.subscriptions.clone());
             let room = self.clients.away_limits().queue_len_max;
             adoption.subscribers.note(&id, (epoch, user), subscriptions, BTreeSet::from([owner]), room);

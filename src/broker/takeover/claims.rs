@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::broker::access::Access;
-use crate::broker::clients::Clients;
+use crate::broker::clients::{Client, Clients};
 use crate::broker::context::Context;
 use crate::cluster::{self, Claimant, Claimed, Cluster, Demand, Stamp};
 use crate::session::{ClientId, Negotiated};
@@ -32,6 +32,20 @@ struct Repetition {
     left: u8,
     /// The wait for the standbys' word on whether another claim would find the session.
     inquiry: Option<Pin<Box<dyn Future<Output = bool> + Send + Sync>>>,
+}
+
+impl Repetition {
+    /// Starts to wait for adoptions. `is_missing` if a claim has found nothing.
+    fn inquire(&mut self, is_missing: bool) {
+        let (cluster, client) = (Arc::clone(&self.cluster), self.client.clone());
+        self.inquiry = Some(Box::pin(async move {
+            let is_found = !is_missing || cluster.standby().await_session(&client).await;
+            if is_found && cluster.standby().expects_two_copies() {
+                cluster.standby().await_copies(&client).await;
+            }
+            is_found
+        }));
+    }
 }
 
 impl Claim {
@@ -75,8 +89,7 @@ impl Claim {
             else {
                 return claimed;
             };
-            let (cluster, client) = (Arc::clone(&it.cluster), it.client.clone());
-            it.inquiry = Some(Box::pin(async move { cluster.standby().await_session(&client).await }));
+            it.inquire(true);
             it.left -= 1;
         }
     }
@@ -98,9 +111,15 @@ impl Claims {
     /// over.
     #[must_use]
     pub fn may_claim(&self, negotiated: &Negotiated) -> bool {
-        self.context.cluster.is_some()
-            && !negotiated.is_assigned()
-            && !self.clients.has_session(&negotiated.client_id)
+        let (client, cluster) = (&negotiated.client_id, self.context.cluster.as_ref());
+        let may_lack_a_copy = |cluster: &Arc<Cluster>| {
+            let is_unused = |it: Arc<Client>| !it.with_state(|state| state.has_been_connected());
+            cluster.standby().is_used()
+                && self.clients.find(client).is_some_and(is_unused)
+                && cluster.standby().expects_two_copies()
+        };
+        !negotiated.is_assigned()
+            && cluster.is_some_and(|cluster| !self.clients.has_session(client) || may_lack_a_copy(cluster))
     }
 
     /// Whether a CONNECT read now may be stale, because the process was paused or the connection, accepted at
@@ -130,7 +149,7 @@ impl Claims {
         let cluster = self.context.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;
         let by = self.access.applicant(negotiated.user.as_ref());
         let (client, demand) = (&negotiated.client_id, Demand { clean: negotiated.clean_start, by });
-        let repetition = cluster.standby().is_used().then(|| Repetition {
+        let mut repetition = cluster.standby().is_used().then(|| Repetition {
             cluster: Arc::clone(cluster),
             clients: Arc::clone(&self.clients),
             client: client.clone(),
@@ -139,6 +158,10 @@ impl Claims {
             left: REPETITIONS_MAX,
             inquiry: None,
         });
+        if let Some(mut repetition) = repetition.take_if(|_| cluster.standby().expects_two_copies()) {
+            repetition.inquire(false);
+            return Some(Claim { asking: None, repetition: Some(Box::new(repetition)) });
+        }
         let asking = cluster.takeover().claim_for(client, demand, claimant);
         (asking.is_some() || cluster.standby().is_in_doubt())
             .then(|| Claim { asking, repetition: repetition.map(Box::new) })

@@ -114,6 +114,8 @@ pub enum Question {
     Redirected(NodeId),
     /// Messages for an adopted session that its owner may never have got from the session's old node.
     Tail(Tail),
+    /// Asks whether the receiver has a client's session, or a copy of it that is about to be adopted.
+    Copy(String),
 }
 
 /// The tail of a session that was moving to an adopted node.

@@ -18,8 +18,8 @@ pub trait StandbyHost: Send + Sync {
     /// Starts to restate the delayed messages and the sessions in the log.
     fn begin_fill(&self) -> Box<dyn Filler>;
 
-    /// Starts an adoption with the owner's delayed messages, in place of any earlier one. Returns a ticket.
-    fn begin_adoption(&self, owner: NodeId, delayed: Vec<(Instant, Later)>) -> u64;
+    /// Starts the adoption of a replica `through` this batch, in place of any earlier one. Returns a ticket.
+    fn begin_adoption(&self, owner: NodeId, through: u64, delayed: Vec<(Instant, Later)>) -> u64;
 
     /// Creates the sessions and advertises their routes. They collect messages, but nobody can claim them yet.
     /// Returns a ticket.

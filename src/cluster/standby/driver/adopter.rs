@@ -150,7 +150,7 @@ impl Adopter {
         let sessions = replica.sessions();
         let Contents { delayed, spooled, spooled_through, taken } = replica.take_contents();
         info!(owner = %owner.0.short(), sessions, delayed = delayed.len(), "adopting the sessions of a node that is gone");
-        let ticket = host.begin_adoption(owner.0, delayed);
+        let ticket = host.begin_adoption(owner.0, seq, delayed);
         let ticket = ticket.max(self.install(host, owner.0, replica, heard_at, has_left).await);
         self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
         self.relay.inherit(owner.0, spooled);
@@ -511,11 +511,8 @@ impl Adopter {
 
     /// Tells a node whose claim has found nothing whether the client's session is here or on its way.
     pub(super) fn find(&self, client: &ClientId, waited: Duration) -> Answer {
-        // A session goes from a replica to an adoption to the broker, so look in this order.
-        let owners = self.replicas.owners_of(client);
-        let is_collecting = |it: &&Adoption| it.collecting.contains(client);
-        let adopting = self.state.lock().by_owner.values().find(is_collecting).map(|it| it.position.seq);
-        if self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or_default() {
+        let (owners, adopting, is_here) = self.copies_of(client);
+        if is_here {
             return Answer::Done;
         }
         let asked_at = now().checked_sub(waited);
@@ -525,16 +522,39 @@ impl Adopter {
             });
             !waited.is_zero() && asked_at < spoke_at && self.is_heard((*owner, *life))
         };
-        let is_due_soon = |(owner, _): &Life| {
-            let spoke_at = self.membership.with_peers(|peers| peers.get(*owner).map(|it| it.last_sign));
-            spoke_at.is_none_or(|at| at + self.context.settings.dead_after <= now() + DUE_MAX)
-        };
         match adopting {
             Some(through) => Answer::Adopting(through),
-            None if !owners.iter().any(|owner| is_due_soon(owner) || self.is_gone(*owner)) => Answer::No,
+            None if !owners.iter().any(|owner| self.is_due_soon(*owner)) => Answer::No,
             None if owners.iter().all(has_spoken) => Answer::OwnerAlive,
             None => Answer::Wait,
         }
+    }
+
+    /// Like [`Self::find`], but a copy that is about to be adopted counts even beside a session.
+    pub(super) fn find_copy(&self, client: &ClientId) -> Answer {
+        let (owners, adopting, is_here) = self.copies_of(client);
+        let is_awaited = |owner: &Life| !self.is_heard(*owner) && self.is_due_soon(*owner);
+        match adopting.is_some() || owners.iter().any(is_awaited) {
+            true => Answer::Wait,
+            false if is_here => Answer::Done,
+            false => Answer::No,
+        }
+    }
+
+    /// The owners whose replicas have the client's session, the last batch of an adoption that has it, and whether the
+    /// broker has it. A session passes through the three in this order, so none is missed.
+    fn copies_of(&self, client: &ClientId) -> (Vec<Life>, Option<u64>, bool) {
+        let owners = self.replicas.owners_of(client);
+        let is_collecting = |it: &&Adoption| it.collecting.contains(client);
+        let adopting = self.state.lock().by_owner.values().find(is_collecting).map(|it| it.position.seq);
+        (owners, adopting, self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or_default())
+    }
+
+    /// Whether a client would wait long enough for the adoption of this owner, should it stay silent.
+    fn is_due_soon(&self, owner: Life) -> bool {
+        let spoke_at = self.membership.with_peers(|peers| peers.get(owner.0).map(|it| it.last_sign));
+        spoke_at.is_none_or(|at| at + self.context.settings.dead_after <= now() + DUE_MAX)
+            || self.is_gone(owner)
     }
 
     /// Whether other nodes may hold a Will from before this client's session was adopted. True only once.

@@ -196,13 +196,23 @@ impl StandbyDriver {
     /// Whether a claim that has found no session may have missed one: its node is silent, or has just been adopted.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
-        if !self.is_used.load(Ordering::Relaxed) {
-            return false;
+        0 < self.owners_in_doubt()
+    }
+
+    /// Whether a session may be adopted twice, because it was moving between two nodes that are both gone.
+    #[must_use]
+    pub fn expects_two_copies(&self) -> bool {
+        1 < self.owners_in_doubt()
+    }
+
+    fn owners_in_doubt(&self) -> usize {
+        if !self.is_used() {
+            return 0;
         }
-        let now = now();
-        let is_awaited =
-            |(peer, _): &(NodeId, Instant)| self.may_be_copied(*peer) && !self.relay.is_adopted(*peer);
-        self.relay.has_fresh_adoption(now) || self.silent_peers(now).iter().any(is_awaited)
+        let mut owners = self.relay.freshly_adopted();
+        let silent = self.silent_peers(now()).into_iter().map(|(peer, _)| peer);
+        owners.extend(silent.filter(|peer| self.may_be_copied(*peer) && !self.relay.is_adopted(*peer)));
+        owners.len()
     }
 
     /// Whether any node may have standbys.
@@ -243,6 +253,29 @@ impl StandbyDriver {
             _ = tokio::time::timeout(pause, adopted).await; // Either is a reason to ask again.
             pause = (2 * pause).min(INQUIRY_PAUSES.1);
             waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
+        }
+    }
+
+    /// Waits until all copies of the client's session are adopted and merged. Either one alone lacks messages.
+    pub async fn await_copies(&self, client: &ClientId) {
+        let (settings, name) = (&self.context.settings, client.as_str().to_owned());
+        let question = Question::Copy(name.clone());
+        // A claim would cancel the Will, and the client must not lose that by waiting.
+        self.questions.tell(&self.questions.audience(), &Question::Connected(name, self.context.stamp()));
+        let (mut pause, mut merging_since) = (INQUIRY_PAUSES.0, now());
+        let until = now() + self.adoption_time().unwrap_or_default();
+        while now() < until {
+            let adopted = self.adopted.notified();
+            let answers =
+                self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
+            let count = |wanted| answers.iter().filter(|(_, answer)| *answer == wanted).count();
+            if 0 < count(Some(Answer::Wait)) + count(None) {
+                merging_since = now();
+            } else if count(Some(Answer::Done)) < 2 || merging_since + settings.session_timeout <= now() {
+                return;
+            }
+            _ = tokio::time::timeout(pause, adopted).await; // Either is a reason to ask again.
+            pause = (2 * pause).min(INQUIRY_PAUSES.1);
         }
     }
 
@@ -370,6 +403,7 @@ impl Respondent for StandbyDriver {
                 let waited = Duration::from_millis(waited_ms);
                 reply(client(&text).map_or(Answer::No, |client| self.adopter.find(&client, waited)));
             }
+            Question::Copy(text) => reply(client(&text).map_or(Answer::No, |it| self.adopter.find_copy(&it))),
             Question::Connected(text, epoch) => {
                 if let Some(client) = client(&text).filter(|_| self.context.observe(from, epoch)) {
                     self.wills.on_claim(&client, epoch, from);

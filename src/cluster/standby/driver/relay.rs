@@ -57,8 +57,8 @@ struct State {
     inherited: BTreeMap<(NodeId, NodeId), VecDeque<Spooled>>,
     /// The targets for which a task is sending.
     sending: BTreeSet<NodeId>,
-    /// The last time at which this node heard of an adoption in progress, or of a recent one.
-    adopted_at: Option<Instant>,
+    /// The last time at which this node heard of each owner's adoption in progress, or the start of a recent one.
+    adopted_at: BTreeMap<NodeId, Instant>,
 }
 
 /// The time of the last handshake with a peer.
@@ -93,9 +93,13 @@ impl Relay {
     pub(super) fn on_redirect(self: &Arc<Self>, adopter: NodeId, redirect: Redirect) -> Answer {
         let (now, Redirect { owner, position, routes, age_ms, is_done }) = (now(), redirect);
         let began = now.checked_sub(Duration::from_millis(age_ms));
-        {
-            let adopted_at = &mut self.state.lock().adopted_at;
-            *adopted_at = (*adopted_at).max(if is_done { began } else { Some(now) });
+        if let Some(at) = if is_done { began } else { Some(now) } {
+            self.state
+                .lock()
+                .adopted_at
+                .entry(owner)
+                .and_modify(|known| *known = at.max(*known))
+                .or_insert(at);
         }
         let has_returned = match began {
             Some(began) => self.has_met_since(owner, began),
@@ -183,8 +187,9 @@ impl Relay {
         self.adoption_of(peer).is_some_and(|(_, redirect)| redirect.is_done)
     }
 
-    pub(super) fn has_fresh_adoption(&self, now: Instant) -> bool {
-        self.state.lock().adopted_at.is_some_and(|at| now < at + FRESH_MAX)
+    /// The owners whose adoptions a claim may have missed.
+    pub(super) fn freshly_adopted(&self) -> BTreeSet<NodeId> {
+        self.state.lock().adopted_at.keys().copied().collect()
     }
 
     /// Takes over the messages that waited at an adopted node.
@@ -208,9 +213,10 @@ impl Relay {
 
     /// Drops messages that are too old, and sends those whose way has opened.
     pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
-        let is_fresh = self.has_fresh_adoption(now);
         let (targets, too_old) = {
-            let State { adopters, returned, inherited, .. } = &mut *self.state.lock();
+            let State { adopters, returned, inherited, adopted_at, .. } = &mut *self.state.lock();
+            adopted_at.retain(|_, at| now < *at + FRESH_MAX);
+            let is_fresh = !adopted_at.is_empty();
             returned.retain(|_, (_, at)| now < *at + RETURNED_MAX);
             // A standby that is still voting needs the record, even of an owner that has been replaced.
             adopters.retain(|owner, _| {

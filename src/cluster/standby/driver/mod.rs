@@ -395,6 +395,10 @@ impl Respondent for StandbyDriver {
                 }
                 match self.relay.on_redirect(from, redirect) {
                     Answer::Done if !redirect.is_done => self.tails.send(redirect.owner, from, reply),
+                    Answer::Done => {
+                        self.adopter.takeover.on_peer_adopted(redirect.owner);
+                        reply(Answer::Done);
+                    }
                     answer => reply(answer),
                 }
             }

@@ -82,6 +82,12 @@ impl TakeoverDriver {
         self.drive(|takeover, _| takeover.on_late_messages(now(), client, epoch, messages));
     }
 
+    /// Stops collecting stragglers from a peer whose adopter has passed on its spools. The notes of moved sessions take
+    /// over, so the sessions can leave this node's disk.
+    pub(in crate::cluster) fn on_peer_adopted(&self, peer: NodeId) {
+        self.late_messages.on_peer_gone(peer, true);
+    }
+
     /// Copies of the messages that sessions on this peer may lack, each with its session's client and epoch.
     pub(in crate::cluster) fn unconfirmed_tails(&self, peer: NodeId) -> Vec<(ClientId, Stamp, Snapshot)> {
         self.takeover.lock().unconfirmed_tails(peer)

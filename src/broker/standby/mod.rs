@@ -13,7 +13,7 @@ use super::clients::{Client, Clients};
 use super::context::{Context, cluster_stamp};
 use super::publish::{DelayedMessages, DueKey};
 use super::takeover::{LateQueues, MovedSessions, Takeover};
-use crate::cluster::{Filler, NodeId, Stamp, StandbyHost, adopted_epoch};
+use crate::cluster::{Filler, NodeId, Sessions as _, Stamp, StandbyHost, adopted_epoch};
 use crate::message::{Message, MessageId};
 use crate::metrics::DropReason;
 use crate::session::{ClientId, Snapshot};
@@ -158,6 +158,10 @@ impl StandbyHost for Standby {
         let mut collecting = adoption.collecting.lock();
         let clients = std::iter::from_fn(|| collecting.pop_first()).take(count_max);
         clients.map(|(id, client)| (id, self.takeover.admit(now, &client))).collect()
+    }
+
+    fn is_unused(&self, client: &ClientId) -> bool {
+        self.takeover.epoch_of(client).is_some_and(|epoch| self.takeover.inheritance().has(client, epoch))
     }
 
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {

@@ -37,6 +37,11 @@ impl Inheritance {
         self.0.lock().entry(owner).or_default().sessions.insert(client.clone(), (epoch, messages));
     }
 
+    /// Whether the client's session got this epoch by an adoption.
+    pub(in crate::broker) fn has(&self, client: &ClientId, epoch: Stamp) -> bool {
+        self.0.lock().values().any(|it| it.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
+    }
+
     pub(in crate::broker) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
         self.0.lock().entry(owner).or_default().is_owner_alive = is_alive;
     }

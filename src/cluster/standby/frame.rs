@@ -169,6 +169,8 @@ pub enum Answer {
     AdoptedBy(NodeId),
     /// The node has this many sessions.
     Sessions(u32),
+    /// The node has adopted the session, and no client has used it since.
+    Unused,
 }
 
 impl Piece {

@@ -37,6 +37,9 @@ pub trait StandbyHost: Send + Sync {
     /// Makes some of the collecting sessions this node's own, and returns them; none after the last.
     fn admit(&self, now: Instant, owner: NodeId, count_max: usize) -> Vec<(ClientId, Stamp)>;
 
+    /// Whether the client's session was adopted by this node, and has not been used since.
+    fn is_unused(&self, client: &ClientId) -> bool;
+
     /// Reports whether the adopted incarnation runs after all, with everything that its log had.
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool);
 

@@ -534,8 +534,10 @@ impl Adopter {
     pub(super) fn find_copy(&self, client: &ClientId) -> Answer {
         let (owners, adopting, is_here) = self.copies_of(client);
         let is_awaited = |owner: &Life| !self.is_heard(*owner) && self.is_due_soon(*owner);
+        let is_unused = || self.context.standby_host().is_some_and(|host| host.is_unused(client));
         match adopting.is_some() || owners.iter().any(is_awaited) {
             true => Answer::Wait,
+            false if is_here && is_unused() => Answer::Unused,
             false if is_here => Answer::Done,
             false => Answer::No,
         }
@@ -551,7 +553,7 @@ impl Adopter {
     }
 
     /// Whether a client would wait long enough for the adoption of this owner, should it stay silent.
-    fn is_due_soon(&self, owner: Life) -> bool {
+    pub(super) fn is_due_soon(&self, owner: Life) -> bool {
         let spoke_at = self.membership.with_peers(|peers| peers.get(owner.0).map(|it| it.last_sign));
         spoke_at.is_none_or(|at| at + self.context.settings.dead_after <= now() + DUE_MAX)
             || self.is_gone(owner)

@@ -23,7 +23,7 @@ use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
 pub use self::records::Verdict;
 use self::relay::{MetAt, Relay};
-use self::replicas::Replicas;
+use self::replicas::{Life, Replicas};
 use self::sender::LogSender;
 use self::tails::Tails;
 use super::CopiesStatus;
@@ -196,23 +196,25 @@ impl StandbyDriver {
     /// Whether a claim that has found no session may have missed one: its node is silent, or has just been adopted.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
-        0 < self.owners_in_doubt()
+        0 < self.adoptions_in_doubt()
     }
 
-    /// Whether a session may be adopted twice, because it was moving between two nodes that are both gone.
+    /// Whether a session may be adopted twice, because two nodes are gone or one has two adopters.
     #[must_use]
     pub fn expects_two_copies(&self) -> bool {
-        1 < self.owners_in_doubt()
+        1 < self.adoptions_in_doubt()
     }
 
-    fn owners_in_doubt(&self) -> usize {
+    /// The number of adoptions that are fresh, or may be about to begin.
+    fn adoptions_in_doubt(&self) -> usize {
         if !self.is_used() {
             return 0;
         }
-        let mut owners = self.relay.freshly_adopted();
-        let silent = self.silent_peers(now()).into_iter().map(|(peer, _)| peer);
-        owners.extend(silent.filter(|peer| self.may_be_copied(*peer) && !self.relay.is_adopted(*peer)));
-        owners.len()
+        let fresh = self.relay.freshly_adopted();
+        let is_awaited = |peer: &NodeId| {
+            self.may_be_copied(*peer) && !self.relay.is_adopted(*peer) && !fresh.contains(peer)
+        };
+        fresh.len() + self.silent_peers(now()).iter().filter(|((peer, _), _)| is_awaited(peer)).count()
     }
 
     /// Whether any node may have standbys.
@@ -256,7 +258,8 @@ impl StandbyDriver {
         }
     }
 
-    /// Waits until all copies of the client's session are adopted and merged. Either one alone lacks messages.
+    /// Waits until all copies of the client's session are adopted and merged, since either one alone lacks messages.
+    /// An adopted session also waits for the messages that other dead nodes have spooled for it.
     pub async fn await_copies(&self, client: &ClientId) {
         let (settings, name) = (&self.context.settings, client.as_str().to_owned());
         let question = Question::Copy(name.clone());
@@ -269,9 +272,13 @@ impl StandbyDriver {
             let answers =
                 self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
             let count = |wanted| answers.iter().filter(|(_, answer)| *answer == wanted).count();
-            if 0 < count(Some(Answer::Wait)) + count(None) {
+            let (unused, is_due) = (count(Some(Answer::Unused)), |it: &Life| self.adopter.is_due_soon(*it));
+            let lacks_spools = 0 < unused && self.awaited_owners().iter().any(is_due);
+            if lacks_spools || 0 < count(Some(Answer::Wait)) + count(None) {
                 merging_since = now();
-            } else if count(Some(Answer::Done)) < 2 || merging_since + settings.session_timeout <= now() {
+            } else if unused + count(Some(Answer::Done)) < 2
+                || merging_since + settings.session_timeout <= now()
+            {
                 return;
             }
             _ = tokio::time::timeout(pause, adopted).await; // Either is a reason to ask again.
@@ -282,21 +289,25 @@ impl StandbyDriver {
     /// Waits until the nodes that have just fallen silent are adopted. Call before a node is forgotten, which drops the
     /// messages that wait for it.
     pub async fn await_adoptions(&self) {
-        let Some(time) = self.adoption_time() else { return };
-        let is_awaited = |(peer, silent_since): &(NodeId, Instant)| match self.relay.adoption_of(*peer) {
+        // The operator's command must not time out, so it proceeds in any case.
+        _ = tokio::time::timeout(FORGET_WAIT_MAX, come_true(|| self.awaited_owners().is_empty())).await;
+    }
+
+    /// The silent peers whose adoption is running, or may still begin.
+    fn awaited_owners(&self) -> Vec<Life> {
+        let Some(time) = self.adoption_time() else { return Vec::new() };
+        let is_awaited = |((peer, _), silent_since): &(Life, Instant)| match self.relay.adoption_of(*peer) {
             Some((_, redirect)) => !redirect.is_done,
             None => now() < *silent_since + time && self.may_be_copied(*peer),
         };
-        let is_done = || !self.silent_peers(now()).iter().any(is_awaited);
-        // The operator's command must not time out, so it proceeds in any case.
-        _ = tokio::time::timeout(FORGET_WAIT_MAX, come_true(is_done)).await;
+        self.silent_peers(now()).into_iter().filter(is_awaited).map(|(owner, _)| owner).collect()
     }
 
     /// The peers that are not heard, each with its last sign of life.
-    fn silent_peers(&self, now: Instant) -> Vec<(NodeId, Instant)> {
+    fn silent_peers(&self, now: Instant) -> Vec<(Life, Instant)> {
         self.membership.with_peers(|peers| {
             let silent = peers.iter().filter(|(_, peer)| !self.questions.is_heard(now, peer));
-            silent.map(|(id, peer)| (id, peer.last_sign)).collect()
+            silent.map(|(id, peer)| ((id, peer.incarnation), peer.last_sign)).collect()
         })
     }
 

@@ -57,8 +57,9 @@ struct State {
     inherited: BTreeMap<(NodeId, NodeId), VecDeque<Spooled>>,
     /// The targets for which a task is sending.
     sending: BTreeSet<NodeId>,
-    /// The last time at which this node heard of each owner's adoption in progress, or the start of a recent one.
-    adopted_at: BTreeMap<NodeId, Instant>,
+    /// The last time at which this node heard of an adoption in progress, or the start of a recent one, by owner and
+    /// adopter.
+    adopted_at: BTreeMap<(NodeId, NodeId), Instant>,
 }
 
 /// The time of the last handshake with a peer.
@@ -97,7 +98,7 @@ impl Relay {
             self.state
                 .lock()
                 .adopted_at
-                .entry(owner)
+                .entry((owner, adopter))
                 .and_modify(|known| *known = at.max(*known))
                 .or_insert(at);
         }
@@ -187,9 +188,9 @@ impl Relay {
         self.adoption_of(peer).is_some_and(|(_, redirect)| redirect.is_done)
     }
 
-    /// The owners whose adoptions a claim may have missed.
-    pub(super) fn freshly_adopted(&self) -> BTreeSet<NodeId> {
-        self.state.lock().adopted_at.keys().copied().collect()
+    /// The owner of each adoption that a claim may have missed. An owner can have two.
+    pub(super) fn freshly_adopted(&self) -> Vec<NodeId> {
+        self.state.lock().adopted_at.keys().map(|(owner, _)| *owner).collect()
     }
 
     /// Takes over the messages that waited at an adopted node.

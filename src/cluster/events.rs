@@ -170,7 +170,6 @@ impl Cluster {
     /// lost.
     pub(super) fn on_ended(&self, peer: NodeId) {
         self.takeover.on_peer_gone(peer, true);
-        self.context.with_sessions(|sessions| sessions.on_heard_out(peer));
         self.shared.on_peer_gone(peer);
         self.wills.on_peer_ended(peer);
         self.remove_link(peer);

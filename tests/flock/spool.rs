@@ -192,6 +192,27 @@ fn spooled_messages_of_a_dead_node_follow_a_session_takeover() {
     assert_eq!(by_topic(&got)["spool/x"], (0..10).collect::<Vec<_>>());
 }
 
+/// The spooling node is never declared down, and its link returns only after the old node has seen its new incarnation.
+#[test]
+fn spooled_messages_of_a_restarting_node_follow_a_session_takeover() {
+    let Some(network) = Network::new(3) else { return };
+    let mut flock = start_with(3, |node, spec| network.place(node, spec));
+    let sleeper = sleeper(&flock, 1);
+    flock.wait_route("spool/#", &["node2"]);
+    let mut publisher = client(&flock, 0, "publisher");
+    network.cut(Traffic::Tcp, &[0], &[1]);
+    publish(&mut publisher, "spool/x", 0..4);
+    let mut subscriber = Client::connect(flock.nodes[2].mqtt(), &sleeper);
+    let left = || flock.nodes[1].metric("flockmq_sessions");
+    wait_until("the session has left", PATIENCE, left, |sessions| *sessions == 0.0);
+    flock.nodes[0].kill();
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    network.heal();
+    let got: Vec<Message> = (0..4).map(|_| subscriber.expect_message()).collect();
+    assert_eq!(by_topic(&got)["spool/x"], [0, 1, 2, 3]);
+}
+
 /// If all members of a shared subscription are at the node that is down, their messages are spooled too.
 #[test]
 fn spool_delivers_to_a_shared_subscription_when_its_only_node_returns() {

@@ -1,8 +1,8 @@
 //! Drives the flush markers, and ends the collecting of messages for sessions that have left.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -32,6 +32,9 @@ pub(in crate::cluster) struct LateMessageDriver {
     flush_markers: Mutex<FlushMarkers>,
     /// Returned peers with a pending flush marker for the messages that they had spooled for this node.
     hearing: Mutex<BTreeSet<NodeId>>,
+    /// The peers whose incarnations have ended within [`STRAGGLERS_MAX`]. Their spools may still come, from their disks
+    /// or from their adopters.
+    ended_at: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl LateMessageDriver {
@@ -47,6 +50,7 @@ impl LateMessageDriver {
             routing: Arc::clone(routing),
             flush_markers: Mutex::new(FlushMarkers::new(context.identity.incarnation)),
             hearing: Mutex::default(),
+            ended_at: Mutex::default(),
         })
     }
 
@@ -91,9 +95,11 @@ impl LateMessageDriver {
 
     /// Handles a peer that is down, or whose incarnation `is_over`.
     pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
-        match is_over {
-            true => self.flush_markers.lock().on_gone(peer),
-            false => self.flush_markers.lock().on_down(peer),
+        if is_over {
+            self.ended_at.lock().insert(peer, now());
+            self.flush_markers.lock().on_gone(peer);
+        } else {
+            self.flush_markers.lock().on_down(peer);
         }
     }
 
@@ -123,11 +129,14 @@ impl LateMessageDriver {
         collected.unwrap_or_else(|| Snapshot::of_queue([]))
     }
 
-    /// Peers that are gone and may have spooled messages for this node. Suspect peers are excluded: they
+    /// Peers that are gone or restarting, and may have spooled messages for this node. Suspect peers are excluded: they
     /// still forward to the other nodes.
     pub(in crate::cluster) fn missing(&self) -> BTreeSet<NodeId> {
         let mut missing: BTreeSet<NodeId> = self.routing.offline_interest().ids().collect();
+        let ended: Vec<NodeId> = self.ended_at.lock().keys().copied().collect();
         self.membership.with_peers(|peers| {
+            let is_live = |id: &NodeId| peers.get(*id).is_some_and(|peer| peer.state() == PeerState::Live);
+            missing.extend(ended.into_iter().filter(|id| !is_live(id)));
             missing.extend(peers.iter().filter(|(_, peer)| peer.state().is_gone()).map(|(id, _)| id));
         });
         missing
@@ -136,9 +145,11 @@ impl LateMessageDriver {
     /// Sends a flush marker to each missing peer that has returned, to learn when its spooled messages have
     /// all arrived.
     pub(in crate::cluster) fn hear_out(&self) {
+        self.ended_at.lock().retain(|_, at| now() < *at + STRAGGLERS_MAX);
         for peer in self.context.with_sessions(|sessions| sessions.missing()).unwrap_or_default() {
             let is_known = self.membership.with_peers(|peers| peers.get(peer).is_some())
-                || self.routing.offline_interest().contains(peer);
+                || self.routing.offline_interest().contains(peer)
+                || self.ended_at.lock().contains_key(&peer);
             let may_answer = self.context.links.get(peer).is_none_or(|link| link.may_move_sessions());
             if !is_known || !may_answer {
                 self.context.with_sessions(|sessions| sessions.on_heard_out(peer));

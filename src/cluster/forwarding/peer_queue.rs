@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -42,6 +42,8 @@ pub(in crate::cluster) struct PeerQueue {
     pub(in crate::cluster) incoming: Arc<Incoming>,
     /// Another node has the peer's persistent sessions and their routes, so nothing is spooled for them.
     pub(in crate::cluster) is_adopted: AtomicBool,
+    /// An adopted incarnation whose routes may still be in the table, although its successor has a link; otherwise 0.
+    pub(in crate::cluster) adopted_life: AtomicU64,
     /// The peer is a standby of this node.
     pub(in crate::cluster) is_standby: AtomicBool,
     /// The received watermark and the last entry at recent calls of [`PeerQueue::end_waits`].
@@ -78,6 +80,7 @@ impl PeerQueue {
             durable: Arc::default(),
             incoming: Arc::default(),
             is_adopted: AtomicBool::new(false),
+            adopted_life: AtomicU64::new(0),
             is_standby: AtomicBool::new(false),
             looks: Mutex::default(),
             wake: Arc::default(),

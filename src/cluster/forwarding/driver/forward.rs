@@ -203,7 +203,7 @@ impl ForwardingDriver {
             let is_live = is_wanted || touched.live.contains(node);
 
             touched.nodes.remove(node);
-            if link.queue.is_adopted.load(Ordering::Acquire) {
+            if link.queue.is_adopted.load(Ordering::Acquire) || self.has_adopted_routes(link) {
                 continue;
             }
             let message = message.get_or_insert_with(|| publication.to_message());
@@ -235,6 +235,20 @@ impl ForwardingDriver {
             }
         }
         (copies, wanted)
+    }
+
+    /// Whether the peer's routes are still those of an incarnation whose sessions are at an adopter.
+    fn has_adopted_routes(&self, link: &Link) -> bool {
+        let life = link.queue.adopted_life.load(Ordering::Acquire);
+        if life == 0 {
+            return false;
+        }
+        let is_current = self.routing.table().position(link.peer).is_some_and(|it| it.incarnation == life);
+        if !is_current {
+            // Fails if a later adoption has taken the place.
+            _ = link.queue.adopted_life.compare_exchange(life, 0, Ordering::AcqRel, Ordering::Acquire);
+        }
+        is_current
     }
 
     /// Whether such a message must be persisted here for peers' persistent sessions: when the peer is

@@ -492,7 +492,7 @@ impl Feature for StandbyDriver {
         *link.state::<MetAt>().0.lock() = Some(now());
         self.is_used
             .fetch_or(link.has(FEATURE_COPIED) || 1 < self.context.settings.copies, Ordering::Relaxed);
-        self.relay.on_returned(peer);
+        self.relay.on_handshake(&link);
         self.adopter.on_handshake(peer);
         self.comeback.on_handshake(&link);
     }

@@ -15,6 +15,7 @@ use super::spooled_entry;
 use crate::cluster::context::Context;
 use crate::cluster::forwarding::driver::ForwardingDriver;
 use crate::cluster::frame::feature_bits::FEATURE_DISK;
+use crate::cluster::link::Link;
 use crate::cluster::membership::driver::MembershipDriver;
 use crate::cluster::membership::peers::{Peer, PeerState};
 use crate::cluster::node_id::NodeId;
@@ -154,6 +155,19 @@ impl Relay {
             self.routing.forget_wanted(owner, LogPosition::MAX);
         }
         Answer::Done
+    }
+
+    /// Handles a handshake. The routes of an adopted incarnation stay out of use: its successor would pass such messages
+    /// on to the sessions, and these duplicates could overtake older messages.
+    pub(super) fn on_handshake(&self, link: &Link) {
+        let life = self.membership.with_peers(|peers| peers.get(link.peer).map(|it| it.incarnation));
+        let adopted =
+            self.adoption_of(link.peer).filter(|(_, it)| it.is_done).map(|(_, it)| it.position.incarnation);
+        if let Some(adopted) = adopted.filter(|adopted| Some(*adopted) < life) {
+            self.routing.drop_offline_interest(link.peer);
+            link.queue.adopted_life.store(adopted, Ordering::Release);
+        }
+        self.on_returned(link.peer);
     }
 
     /// Spools for a node again, because it has shown itself.

@@ -239,13 +239,16 @@ impl Sessions for Takeover {
                 if snapshots.as_slice().iter().any(is_foreign) {
                     return Err(NotInstalled); // The session stays with the sending node.
                 }
-                if snapshots.as_slice().first().is_some_and(Snapshot::is_session) {
+                let is_session = snapshots.as_slice().first().is_some_and(Snapshot::is_session);
+                if is_session {
                     client.with_state(|state| state.may_lack_history = false);
                 } else if self.awaits_history(now, &client) {
                     return Err(NotInstalled); // The sender offers the late messages again.
                 }
                 self.stay_under(&client, epoch);
-                (client, None)
+                // The sender withdraws its routes next, and a peer that was cut off may lack this session's.
+                let cluster = self.context.cluster.as_ref().filter(|_| is_session);
+                (client, cluster.map(|cluster| cluster.routing().position()))
             }
             None => {
                 // Late messages alone do not make a session; they wait until their session is found.

@@ -101,7 +101,7 @@ impl StandbyHost for Standby {
                 continue;
             }
             let original = cluster.context().recover_stamp(cluster_stamp(epoch));
-            let epoch = adopted_epoch(original, cluster.identity().id, adoption.through);
+            let epoch = adopted_epoch(original, owner, adoption.through, cluster.identity().id);
             let (user, subscriptions) = (snapshot.user.clone(), snapshot.subscriptions.clone());
             let room = self.clients.away_limits().queue_len_max;
             adoption.subscribers.note(&id, (epoch, user), subscriptions, BTreeSet::from([owner]), room);

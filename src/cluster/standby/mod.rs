@@ -14,18 +14,17 @@ pub use streams::{CopiesStatus, StandbyStatus};
 use super::node_id::NodeId;
 use super::stamp::Stamp;
 
-/// The last batch that epochs tell from earlier ones. A million batches a second reach it after nine years.
-const BATCHES_MAX: u64 = 1 << 48;
-
 /// The epoch of an adopted session: just below the original's, and different for each adopter.
 ///
 /// The owner's own session therefore wins if the owner turns out to be alive, and so does every later CONNECT. Between
 /// two adopters the one whose replica goes `through` a later batch wins, because a merge keeps the winner's Packet
-/// Identifiers.
+/// Identifiers. Further adoptions of the same session take much smaller steps, which keep that order.
 #[must_use]
-pub fn adopted_epoch(epoch: Stamp, adopter: NodeId, through: u64) -> Stamp {
-    let lag = u128::from(BATCHES_MAX.saturating_sub(through));
-    let step = 1 + (lag << u32::BITS) + u128::from(super::hash::ring_position(adopter) as u32);
+pub fn adopted_epoch(epoch: Stamp, owner: NodeId, through: u64, adopter: NodeId) -> Stamp {
+    // Two replicas are only a few batches apart, so the low bits tell them apart.
+    let lag = u128::from(!through & 0x0fff_ffff);
+    let lag = if epoch.node == owner { lag << 64 } else { lag << 32 };
+    let step = 1 + lag + u128::from(super::hash::ring_position(adopter) as u32);
     Stamp { node: NodeId::new(epoch.node.as_u128().saturating_sub(step)), ..epoch }
 }
 
@@ -33,23 +32,28 @@ pub fn adopted_epoch(epoch: Stamp, adopter: NodeId, through: u64) -> Stamp {
 mod tests {
     use super::*;
 
+    const OWNER: NodeId = NodeId::new(1 << 96);
+    const ONE: NodeId = NodeId::new(2 << 96);
+    const OTHER: NodeId = NodeId::new(3 << 96);
+    const EPOCH: Stamp = Stamp { time: 7, node: OWNER };
+
     #[test]
     fn adopted_epoch_is_below_the_original_and_above_every_earlier_time() {
-        let [owner, one, other] = [1, 2, 3].map(|number| NodeId::new(number << 96));
-        let epoch = Stamp { time: 7, node: owner };
-        let (first, second) = (adopted_epoch(epoch, one, 5), adopted_epoch(epoch, other, 5));
+        let [first, second] = [ONE, OTHER].map(|adopter| adopted_epoch(EPOCH, OWNER, 5, adopter));
         assert_ne!(first, second);
-        for adopted in [first, second, adopted_epoch(first, other, 0), adopted_epoch(epoch, one, u64::MAX)] {
-            assert!(Stamp { time: 6, node: other } < adopted && adopted < epoch, "{adopted:?}");
+        let again = adopted_epoch(first, ONE, 0, OTHER);
+        for adopted in [first, second, again, adopted_epoch(EPOCH, OWNER, u64::MAX, ONE)] {
+            assert!(Stamp { time: 6, node: OTHER } < adopted && adopted < EPOCH, "{adopted:?}");
         }
     }
 
     #[test]
-    fn longer_replica_gives_the_higher_epoch_at_any_adopter() {
-        let [owner, one, other] = [1, 2, 3].map(|number| NodeId::new(number << 96));
-        let epoch = Stamp { time: 7, node: owner };
-        for (shorter, longer) in [(one, other), (other, one)] {
-            assert!(adopted_epoch(epoch, shorter, 5) < adopted_epoch(epoch, longer, 6));
+    fn longer_replica_gives_the_higher_epoch_even_if_its_adopter_dies() {
+        for (one, other) in [(ONE, OTHER), (OTHER, ONE)] {
+            let (shorter, longer) =
+                (adopted_epoch(EPOCH, OWNER, 5, one), adopted_epoch(EPOCH, OWNER, 6, other));
+            let again = adopted_epoch(longer, other, 0, one);
+            assert!(shorter < again && again < adopted_epoch(longer, other, 1, one) && again < longer);
         }
     }
 }

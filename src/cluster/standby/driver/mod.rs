@@ -272,8 +272,8 @@ impl StandbyDriver {
             let answers =
                 self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
             let count = |wanted| answers.iter().filter(|(_, answer)| *answer == wanted).count();
-            let (unused, is_due) = (count(Some(Answer::Unused)), |it: &Life| self.adopter.is_due_soon(*it));
-            let lacks_spools = 0 < unused && self.awaited_owners().iter().any(is_due);
+            let unused = count(Some(Answer::Unused));
+            let lacks_spools = 0 < unused && self.awaited_owners().into_iter().any(|it| self.is_due(it));
             if lacks_spools || 0 < count(Some(Answer::Wait)) + count(None) {
                 merging_since = now();
             } else if unused + count(Some(Answer::Done)) < 2
@@ -291,6 +291,13 @@ impl StandbyDriver {
     pub async fn await_adoptions(&self) {
         // The operator's command must not time out, so it proceeds in any case.
         _ = tokio::time::timeout(FORGET_WAIT_MAX, come_true(|| self.awaited_owners().is_empty())).await;
+    }
+
+    /// Whether a client should wait for a silent owner's adoption. One that this node has never met may have died long
+    /// ago.
+    fn is_due(&self, owner: Life) -> bool {
+        self.context.links.get(owner.0).is_some_and(|link| link.is_greeted())
+            && self.adopter.is_due_soon(owner)
     }
 
     /// The silent peers whose adoption is running, or may still begin.

@@ -196,25 +196,27 @@ impl StandbyDriver {
     /// Whether a claim that has found no session may have missed one: its node is silent, or has just been adopted.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
-        0 < self.adoptions_in_doubt()
+        self.is_used() && !(self.relay.fresh_adoptions().is_empty() && self.unadopted_peers().is_empty())
     }
 
-    /// Whether a session may be adopted twice, because two nodes are gone or one has two adopters.
+    /// Whether a session may be adopted twice, because two nodes are gone together or one has two adopters.
     #[must_use]
     pub fn expects_two_copies(&self) -> bool {
-        1 < self.adoptions_in_doubt()
+        if !self.is_used() {
+            return false;
+        }
+        let (silent, mut adoptions) = (self.unadopted_peers(), self.relay.fresh_adoptions());
+        // An adoption has merged by now, unless a node was already silent then.
+        let since = silent.iter().map(|(_, last_sign)| *last_sign).min().unwrap_or_else(now);
+        adoptions.retain(|(_, at)| since < *at + self.context.settings.session_timeout);
+        let is_due = |(peer, _): &&(NodeId, Instant)| adoptions.iter().all(|(owner, _)| owner != peer);
+        1 < adoptions.len() + silent.iter().filter(is_due).count()
     }
 
-    /// The number of adoptions that are fresh, or may be about to begin.
-    fn adoptions_in_doubt(&self) -> usize {
-        if !self.is_used() {
-            return 0;
-        }
-        let fresh = self.relay.freshly_adopted();
-        let is_awaited = |peer: &NodeId| {
-            self.may_be_copied(*peer) && !self.relay.is_adopted(*peer) && !fresh.contains(peer)
-        };
-        fresh.len() + self.silent_peers(now()).iter().filter(|((peer, _), _)| is_awaited(peer)).count()
+    /// The silent peers that may have standbys and are not adopted yet, each with its last sign of life.
+    fn unadopted_peers(&self) -> Vec<(NodeId, Instant)> {
+        let silent = self.silent_peers(now()).into_iter().map(|((peer, _), last_sign)| (peer, last_sign));
+        silent.filter(|(peer, _)| self.may_be_copied(*peer) && !self.relay.is_adopted(*peer)).collect()
     }
 
     /// Whether any node may have standbys.

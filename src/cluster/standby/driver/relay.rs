@@ -202,9 +202,9 @@ impl Relay {
         self.adoption_of(peer).is_some_and(|(_, redirect)| redirect.is_done)
     }
 
-    /// The owner of each adoption that a claim may have missed. An owner can have two.
-    pub(super) fn freshly_adopted(&self) -> Vec<NodeId> {
-        self.state.lock().adopted_at.keys().map(|(owner, _)| *owner).collect()
+    /// The owner and the time of each adoption that a claim may have missed. An owner can have two.
+    pub(super) fn fresh_adoptions(&self) -> Vec<(NodeId, Instant)> {
+        self.state.lock().adopted_at.iter().map(|((owner, _), at)| (*owner, *at)).collect()
     }
 
     /// Takes over the messages that waited at an adopted node.

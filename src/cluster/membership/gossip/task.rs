@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 
 use super::{Advertised, Member, Membership, RECENT_BYTES_MAX, RECENT_MAX};
@@ -111,8 +111,15 @@ impl Rounds {
         let mut rounds = interval(self.context.settings.gossip_interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let deadline = self.membership.with_peers(|peers| peers.next_deadline());
+            let overdue = async {
+                let Some(deadline) = deadline else { return std::future::pending().await };
+                sleep_until(deadline.into()).await;
+            };
             tokio::select! {
                 _ = rounds.tick() => self.run_one(&on_round, &adoptions).await,
+                // The clients of a dead node wait for the verdict, so it does not wait for the next round.
+                () = overdue => on_round(&self.gossip.members().await),
                 () = self.context.stop.cancelled() => return,
             }
         }

@@ -467,7 +467,13 @@ impl Peers {
         self.returning = returning;
     }
 
-    /// Marks silent peers as down. Call about once per gossip interval.
+    /// The first moment at which a peer that stays silent is down.
+    pub(in crate::cluster) fn next_deadline(&self) -> Option<Instant> {
+        let present = self.peers.values().filter(|peer| !peer.state().is_gone());
+        present.filter_map(|peer| peer.last_sign.checked_add(self.dead_after)).min()
+    }
+
+    /// Marks silent peers as down. Call once per gossip interval, and at [`Self::next_deadline`].
     pub(in crate::cluster) fn on_tick(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
         self.forgive_own_pause(now);
         for (id, peer) in &mut self.peers {

@@ -143,6 +143,17 @@ fn silence_for_dead_after_means_down_and_less_does_not() {
     case.check(PeerState::Live, &[PeerEvent::Counts { peer: PEER }, PeerEvent::Live { peer: PEER }]);
 }
 
+#[test]
+fn a_silent_peer_is_down_at_its_deadline_between_two_rounds() {
+    let mut case = Case::live();
+    let deadline = case.now + DEAD_AFTER;
+    assert_eq!(case.rounds(12, false), []);
+    assert_eq!(case.peers.next_deadline(), Some(deadline));
+    case.peers.on_tick(deadline, &mut case.events);
+    case.check(PeerState::Down, &[PeerEvent::Down { peer: PEER }]);
+    assert_eq!(case.peers.next_deadline(), None);
+}
+
 /// A peer that lost its link is awaited for as long as failure detection takes. If it is still alive then,
 /// the fault is a lasting one.
 #[test]

@@ -233,9 +233,7 @@ impl Sessions for Takeover {
             self.clients.get(client.as_str()).filter(|client| client.with_state(|state| state.is_here()));
         let (client, mut position) = match known {
             Some(client) => {
-                let user = client.with_state(|state| state.session.user().cloned());
-                let is_foreign =
-                    |snapshot: &Snapshot| self.access.is_kept_from(snapshot.user.as_ref(), user.as_deref());
+                let is_foreign = |other: &Snapshot| client.with_state(|it| !self.is_same_user(it, other));
                 if snapshots.as_slice().iter().any(is_foreign) {
                     return Err(NotInstalled); // The session stays with the sending node.
                 }

@@ -115,6 +115,7 @@ impl StandbyDriver {
             });
             let tails = Tails {
                 context: Arc::clone(context),
+                forwarding: Arc::clone(forwarding),
                 takeover: Arc::clone(takeover),
                 questions: Arc::clone(&questions),
             };

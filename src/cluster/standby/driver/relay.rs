@@ -95,7 +95,7 @@ impl Relay {
     pub(super) fn on_redirect(self: &Arc<Self>, adopter: NodeId, redirect: Redirect) -> Answer {
         let (now, Redirect { owner, position, routes, age_ms, is_done }) = (now(), redirect);
         let began = now.checked_sub(Duration::from_millis(age_ms));
-        if let Some(at) = if is_done { began } else { Some(now) } {
+        if let Some(at) = if is_done { began.filter(|at| now < *at + FRESH_MAX) } else { Some(now) } {
             self.state
                 .lock()
                 .adopted_at

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::questions::{Questions, Reply};
 use crate::cluster::context::Context;
+use crate::cluster::forwarding::driver::ForwardingDriver;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::cluster::standby::frame::{Answer, Question, Tail};
@@ -18,6 +19,7 @@ const TAIL_BYTES_MAX: usize = 8 << 20;
 /// Both ends of the way from an old node to an adopter.
 pub(super) struct Tails {
     pub(super) context: Arc<Context>,
+    pub(super) forwarding: Arc<ForwardingDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
     pub(super) questions: Arc<Questions>,
 }
@@ -29,7 +31,9 @@ impl Tails {
         if tails.is_empty() {
             return reply(Answer::Done);
         }
-        let (questions, patience) = (Arc::clone(&self.questions), self.context.settings.forward_timeout);
+        let messages = tails.iter().flat_map(|(_, _, tail)| &tail.queue);
+        let patience = self.forwarding.patience(messages.map(|queued| queued.bytes()).sum());
+        let questions = Arc::clone(&self.questions);
         self.context.tasks.spawn("mesh-tails", async move {
             let question = |(client, epoch, tail): (ClientId, Stamp, Snapshot)| {
                 let (client, user) = (client.as_str().to_owned(), tail.user.as_deref().map(str::to_owned));

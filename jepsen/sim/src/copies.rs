@@ -39,7 +39,7 @@ const ADOPTING_MS: RangeInclusive<u64> = 2_000..=3_200;
 /// The time that a Will gets to reach its holders, for which its CONNACK does not wait.
 const WILL_SPREADS_WITHIN: Duration = Duration::from_millis(150);
 /// The share of deaths that hit a node while the log of a QoS 2 message is on its way to the standbys.
-const AIMED_DEATHS: f64 = 0.5;
+const AIMED_DEATHS: f64 = 0.7;
 /// The longest wait for such a message.
 const AIM_MAX: Duration = Duration::from_millis(300);
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -194,12 +194,13 @@ impl World {
         *self.faults.entry(format!("{fault:?}")).or_default() += 1;
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
-        let node = nodes[0];
         if self.visits.is_on {
-            self.receive_visitors(node)?;
+            self.receive_visitors(nodes[0])?;
         } else if fault.destroys_disk() && self.rng.random_bool(AIMED_DEATHS) {
-            self.aim_at(node)?;
+            nodes.sort_by_key(|node| !self.messengers.iter().any(|it| it.sends_once_to(*node)));
+            self.aim_at(nodes[0])?;
         }
+        let node = nodes[0];
         self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
         debug!(at = ?self.sim.elapsed(), ?fault, ?nodes, "fault");
         match fault {
@@ -249,16 +250,24 @@ impl World {
         self.wait_in_steps(self.tick, "the visitors", |world| world.visits.are_done()).map(drop)
     }
 
-    /// Returns just after a QoS 2 message has reached the node, if one does soon.
+    /// Cuts the node off while the log of a QoS 2 message is on its way to the standbys, if such a message comes soon.
     fn aim_at(&mut self, victim: NodeAt) -> Result<(), String> {
-        let count = |world: &Self| -> usize {
+        self.pass_until_change(|world| -> usize {
             world.messengers.iter().filter(|it| it.sends_once_to(victim)).map(Messenger::published).sum()
-        };
-        let (before, until) = (count(self), self.sim.elapsed() + AIM_MAX);
-        while count(self) == before && self.sim.elapsed() < until {
+        })?;
+        self.pass_until_change(|world| world.machines[victim].log_bytes())?;
+        // Most segments take a small part of the longest latency.
+        self.pass_up_to(self.latency_ms_max / 4)?;
+        self.set_cut(victim, true);
+        Ok(())
+    }
+
+    fn pass_until_change<T: PartialEq>(&mut self, look: impl Fn(&Self) -> T) -> Result<(), String> {
+        let (before, until) = (look(self), self.sim.elapsed() + AIM_MAX);
+        while look(self) == before && self.sim.elapsed() < until {
             self.pass(self.tick)?;
         }
-        self.pass_up_to(self.latency_ms_max)
+        Ok(())
     }
 
     /// Turns a fault on and off that ends no process.

@@ -151,6 +151,11 @@ impl Machine {
         self.running().map_or(0, |running| running.metrics.sessions.get())
     }
 
+    /// The bytes that it has written to its log for the standbys.
+    pub fn log_bytes(&self) -> u64 {
+        self.running().map_or(0, |running| running.metrics.copies.log_bytes.get())
+    }
+
     /// An error if the node's ledger has a difference.
     pub fn is_balanced(&self) -> Result<(), String> {
         match self.running()?.metrics.ledger.difference() {

@@ -82,14 +82,19 @@ impl Claim {
                 Some(claim) => claim.settled().await,
                 None => Claimed::Settled,
             };
-            let may_find = |it: &&mut Box<Repetition>| {
-                0 < it.left && it.cluster.standby().is_in_doubt() && it.clients.find(&it.client).is_none()
-            };
-            let Some(it) = self.repetition.as_mut().filter(|it| claimed == Claimed::Settled && may_find(it))
+            let Some(it) = self.repetition.as_mut().filter(|it| claimed == Claimed::Settled && 0 < it.left)
             else {
                 return claimed;
             };
-            it.inquire(true);
+            let standby = it.cluster.standby();
+            let is_missing = standby.is_in_doubt() && it.clients.find(&it.client).is_none();
+            // This node may have adopted the session while the claim waited for a second dead node.
+            let is_early =
+                self.asking.is_some() && standby.expects_two_copies() && standby.has_unused(&it.client);
+            if !is_missing && !is_early {
+                return claimed;
+            }
+            it.inquire(is_missing);
             it.left -= 1;
         }
     }

@@ -534,13 +534,16 @@ impl Adopter {
     pub(super) fn find_copy(&self, client: &ClientId) -> Answer {
         let (owners, adopting, is_here) = self.copies_of(client);
         let is_awaited = |owner: &Life| !self.is_heard(*owner) && self.is_due_soon(*owner);
-        let is_unused = || self.context.standby_host().is_some_and(|host| host.is_unused(client));
         match adopting.is_some() || owners.iter().any(is_awaited) {
             true => Answer::Wait,
-            false if is_here && is_unused() => Answer::Unused,
+            false if is_here && self.has_unused(client) => Answer::Unused,
             false if is_here => Answer::Done,
             false => Answer::No,
         }
+    }
+
+    pub(super) fn has_unused(&self, client: &ClientId) -> bool {
+        self.context.standby_host().is_some_and(|host| host.is_unused(client))
     }
 
     /// The owners whose replicas have the client's session, the last batch of an adoption that has it, and whether the

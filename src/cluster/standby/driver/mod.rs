@@ -214,6 +214,12 @@ impl StandbyDriver {
         1 < adoptions.len() + silent.iter().filter(is_due).count()
     }
 
+    /// Whether this node has adopted the client's session, and the client has not connected to it yet.
+    #[must_use]
+    pub fn has_unused(&self, client: &ClientId) -> bool {
+        self.adopter.has_unused(client)
+    }
+
     /// The silent peers that may have standbys and are not adopted yet, each with its last sign of life.
     fn unadopted_peers(&self) -> Vec<(NodeId, Instant)> {
         let silent = self.silent_peers(now()).into_iter().map(|((peer, _), last_sign)| (peer, last_sign));

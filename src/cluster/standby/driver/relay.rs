@@ -63,6 +63,16 @@ struct State {
     adopted_at: BTreeMap<(NodeId, NodeId), Instant>,
 }
 
+impl State {
+    /// Whether the origin's messages for a node wait for those for the nodes that it has adopted. The former reach the
+    /// adopted sessions too, and would overtake the latter.
+    fn is_held_back(&self, target: NodeId, origin: NodeId) -> bool {
+        let is_adopted_by_target = |node| self.adopters.get(node).is_some_and(|(by, _)| *by == target);
+        !self.adopters.contains_key(&target)
+            && self.inherited.keys().any(|(to, from)| *from == origin && is_adopted_by_target(to))
+    }
+}
+
 /// The time of the last handshake with a peer.
 #[derive(Default)]
 pub(super) struct MetAt(pub(super) Mutex<Option<Instant>>);
@@ -275,6 +285,9 @@ impl Relay {
         let state = self.state.lock();
         let mut inherited = state.inherited.range((target, NodeId::new(0))..);
         if let Some(((_, origin), messages)) = inherited.next().filter(|((to, _), _)| *to == target) {
+            if state.is_held_back(target, *origin) {
+                return None;
+            }
             let mut bytes = 0;
             let batch: Vec<&Spooled> = messages
                 .iter()
@@ -370,4 +383,25 @@ impl Relay {
 
 pub(super) fn id_of(origin: NodeId, spooled: &Spooled) -> MessageId {
     MessageId { node: origin.as_u128(), incarnation: spooled.place.incarnation, seq: spooled.seq }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inherited_messages_for_an_adopter_wait_for_those_of_its_adopted_sessions() {
+        let [origin, dead, adopter, other] = [1, 2, 3, 4].map(NodeId::new);
+        let (position, routes) = (LogPosition::NONE, LogPosition::NONE);
+        let redirect = |owner| Redirect { owner, position, routes, age_ms: 0, is_done: true };
+        let mut state = State::default();
+        state.inherited.extend([dead, adopter, other].map(|target| ((target, origin), VecDeque::new())));
+        let held_back = |state: &State| [dead, adopter, other].map(|it| state.is_held_back(it, origin));
+        assert_eq!(held_back(&state), [false; 3], "nobody is adopted");
+        state.adopters.insert(dead, (adopter, redirect(dead)));
+        assert_eq!(held_back(&state), [false, true, false]);
+        assert!(!state.is_held_back(adopter, other), "another origin");
+        state.adopters.insert(adopter, (other, redirect(adopter)));
+        assert_eq!(held_back(&state), [false, false, true], "nothing waits for a dead adopter");
+    }
 }

@@ -263,7 +263,7 @@ impl Broker {
     /// claim.
     pub fn shutdown(&self, now: Instant) -> Vec<ClientId> {
         let _transaction = self.context.transaction();
-        self.gatekeeper.start_stopping();
+        self.clients.start_stopping();
         let clients = self.clients.all();
         let is_coming = |client: &&Arc<Client>| {
             client.with_state(|state| state.is_connected() && state.session.is_persistent())

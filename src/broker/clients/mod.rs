@@ -16,7 +16,7 @@ mod timers;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -53,6 +53,7 @@ pub struct Clients {
     away_limits: Arc<session::Settings>,
     timers: Mutex<Timers>,
     holds: Holds,
+    is_stopping: AtomicBool,
 }
 
 /// Gives the node-wide totals their limits.
@@ -72,7 +73,18 @@ impl Clients {
             away_limits: Arc::new(away_limits),
             timers: Mutex::default(),
             holds: Holds::default(),
+            is_stopping: AtomicBool::new(false),
         }
+    }
+
+    /// Refuses all further clients, because the node stops.
+    pub(super) fn start_stopping(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether [`Self::start_stopping`] has been called.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
     }
 
     /// The client of this name, if it has a session here.

@@ -43,7 +43,6 @@ pub struct Gatekeeper {
     wills: Arc<Wills>,
     /// Whether the node is draining: it redirects its clients and accepts no new ones.
     draining: AtomicBool,
-    stopping: AtomicBool,
 }
 
 impl Gatekeeper {
@@ -63,7 +62,6 @@ impl Gatekeeper {
             access: Arc::clone(access),
             wills: Arc::clone(wills),
             draining: AtomicBool::default(),
-            stopping: AtomicBool::default(),
         }
     }
 
@@ -226,18 +224,13 @@ impl Gatekeeper {
     }
 
     fn check_not_stopping(&self) -> Result<(), ReasonCode> {
-        if self.stopping.load(Ordering::Relaxed) {
+        if self.clients.is_stopping() {
             return Err(ReasonCode::ServerUnavailable);
         }
         if self.draining.load(Ordering::Relaxed) {
             return Err(ReasonCode::UseAnotherServer);
         }
         Ok(())
-    }
-
-    /// Refuses all further clients, because the node stops.
-    pub(in crate::broker) fn start_stopping(&self) {
-        self.stopping.store(true, Ordering::SeqCst);
     }
 
     /// Refers all further clients to other nodes.

@@ -31,6 +31,8 @@ pub enum NotYet {
     NotTheirs,
     /// The client has another connection whose last packets are not handled: see [`Clients::last_packets`].
     Unheard,
+    /// The node has begun to stop since the client was admitted. Peers may be adopting its sessions.
+    Stopping,
 }
 
 /// The conditions under which a client attaches to its session.
@@ -95,7 +97,7 @@ impl Connector {
     /// must have been claimed first.
     ///
     /// # Errors
-    /// 0x87: the session belongs to another user.
+    /// 0x87: the session belongs to another user. 0x88: the node is stopping.
     pub fn connect(
         &self,
         now: Instant,
@@ -110,7 +112,7 @@ impl Connector {
     /// elsewhere since: a connection with a newer epoch keeps the session.
     ///
     /// # Errors
-    /// 0x87: the session belongs to another user.
+    /// 0x87: the session belongs to another user. 0x88: the node is stopping.
     pub fn connect_under(
         &self,
         now: Instant,
@@ -135,6 +137,7 @@ impl Connector {
             match self.connect_by(now, negotiated, wire, terms, burst) {
                 Ok(attached) => return Ok(attached),
                 Err(NotYet::NotTheirs) => return Err(ReasonCode::NotAuthorized),
+                Err(NotYet::Stopping) => return Err(ReasonCode::ServerUnavailable),
                 Err(NotYet::OnItsWay | NotYet::Unheard) => {}
             }
         }
@@ -176,6 +179,9 @@ impl Connector {
         terms: Terms<'_>,
         burst: &mut Burst,
     ) -> Result<Attached, NotYet> {
+        if self.clients.is_stopping() {
+            return Err(NotYet::Stopping);
+        }
         let _transaction = self.context.transaction();
         loop {
             let known = self.clients.find(&negotiated.client_id);
@@ -201,6 +207,10 @@ impl Connector {
                 self.clients.hold_answer(&attached.client, attached.generation);
                 if !negotiated.is_assigned() {
                     self.bans.count_connect(now, negotiated);
+                }
+                // A shutdown that has begun meanwhile may have missed this connection.
+                if self.clients.is_stopping() {
+                    self.lifecycle.on_shutdown(now, &attached.client, burst);
                 }
                 return Ok(attached);
             }

@@ -186,6 +186,18 @@ fn last_packets_are_processed_before_a_redirect() {
 
 /// Two connections race: one attaches after the other has checked for last packets.
 #[test]
+fn shutdown_refuses_a_client_that_was_waiting_for_its_session() {
+    let node = Node::new();
+    let negotiated = admit(&node);
+    node.broker.shutdown(node.clock.now());
+    let wire: Arc<dyn Wire> = Arc::new(Interrupted::default());
+    let attached =
+        node.broker.connector().connect(node.clock.now(), &negotiated, &wire, &mut Burst::default());
+    assert_eq!(attached.map(drop), Err(ReasonCode::ServerUnavailable));
+    assert_eq!(node.metrics.sessions.get(), 0);
+}
+
+#[test]
 fn takeover_asks_for_the_last_packets_of_a_connection_that_was_faster() {
     let node = Node::new();
     let attentive = || Arc::new(Interrupted { has_attentive_owner: true, ..Interrupted::default() });

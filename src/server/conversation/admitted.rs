@@ -230,6 +230,7 @@ impl Conversation {
                 Err(NotYet::NotTheirs) => {
                     return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
                 }
+                Err(NotYet::Stopping) => return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "")),
                 Err(NotYet::OnItsWay) => claim = self.shared.broker.claims().claim_for(&negotiated, claimant),
             }
         }

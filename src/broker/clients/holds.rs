@@ -62,6 +62,11 @@ impl Holds {
         self.state.lock().hold(client, Some(until));
     }
 
+    /// Whether the wait of [`Holds::await_tail`] goes on.
+    pub(in crate::broker) fn awaits_tail(&self, id: &ClientId) -> bool {
+        self.state.lock().held.get(id).is_some_and(|(_, until)| until.is_some())
+    }
+
     /// Releases a session that has got its older messages.
     pub(in crate::broker) fn on_merged(&self, now: Instant, id: &ClientId) {
         let mut state = self.state.lock();

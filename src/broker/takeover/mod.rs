@@ -155,6 +155,10 @@ impl Sessions for Takeover {
         self.wills.replicate(now, client.id());
     }
 
+    fn awaits_tail(&self, client: &ClientId) -> bool {
+        self.clients.holds().awaits_tail(client)
+    }
+
     fn withdraw_session(
         &self,
         now: Instant,

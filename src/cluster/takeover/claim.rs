@@ -41,7 +41,7 @@ pub(super) struct Claim {
     is_locating: bool,
     /// Peers located while no client was waiting. They are asked if a client waits again.
     unasked: Vec<NodeId>,
-    /// A tail was lost with the node that had collected it.
+    /// The node with a tail of this move, or of an earlier one, has fallen silent.
     lacks_tail: bool,
     /// The client was connected.
     is_attached: bool,

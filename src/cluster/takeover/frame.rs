@@ -15,12 +15,15 @@ use crate::session::ClientId;
 
 /// Feature bit: session requests state the user, and the node refuses to hand over another user's session.
 const FEATURE_OWNERS: u64 = 1 << 17;
+/// Feature bit: the node reads [`SessionFrame::Lacking`].
+pub(super) const FEATURE_LACKING: u64 = 1 << 20;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(REQ..=FENCED, "session").needing(FEATURE_SESSIONS),
     Kinds::control(OFFER..=MOVED, "session").needing(FEATURE_SESSIONS),
     Kinds::control(REQ_BY..=NOT_THEIRS, "session").needing(FEATURE_SESSIONS).announced_by(FEATURE_OWNERS),
+    Kinds::control(LACKING..=LACKING, "session").needing(FEATURE_SESSIONS).announced_by(FEATURE_LACKING),
 ];
 
 /// Maximum encoded size of one session list, excluding its last entry.
@@ -43,6 +46,7 @@ const OFFER: u8 = 0x28;
 const MOVED: u8 = 0x29;
 const REQ_BY: u8 = 0x2a;
 const NOT_THEIRS: u8 = 0x2b;
+const LACKING: u8 = 0x2d;
 
 /// The identity of the client that requests a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -167,6 +171,11 @@ pub enum SessionFrame {
         /// The receiver's request number.
         request: u64,
     },
+    /// The session still waits for the tail of an earlier move. Precedes the tail of this one.
+    Lacking {
+        /// The receiver's request number.
+        request: u64,
+    },
     /// Redirect: the draining sender has handed the session to another node. Replaces `Unknown`.
     Moved {
         /// The receiver's request number.
@@ -224,6 +233,7 @@ impl ControlFrame for SessionFrame {
                 }
             }
             Self::NotTheirs { request } => put(out, NOT_THEIRS, request),
+            Self::Lacking { request } => put(out, LACKING, request),
             Self::Unknown { request } => put(out, UNKNOWN, request),
             Self::Newer { request, epoch } => put(out, NEWER, &(request, epoch)),
             Self::Begin { request, epoch } => put(out, BEGIN, &(request, epoch)),
@@ -251,6 +261,7 @@ impl ControlFrame for SessionFrame {
                 let WireReqBy { req, user } = get(body)?;
                 req.by(user.map_or(Applicant::Anonymous, |user| Applicant::User(user.into())))?
             }
+            LACKING => Self::Lacking { request: get(body)? },
             NOT_THEIRS => Self::NotTheirs { request: get(body)? },
             UNKNOWN => Self::Unknown { request: get(body)? },
             NEWER => {

@@ -358,6 +358,7 @@ impl Takeover {
                 self.on_takeover_request(now, TakeoverRequest { id, client, clean, joins, epoch, by }, out);
             }
             SessionFrame::NotTheirs { request } => self.on_not_theirs(now, from, request, out),
+            SessionFrame::Lacking { request } => self.on_lacking(from, request),
             SessionFrame::Unknown { request } => self.on_unknown(now, from, request, out),
             SessionFrame::Newer { request, epoch } => self.on_newer(now, from, request, epoch, out),
             SessionFrame::Begin { request, epoch } => self.on_begin(now, from, request, epoch, out),

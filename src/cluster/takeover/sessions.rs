@@ -35,6 +35,9 @@ pub trait Sessions: Send + Sync {
     /// Cancels the move. The session stays here with its client offline.
     fn keep_session(&self, now: Instant, client: &ClientId, id: MoveId);
 
+    /// Whether the session holds its queue, because it has arrived without its tail.
+    fn awaits_tail(&self, client: &ClientId) -> bool;
+
     /// Completes the handover of the session with this epoch: removes it, withdraws its routes and keeps
     /// collecting messages. Returns the route log position of the withdrawal; `None` if there is no such
     /// session.

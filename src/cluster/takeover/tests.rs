@@ -758,3 +758,27 @@ fn a_claim_costs_one_frame_and_one_answer_for_each_peer() {
         assert_eq!(world.steps as u128, 2 * (nodes - 1) + 1, "and a last look");
     }
 }
+
+#[test]
+fn session_that_lacks_an_earlier_tail_is_not_whole_after_its_next_move() {
+    for (sender, is_whole) in [(2, false), (3, true)] {
+        let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
+        let epoch = Stamp { time: 1, node: node(1) };
+        let search = |_| Search { peers: vec![node(2)], is_locating: false };
+        let request = takeover.claim(now, &client(), Demand::default(), epoch, search, &mut out).request;
+        let bytes = world::session(&[]).give_piece(now, usize::MAX).unwrap();
+        let begin = |epoch| SessionFrame::Begin { request, epoch };
+        let end = |is_last| SessionFrame::End { request, is_last };
+        for frame in [begin(Some(epoch)), SessionFrame::Piece { request, bytes }, end(false)] {
+            takeover.on_frame(now, node(2), frame, &mut out);
+        }
+        takeover.on_installed(now, request, false, &mut out);
+        takeover.on_frame(now, node(sender), SessionFrame::Lacking { request }, &mut out);
+        for frame in [begin(None), end(true)] {
+            takeover.on_frame(now, node(2), frame, &mut out);
+        }
+        let is_ended =
+            |it: &Action| matches!(it, Action::EndArrival { is_whole: said, .. } if *said == is_whole);
+        assert!(out.iter().any(is_ended), "{out:?}");
+    }
+}

@@ -10,6 +10,13 @@ use crate::cluster::takeover::{Action, Failure, SESSION_BYTES_MAX, Takeover};
 use crate::session::Snapshot;
 
 impl Takeover {
+    /// Lets the session go on waiting here for the messages that it was waiting for at its old node.
+    pub(in crate::cluster::takeover) fn on_lacking(&mut self, from: NodeId, request: u64) {
+        if let Some(claim) = self.claims.get_mut(&request) {
+            claim.lacks_tail |= claim.arrivals.contains_key(&from);
+        }
+    }
+
     pub(in crate::cluster::takeover) fn on_begin(
         &mut self,
         now: Instant,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::TakeoverDriver;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::frame::SessionFrame;
+use crate::cluster::takeover::frame::{FEATURE_LACKING, SessionFrame};
 use crate::cluster::takeover::late_messages::driver::STRAGGLERS_MAX;
 use crate::cluster::takeover::late_messages::flush_marker::Terms;
 use crate::cluster::takeover::{Action, Failure, MoveId, Older};
@@ -18,6 +18,11 @@ impl TakeoverDriver {
     /// Completes a move on the old node: withdraws the session's routes, waits for in-flight messages, then
     /// sends the collected tail. Messages from unlinked peers follow later.
     pub(super) fn withdraw_session(&self, client: ClientId, id: MoveId, epoch: Stamp) {
+        if self.context.with_sessions(|sessions| sessions.awaits_tail(&client)) == Some(true)
+            && self.context.links.get(id.to).is_some_and(|link| link.has(FEATURE_LACKING))
+        {
+            self.context.links.send_session_frame(id.to, SessionFrame::Lacking { request: id.request });
+        }
         let withdrawn =
             self.context.with_sessions(|sessions| sessions.withdraw_session(now(), &client, id, epoch));
         let Some(position) = withdrawn.flatten() else {

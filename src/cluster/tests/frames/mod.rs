@@ -161,6 +161,7 @@ fn session_frames_have_these_bytes() {
     check(by(Applicant::Anonymous), "0000001a 01 2a  07 01 63 01 00 ac02 OWNER 00");
     check(by(Applicant::User("u".into())), "0000001c 01 2a  07 01 63 01 00 ac02 OWNER 01 01 75");
     check(SessionFrame::NotTheirs { request }, "00000003 01 2b  07");
+    check(SessionFrame::Lacking { request }, "00000003 01 2d  07");
     check(SessionFrame::Unknown { request }, "00000003 01 11  07");
     check(SessionFrame::Newer { request, epoch }, "00000015 01 12  07 ac02 OWNER");
     check(SessionFrame::Begin { request, epoch: Some(epoch) }, "00000016 01 13  07 01 ac02 OWNER");

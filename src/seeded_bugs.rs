@@ -58,10 +58,12 @@ pub enum Bug {
     TornEvent,
     /// A standby adopts without asking whether another has more of the log.
     StaleAdopter,
+    /// The standbys do not learn that a message has been delivered.
+    StaleReplica,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 25] = [
+pub const BUGS: [(Bug, &str); 26] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -87,6 +89,7 @@ pub const BUGS: [(Bug, &str); 25] = [
     (Bug::EarlyAck, "early_ack"),
     (Bug::TornEvent, "torn_event"),
     (Bug::StaleAdopter, "stale_adopter"),
+    (Bug::StaleReplica, "stale_replica"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

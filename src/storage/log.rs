@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Write;
 use super::store::{Open, Store};
 use crate::seeded_bugs::{self, Bug};
+use crate::session::Change;
 use crate::session_log::{Entry, Log};
 
 /// The keys of [`Coverage`] and of the cluster's record of adopted nodes.
@@ -40,7 +41,12 @@ pub(super) struct Uncopied {
 
 impl Uncopied {
     /// Returns true if this is the first entry of the open batch.
-    pub(super) fn add(&mut self, ticket: u64, entry: Entry) -> bool {
+    pub(super) fn add(&mut self, ticket: u64, mut entry: Entry) -> bool {
+        if seeded_bugs::has(Bug::StaleReplica)
+            && let Entry::Changes(_, changes) = &mut entry
+        {
+            changes.retain(|change| !matches!(change, Change::Released { .. } | Change::Gone { .. }));
+        }
         self.entries.push(entry);
         self.open_batch(ticket)
     }

@@ -181,6 +181,13 @@ impl Broker {
         }
     }
 
+    /// Takes the store's lock once for the next calls of [`Broker::on_packet`] on this thread. Commits wait until the
+    /// guard is dropped.
+    #[must_use]
+    pub fn keep_batch_open(&self) -> Option<impl Drop + '_> {
+        self.context.store.as_ref()?.keep_batch_open()
+    }
+
     /// The client's socket has room again.
     pub fn on_writable(&self, now: Instant, client: &Arc<Client>, generation: Generation) {
         let _transaction = self.context.transaction();

@@ -5,6 +5,7 @@ mod admitted;
 mod last_packets;
 mod refusals;
 
+use std::cell::OnceCell;
 use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -33,6 +34,8 @@ use crate::session::{Negotiated, Settings};
 const SCRATCH_BYTES: usize = 64 << 10;
 /// Reads of one connection before others get their turn.
 const READS_MAX: usize = 8;
+/// Packets for which the store's lock is taken once. A commit waits for at most so many.
+const PACKETS_PER_LOCK: usize = 32;
 /// Size limit for packets from a client that is not yet admitted.
 const CONNECT_BYTES_MAX: u32 = 64 << 10;
 /// Limits on closing: the time allowed for writing the final packets and again for the client to read them,
@@ -525,6 +528,8 @@ impl Conversation {
             self.refuse_silently("proxy");
             return Err(End::Ours);
         }
+        let broker = OnceCell::new();
+        let (mut open_batch, mut packets) = (None, 0_usize);
         loop {
             let size_max = match self.attached() {
                 _ if self.is_waiting() => return Ok(used),
@@ -556,6 +561,14 @@ impl Conversation {
                 Ok(packet) => {
                     self.shared.metrics.packets_received.inc();
                     self.has_more = used + header.total_len < bytes.len();
+                    if packets % PACKETS_PER_LOCK == 0 {
+                        drop(open_batch.take());
+                        if self.has_more && self.attached().is_some() {
+                            open_batch =
+                                broker.get_or_init(|| Arc::clone(&self.shared.broker)).keep_batch_open();
+                        }
+                    }
+                    packets += 1;
                     self.on_packet(now, packet, burst)?;
                 }
                 Err(error) => return Err(self.on_malformed(frame, &error)),

@@ -4,7 +4,7 @@
 //! message ids identify the duplicates when the sessions are merged. Ids are delta-encoded per origin, so an
 //! acknowledged message takes two or three bytes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::message::MessageId;
 
@@ -137,6 +137,20 @@ impl History {
             let name = self.name(id, false);
             self.note(name);
         }
+    }
+
+    /// Removes these messages from the acknowledged ones. Their compact ids stay valid.
+    pub(super) fn forget(&mut self, names: impl Iterator<Item = Name>) {
+        let forgotten: BTreeSet<MessageId> = names.filter_map(|name| self.id(name)).collect();
+        if forgotten.is_empty() {
+            return;
+        }
+        let remembered: Vec<MessageId> = self.acknowledged().filter(|id| !forgotten.contains(id)).collect();
+        if let Some(Memory { origins, log, .. }) = self.0.as_deref_mut() {
+            log.clear();
+            origins.iter_mut().for_each(|origin| origin.first = origin.last);
+        }
+        self.note_all(remembered);
     }
 }
 

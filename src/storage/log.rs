@@ -232,6 +232,23 @@ mod tests {
     }
 
     #[test]
+    fn transactions_in_an_open_batch_have_tickets_of_their_own() {
+        let store = logging_store();
+        let open_batch = store.keep_batch_open();
+        assert!(store.keep_batch_open().is_none() && store.turns.try_write().is_none());
+        let tickets = [true, false].map(|writes| {
+            let _transaction = store.turn();
+            writes.then(|| store.push(Write::Ended { session: 1 }));
+            store.ticket().number()
+        });
+        assert_eq!(tickets, [1, 0]);
+        drop(open_batch);
+        assert!(store.turns.try_write().is_some());
+        let _transaction = store.turn();
+        assert!(store.turns.try_write().is_none());
+    }
+
+    #[test]
     fn nothing_waits_once_the_last_standby_is_gone() {
         let store = logging_store();
         let waiting = store.push(Write::Ended { session: 1 });

@@ -45,7 +45,7 @@ pub use recovery::{Planned, Recovered, RecoveredSession};
 pub use reserve::{Reserve, Room};
 pub use seed::seed;
 pub use settings::{Durability, Settings};
-pub use store::{Store, Ticket, Turn};
+pub use store::{OpenBatch, Store, Ticket, Turn};
 pub use wills::{LastWill, SpentWill, WillWrite};
 pub use writer::Writer;
 

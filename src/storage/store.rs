@@ -124,6 +124,21 @@ pub(super) struct Cut {
 thread_local! {
     /// This thread's transaction nesting depth, and the newest ticket of the writes in its transaction.
     static TURN: Cell<(u32, Ticket)> = const { Cell::new((0, Ticket(0))) };
+    /// Whether this thread has an [`OpenBatch`].
+    static KEEPS_BATCH_OPEN: Cell<bool> = const { Cell::new(false) };
+}
+
+/// A guard that keeps the batch from closing, so that the thread's transactions need no lock of their own.
+pub struct OpenBatch<'a> {
+    _guard: RwLockReadGuard<'a, ()>,
+    /// Makes the guard `!Send`, since its state is thread-local.
+    _thread: PhantomData<*const ()>,
+}
+
+impl Drop for OpenBatch<'_> {
+    fn drop(&mut self) {
+        KEEPS_BATCH_OPEN.set(false);
+    }
 }
 
 /// A transaction: the writes caused by one event, which are committed atomically. Must not be held while
@@ -196,9 +211,16 @@ impl Store {
     /// Begins a transaction, or joins this thread's current one.
     pub fn turn(&self) -> Turn<'_> {
         let (depth, ticket) = TURN.get();
-        let guard = (depth == 0).then(|| self.turns.read());
+        let guard = (depth == 0 && !KEEPS_BATCH_OPEN.get()).then(|| self.turns.read());
         TURN.set((depth + 1, if depth == 0 { Ticket::default() } else { ticket }));
         Turn { _guard: guard, _thread: PhantomData }
+    }
+
+    /// Keeps the batch open for several transactions of this thread. `None` if the thread holds the lock already.
+    #[must_use]
+    pub fn keep_batch_open(&self) -> Option<OpenBatch<'_>> {
+        let is_held = 0 < TURN.get().0 || KEEPS_BATCH_OPEN.replace(true);
+        (!is_held).then(|| OpenBatch { _guard: self.turns.read(), _thread: PhantomData })
     }
 
     /// The ticket that an acknowledgement in this transaction must wait for, covering all its writes. Zero if

@@ -294,7 +294,7 @@ impl Client {
         // A copy that was sent at once and needs no persistence is counted by the flush, with the rest of its
         // burst.
         let is_counted_later =
-            state.touched && !has_queued && state.kept.is_none() && state.outbox.has_sent_all();
+            state.touched && !has_queued && !state.is_kept() && state.outbox.has_sent_all();
         if !is_counted_later {
             self.keep(&mut state);
         }
@@ -372,7 +372,7 @@ impl Client {
         loop {
             let (packets, wire, generation) = {
                 let mut state = self.state.lock();
-                if std::mem::take(&mut state.touched) && state.kept.is_none() {
+                if std::mem::take(&mut state.touched) && !state.is_kept() {
                     self.keep(&mut state);
                 }
                 if state.output != Output::Idle || state.outbox.is_empty() {

@@ -90,7 +90,7 @@ impl Claim {
             let is_missing = standby.is_in_doubt() && it.clients.find(&it.client).is_none();
             // This node may have adopted the session while the claim waited for a second dead node.
             let is_early =
-                self.asking.is_some() && standby.expects_two_copies() && standby.has_unused(&it.client);
+                self.asking.is_some() && standby.has_unused(&it.client) && standby.expects_two_copies();
             if !is_missing && !is_early {
                 return claimed;
             }

@@ -528,6 +528,7 @@ impl Takeover {
                 None | Some(Moving::Gone) => {}
             }
             state.expect(now, expected);
+            state.on_other_head(); // The head has the deduplication window.
             state.queue_metrics.account().add(Arrival::Moved, came + left_out);
             state.queue_metrics.on_dropped(DropReason::SessionEnded, left_out);
             match arriving {

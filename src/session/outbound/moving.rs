@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use super::{Inflight, Outbound, Pending, Spilled, Stage};
+use crate::codec::Qos;
 use crate::session::changes::Change;
 use crate::session::history::{History, Name};
 use crate::session::snapshot::{Queued, Snapshot, Unacknowledged};
@@ -11,6 +12,8 @@ use crate::session::snapshot::{Queued, Snapshot, Unacknowledged};
 /// Number of Packet Identifiers to skip: larger than a typical window, and odd, so that repeated skips have a
 /// long cycle.
 const IDS_SKIPPED: u16 = 11_111;
+/// Most pending messages whose ids are stored with a session's head.
+const STORED_IDS_MAX: usize = 10_000;
 
 impl Outbound {
     /// Adds the queued and in-flight messages to a snapshot.
@@ -60,6 +63,11 @@ impl Outbound {
             let pending = outbound.named(queued);
             outbound.queue_bytes += pending.bytes();
             outbound.queue.push_back(pending);
+        }
+        if outbound.history.is_widened() {
+            // A stored window also names the messages that were pending: see `history_to_store`.
+            let pending: Vec<Name> = outbound.pending_names(Qos::AtMostOnce).collect();
+            outbound.history.forget(pending.into_iter());
         }
         outbound
     }
@@ -138,8 +146,21 @@ impl Outbound {
         before - self.pending()
     }
 
-    pub(in crate::session) fn history(&self) -> History {
-        self.history.clone()
+    /// Returns the deduplication window for the store. A widened one also names the pending messages, because their
+    /// acknowledgements are not stored by id, and another node's disk may still have them.
+    pub(in crate::session) fn history_to_store(&self) -> History {
+        let mut history = self.history.clone();
+        if history.is_widened() {
+            self.pending_names(Qos::ExactlyOnce).take(STORED_IDS_MAX).for_each(|name| history.note(name));
+        }
+        history
+    }
+
+    /// The ids of the pending messages that may have at least this QoS, oldest first.
+    fn pending_names(&self, least: Qos) -> impl Iterator<Item = Name> {
+        let here = self.inflight.iter().filter_map(Inflight::pending).chain(&self.queue);
+        let here = here.filter(move |pending| least <= pending.qos).map(|pending| pending.name);
+        here.chain(self.spilled.iter().map(|spilled| spilled.name))
     }
 
     pub(in crate::session) fn enqueued(&self) -> u64 {

@@ -451,7 +451,7 @@ impl Session {
         Snapshot {
             user: self.user.clone(),
             expiry: self.expiry,
-            history: self.outbound.history(),
+            history: self.outbound.history_to_store(),
             ..Snapshot::default()
         }
     }

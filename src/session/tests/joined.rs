@@ -341,3 +341,23 @@ proptest! {
         prop_assert_eq!(sent, all);
     }
 }
+
+/// The session moved, its client acknowledged a message, and both nodes restart with the session on their disks.
+#[test]
+fn stored_session_knows_messages_that_were_acknowledged_after_its_head_was_written() {
+    let [mut old, mut new] = [Side::new(false), Side::new(false)];
+    old.leave();
+    new.peer.session.widen_dedup_window();
+    for side in [&mut old, &mut new] {
+        (1..=2).for_each(|seq| side.deliver((0, seq), Qos::ExactlyOnce));
+    }
+    let mut stored = new.peer.session.snapshot_of_self();
+    // Only the second message is left on the new node's disk.
+    stored.queue.extend(old.peer.session.snapshot().queue.pop_back());
+    let client = new.peer.session.client_id().clone();
+    let mut recovered = Session::from_snapshot(client, stored, &new.peer.settings);
+    let acknowledged: Vec<u64> = recovered.snapshot().acknowledged().map(|id| id.seq).collect();
+    assert_eq!(acknowledged, [1]);
+    recovered.join(old.peer.session.snapshot(), 0, Place::Before, &mut new.peer.out);
+    assert_eq!(recovered.snapshot().message_ids().map(|id| id.seq).collect::<Vec<_>>(), [2]);
+}

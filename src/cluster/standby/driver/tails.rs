@@ -31,8 +31,9 @@ impl Tails {
         if tails.is_empty() {
             return reply(Answer::Done);
         }
-        let messages = tails.iter().flat_map(|(_, _, tail)| &tail.queue);
-        let patience = self.forwarding.patience(messages.map(|queued| queued.bytes()).sum());
+        let bytes = |tail: &Snapshot| tail.queue.iter().map(|queued| queued.bytes()).sum::<usize>();
+        let patience =
+            self.forwarding.patience(tails.iter().map(|(_, _, tail)| bytes(tail).min(TAIL_BYTES_MAX)).sum());
         let questions = Arc::clone(&self.questions);
         self.context.tasks.spawn("mesh-tails", async move {
             let question = |(client, epoch, tail): (ClientId, Stamp, Snapshot)| {

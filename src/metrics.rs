@@ -6,6 +6,7 @@
 mod copies;
 mod ledger;
 mod level;
+mod raft;
 mod tls;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use prometheus_client::registry::Registry;
 pub use copies::CopiesMetrics;
 pub use ledger::{Account, Arrival, Departure, Ledger, PageReport, Place};
 pub use level::{Fullness, Level};
+pub use raft::RaftMetrics;
 pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
 
 use crate::incidents::Incidents;
@@ -147,6 +149,8 @@ pub struct Metrics {
     pub tls: TlsMetrics,
     /// Standbys and adoptions.
     pub copies: CopiesMetrics,
+    /// Raft mode.
+    pub raft: RaftMetrics,
     /// Connected MQTT clients.
     pub connections: Gauge,
     /// CONNECTs that were accepted.
@@ -297,10 +301,12 @@ impl Metrics {
         let mut registry = Registry::with_prefix("flockmq");
         let ledger = Ledger::new(&mut registry);
         let (tls, copies) = (TlsMetrics::new(&mut registry), CopiesMetrics::new(&mut registry));
+        let raft = RaftMetrics::new(&mut registry);
         let mut metrics = Self {
             registry,
             tls,
             copies,
+            raft,
             incidents: Incidents::default(),
             connections: Gauge::default(),
             connects: Counter::default(),

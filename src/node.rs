@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use crate::auth::Authenticator;
 use crate::broker::{Broker, DrainOrder, LAST_PACKETS_WAIT_MAX};
 pub use crate::cluster::Renewal;
-use crate::cluster::{Cluster, Identity, Inbound, NodeId, Sessions as _};
+use crate::cluster::{Cluster, Identity, Inbound, NodeId, RaftDirectory, Sessions as _};
 use crate::config::{Config, ConfigError};
 use crate::http;
 use crate::metrics::Metrics;
@@ -132,8 +132,12 @@ impl Node {
         if cluster.as_ref().map_or(1, |cluster| cluster.copies()) < config.broker.sessions.copies {
             warn!("sessions.copies has no effect: it needs a cluster with cluster.sessions");
         }
-        if let Some(path) = config.data_dir.as_ref().filter(|_| cluster.is_some()) {
+        if let Some((path, cluster)) = config.data_dir.as_ref().zip(cluster.as_ref()) {
             tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
+            match cluster.raft() {
+                Some(raft) => raft.set_disk(Arc::new(RaftDirectory::new(path, tasks.clone()))),
+                None => remove_raft_log(path),
+            }
         }
         let (store, mut recovered) = match &config.data_dir {
             Some(path) => {
@@ -276,6 +280,14 @@ impl Node {
         }
     }
 
+    /// Waits until `[cluster.health]` ends the node, and returns the exit code.
+    pub async fn unavailable(&self) -> u8 {
+        match &self.cluster {
+            Some(cluster) => cluster.unavailable().await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// Hands this node's unreplicated state to peers, within the configured timeout. Returns false if any
     /// remains, which is lost when the node stops.
     pub async fn drain(&self) -> bool {
@@ -375,6 +387,15 @@ pub fn export_store(data_dir: &Path, out: &mut dyn Write) -> Result<storage::Fin
 /// A store exists already, the export is incomplete, or a write fails. No partial store is left behind.
 pub fn import_store(data_dir: &Path, text: &mut dyn BufRead) -> Result<usize, EngineError> {
     storage::import(data_dir, moment(), text)
+}
+
+/// Removes the Raft log of a node in gossip mode, which would be out of date at a later switch back.
+fn remove_raft_log(data_dir: &Path) {
+    match RaftDirectory::remove(data_dir) {
+        Ok(true) => info!("the Raft log is removed: this node runs in gossip mode"),
+        Ok(false) => {}
+        Err(error) => warn!(%error, "cannot remove the directory raft from the data directory"),
+    }
 }
 
 /// Opens the store with disk space reserved for deletions, or without a reserve if the disk cannot be

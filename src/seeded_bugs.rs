@@ -60,10 +60,16 @@ pub enum Bug {
     StaleAdopter,
     /// The standbys do not learn that a message has been delivered.
     StaleReplica,
+    /// A client is let in before its claim is committed.
+    EarlyClaim,
+    /// A node is declared out while its lease runs.
+    LeaseIgnored,
+    /// A voter that has lost its log votes under its old Raft id.
+    ForgetfulVoter,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 26] = [
+pub const BUGS: [(Bug, &str); 29] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -90,6 +96,9 @@ pub const BUGS: [(Bug, &str); 26] = [
     (Bug::TornEvent, "torn_event"),
     (Bug::StaleAdopter, "stale_adopter"),
     (Bug::StaleReplica, "stale_replica"),
+    (Bug::EarlyClaim, "early_claim"),
+    (Bug::LeaseIgnored, "lease_ignored"),
+    (Bug::ForgetfulVoter, "forgetful_voter"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

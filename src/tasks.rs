@@ -88,6 +88,16 @@ impl Tasks {
     }
 }
 
+/// Spawns a task for a library that waits for its own tasks, and ends them.
+pub fn spawn_for_library<F: Future<Output: Send + 'static> + Send + 'static>(
+    task: F,
+) -> tokio::task::JoinHandle<F::Output> {
+    #[cfg(feature = "simulation")]
+    let task = crate::simulated::inherit(task);
+    #[expect(clippy::disallowed_methods, reason = "the library tracks its tasks")]
+    tokio::spawn(task)
+}
+
 pin_project! {
     /// Wraps a task to contain its panics. Every connection has one, so it is kept small: an `async` block
     /// would store the task twice.

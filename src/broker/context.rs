@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::cluster::{self, Cluster, NodeId, Stamp};
+use crate::cluster::{self, Cluster, NodeId, RaftDriver, Stamp};
 use crate::metrics::Metrics;
 use crate::storage::{self, Store, Ticket, Turn};
 
@@ -25,6 +25,16 @@ impl Context {
     /// Whether the store's contents would outlive the process now.
     pub(super) fn is_outlived(&self) -> bool {
         self.disk().is_some() || self.cluster.as_ref().is_some_and(|it| 1 < it.standby().status().present)
+    }
+
+    /// The driver of Raft mode, while the flock keeps that mode's promises.
+    pub(super) fn strict(&self) -> Option<&RaftDriver> {
+        self.cluster.as_ref()?.raft().filter(|raft| raft.lease().is_needed())
+    }
+
+    /// Whether Raft mode refuses clients and subscriptions now.
+    pub(super) fn lacks_lease(&self) -> bool {
+        self.strict().is_some_and(|raft| raft.lease().is_missing())
     }
 
     /// Begins a transaction: all writes until the guard is dropped are committed together. Must not be called

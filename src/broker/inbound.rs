@@ -64,6 +64,10 @@ impl Inbound for Broker {
         Some(&self.standby)
     }
 
+    fn raft_host(&self) -> Option<&dyn cluster::RaftHost> {
+        Some(&self.takeover.strict_clients)
+    }
+
     fn bans(&self) -> Option<&dyn cluster::Bans> {
         Some(&*self.bans)
     }

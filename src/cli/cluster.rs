@@ -11,6 +11,7 @@ use super::api::{Target, get, is_turned_away, parse, parse_host_port, post, send
 use super::console::{Failure, Progress, say, say_json, say_list, say_table, visible};
 use super::drain;
 use super::plan;
+use super::raft;
 use super::serve::runtime;
 use super::status::{Status, get_status, status, yes};
 use super::verify;
@@ -104,6 +105,14 @@ timeout the node continues to drain: the same command shows its progress, and `c
   flockmq cluster plan remove node3"
     )]
     Plan(plan::Command),
+    /// Show or change the Raft group of a cluster in Raft mode
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  flockmq cluster raft status
+  flockmq cluster raft transfer node2"
+    )]
+    Raft(raft::Command),
     /// Remove a node that is down or has left from the whole cluster
     #[command(after_help = "Examples:
   flockmq cluster forget node3
@@ -134,6 +143,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Command::Leave => leave(&address, arguments.json).await,
             Command::Drain { timeout } => drain::run(&address, *timeout, arguments.json).await,
             Command::Plan(command) => plan::run(&address, command, arguments.json).await,
+            Command::Raft(command) => raft::run(&address, command, arguments.json).await,
             Command::Forget { whom, force } => forget(&address, whom, *force, arguments.json).await,
             Command::Wait(goal) => {
                 let status = wait(&address, goal).await?;

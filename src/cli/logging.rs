@@ -14,8 +14,8 @@ use tracing_subscriber::reload::Handle;
 use crate::config::log::{Format, Settings};
 use crate::visible::{quoted, visible};
 
-/// Silences the storage engine's messages about its files, which mean nothing to operators.
-const QUIET: &str = "fjall=warn,lsm_tree=warn";
+/// Silences the messages of the storage engine and of the Raft library, which mean nothing to operators.
+const QUIET: &str = "fjall=warn,lsm_tree=warn,openraft=off";
 /// Keeps the audit log at every level that does not name it.
 const AUDIT: &str = "flockmq::audit=info";
 

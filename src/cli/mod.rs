@@ -24,6 +24,7 @@ mod passwd;
 mod plan;
 mod prompt;
 mod publish;
+mod raft;
 mod reload;
 mod retained;
 mod serve;

@@ -212,6 +212,7 @@ async fn serve(
             () = node.leave_requested() => false,
             () = node.failed() => false,
             () = reloading => true,
+            code = node.unavailable() => return exit_unavailable(node, code, signals).await,
             renewal = node.renewal() => return stop_to_start_again(node, renewal, signals).await,
         };
     let drained = tokio::select! {
@@ -228,6 +229,20 @@ async fn serve(
         // A second signal forces an immediate exit.
         () = signals.requested() => Err(Failure::new("stopped before everything was closed")),
     }
+}
+
+/// Stops a node that `[cluster.health]` has given up, and ends the process with the configured code.
+async fn exit_unavailable(
+    node: Node,
+    code: u8,
+    signals: &mut StopSignals,
+) -> Result<Option<Renewal>, Failure> {
+    tokio::select! {
+        _ = node.stop() => {}
+        () = signals.requested() => {}
+    }
+    super::console::complain("stopped because the node was unavailable: see cluster.health");
+    std::process::exit(code.into())
 }
 
 /// Stops the node for a restart. A stop signal meanwhile cancels the restart.

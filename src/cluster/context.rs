@@ -11,7 +11,7 @@ use tracing::warn;
 use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
 use super::forwarding::spool_store::SpoolStore;
-use super::inbound::Inbound;
+use super::inbound::{Inbound, RaftHost};
 use super::link::endpoint::Endpoint;
 use super::link::table::{Connect, Links};
 use super::node_id::NodeId;
@@ -122,6 +122,10 @@ impl Context {
 
     pub(super) fn standby_host(&self) -> Option<&dyn StandbyHost> {
         self.inbound.get().and_then(|inbound| inbound.standby_host())
+    }
+
+    pub(super) fn raft_host(&self) -> Option<&dyn RaftHost> {
+        self.inbound.get().and_then(|inbound| inbound.raft_host())
     }
 
     pub(super) fn with_sessions<T>(&self, act: impl FnOnce(&dyn Sessions) -> T) -> Option<T> {

@@ -118,6 +118,10 @@ impl RegistryListener for Cluster {
         self.wills.on_claim(client, epoch, from);
     }
 
+    fn on_session_changed(&self, client: &ClientId) {
+        self.raft.iter().for_each(|raft| raft.on_session(client));
+    }
+
     fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool) {
         self.takeover.on_located(request, peers, is_done);
     }
@@ -173,6 +177,7 @@ impl Cluster {
         self.shared.on_peer_gone(peer);
         self.wills.on_peer_ended(peer);
         self.remove_link(peer);
+        self.raft.iter().for_each(|raft| raft.on_peer_ended(peer));
         self.forwarding.forget_queue(peer);
         self.routing.drop_offline_interest(peer);
         self.routing.forget_wanted(peer, LogPosition::MAX);

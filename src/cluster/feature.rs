@@ -45,6 +45,11 @@ pub(super) trait Feature: Send + Sync {
         false
     }
 
+    /// The reason for which an authenticated peer gets no link, if there is one.
+    fn objection(&self, _peer: &Hello) -> Option<&'static str> {
+        None
+    }
+
     /// A peer has proven itself on a new connection of any kind.
     fn on_handshake(&self, _peer: NodeId) {}
 

@@ -15,6 +15,7 @@ use super::standby::StandbyHost;
 use super::takeover::sessions::Sessions;
 use crate::log_position::LogPosition;
 use crate::message::{MessageId, Publication, Receipt, Room};
+use crate::session::ClientId;
 use crate::topic::{SubscriptionFilter, TopicRef};
 
 /// The cluster's callbacks for data that arrives for this node's clients. Implemented by the broker.
@@ -37,6 +38,11 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// The store for spooled messages; `None` keeps them in memory.
     fn spool_store(&self) -> Option<&dyn SpoolStore> {
+        None
+    }
+
+    /// This node's clients, for Raft mode.
+    fn raft_host(&self) -> Option<&dyn RaftHost> {
         None
     }
 
@@ -162,4 +168,28 @@ pub trait InboundBurst: Send {
         stamp: Stamp,
         publication: &Publication<'_>,
     );
+}
+
+/// A client's session on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Presence {
+    /// The client has a connection that is not being closed.
+    pub is_connected: bool,
+    /// The session outlives its connection.
+    pub is_persistent: bool,
+}
+
+/// The broker's side of Raft mode.
+pub trait RaftHost: Send + Sync {
+    /// The clients that have a session here.
+    fn clients(&self) -> Vec<ClientId>;
+
+    /// The client's session, if it is here.
+    fn presence(&self, client: &ClientId) -> Option<Presence>;
+
+    /// Closes the client's connection with 0x8E, because another node has its claim.
+    fn close_displaced(&self, client: &ClientId);
+
+    /// Closes the client's connection with 0x9C, without the output that still waits.
+    fn close_isolated(&self, client: &ClientId);
 }

@@ -16,12 +16,14 @@ mod feature;
 pub mod forwarding;
 pub mod frame;
 mod hash;
+mod health;
 mod inbound;
 mod intake;
 pub mod keyring;
 mod link;
 pub mod membership;
 pub mod node_id;
+mod raft;
 mod rendezvous;
 pub mod retained;
 pub mod routing;
@@ -81,17 +83,24 @@ pub use self::context::Context;
 pub use self::forwarding::driver::forward::Touched;
 pub use self::forwarding::queue::spool::{Purpose, SpooledMessage};
 pub use self::forwarding::spool_store::SpoolStore;
-pub use self::inbound::{Inbound, InboundBurst, Members, Takers};
+pub use self::inbound::{Inbound, InboundBurst, Members, Presence, RaftHost, Takers};
 pub use self::keyring::Keyring;
 pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
 pub use self::membership::past::OutOfDate;
 pub use self::membership::peers::PeerState;
 pub use self::membership::twins::Renewal;
 pub use self::node_id::NodeId;
+pub use self::raft::driver::{
+    Lease, RaftClaim, RaftDirectory, RaftDisk, RaftDriver, RaftError, RaftFile, RaftNode, RaftOperator,
+    RaftStatus, Spread, Unavailable,
+};
 pub use self::retained::{Arrival, RetainedStore};
 pub use self::routing::suback_barrier::Reach;
 pub use self::routing::table::RouteKey;
-pub use self::settings::{Identity, Secret, SecretError, Settings, SubackMode};
+pub use self::settings::{
+    Compression, Consistency, HealthSettings, Identity, Isolated, RaftSettings, Secret, SecretError,
+    Settings, SubackMode,
+};
 pub use self::shared::{GroupSnapshot, GroupState, NodeLoad, Rejections, RemoteGroup, SharedDelivery};
 pub use self::stamp::{Stamp, StampClock};
 pub use self::standby::driver::Verdict;
@@ -118,6 +127,7 @@ pub struct Cluster {
     wills: Arc<WillDriver>,
     takeover: Arc<TakeoverDriver>,
     standby: Arc<StandbyDriver>,
+    raft: Option<Arc<RaftDriver>>,
     queries: Arc<QueryDriver>,
     twins: Arc<TwinWatch>,
     rounds: Arc<Rounds>,
@@ -166,6 +176,8 @@ impl Cluster {
             &late_messages,
             &wills,
         );
+        let is_raft = context.settings.consistency == Consistency::Raft;
+        let raft = is_raft.then(|| RaftDriver::new(&context, &membership, &routing));
         let standby = StandbyDriver::new(
             &context,
             Arc::clone(&gossip),
@@ -174,6 +186,7 @@ impl Cluster {
             &forwarding,
             &takeover,
             &wills,
+            raft.clone(),
         );
         let queries = QueryDriver::new(&context);
         let twins = TwinWatch::new(&context, &membership);
@@ -190,7 +203,7 @@ impl Cluster {
             Admin::new(&context, &membership, &routing, &forwarding, &retained, &standby, &twins, &rounds);
         let route_inspector = RouteInspector::new(&context, &membership, &routing);
         // The list of features. Their frames are written, and their hooks are called, in this order.
-        let features: Vec<Arc<dyn Feature>> = vec![
+        let mut features: Vec<Arc<dyn Feature>> = vec![
             membership.clone(),
             routing.clone(),
             forwarding.clone(),
@@ -205,6 +218,7 @@ impl Cluster {
             standby.clone(),
             takeover.clone(),
         ];
+        features.extend(raft.clone().map(|raft| raft as Arc<dyn Feature>));
         let connections = Connections::new(&context, &membership, &routing, &forwarding, features, tunnel);
         Self {
             context,
@@ -220,6 +234,7 @@ impl Cluster {
             wills,
             takeover,
             standby,
+            raft,
             queries,
             twins,
             rounds,
@@ -279,6 +294,17 @@ impl Cluster {
     #[must_use]
     pub fn standby(&self) -> &StandbyDriver {
         &self.standby
+    }
+
+    /// This node's part in Raft mode; `None` in gossip mode.
+    #[must_use]
+    pub fn raft(&self) -> Option<&RaftDriver> {
+        self.raft.as_deref()
+    }
+
+    /// Waits until `[cluster.health]` ends the node, and returns its exit code.
+    pub async fn unavailable(&self) -> u8 {
+        health::await_unavailable(self).await
     }
 
     /// The number of nodes that are to have this node's sessions, itself included.
@@ -397,6 +423,9 @@ impl Cluster {
     /// by gossip, waits for acknowledgements, and stops. With standbys, first waits until no session depends on this
     /// node for a copy.
     pub async fn leave(&self, grace: Duration) {
+        if let Some(raft) = &self.raft {
+            raft.leave().await;
+        }
         self.standby.retire().await;
         let deadline = now() + grace;
         // Peers abandon session transfers after the goodbye. New transfers can keep starting, so they get

@@ -1,11 +1,14 @@
 //! The cluster's settings and this node's identity.
 
+mod raft;
+
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::raft::{Compression, Consistency, HealthSettings, Isolated, RaftSettings};
 use super::node_id::NodeId;
 use crate::tls;
 
@@ -81,6 +84,12 @@ pub struct Settings {
     pub data_until_ms: u64,
     /// Time that a starting node waits for silent seeds before it reports ready.
     pub join_grace: Duration,
+    /// Gossip mode or Raft mode.
+    pub consistency: Consistency,
+    /// The settings of Raft mode.
+    pub raft: RaftSettings,
+    /// The check that ends an unavailable node.
+    pub health: HealthSettings,
 }
 
 impl Default for Settings {
@@ -119,6 +128,9 @@ impl Default for Settings {
             data_of: 0,
             data_until_ms: 0,
             join_grace: Duration::from_secs(2),
+            consistency: Consistency::Gossip,
+            raft: RaftSettings::default(),
+            health: HealthSettings::default(),
         }
     }
 }

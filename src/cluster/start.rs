@@ -158,6 +158,9 @@ impl Cluster {
         });
         self.spawn("mesh-standby", |this| async move { this.standby.run().await });
         self.spawn("mesh-twins", |this| async move { this.twins.run().await });
+        if let Some(raft) = self.raft.clone() {
+            self.spawn("mesh-raft", |this| async move { raft.run(|| this.rounds.seed_nodes()).await });
+        }
         info!(address = %self.address, node = %self.context.me().short(), "cluster started");
     }
 

@@ -10,8 +10,8 @@ use super::kind::{
     boolean, duration, duration_or_never, host_port, integer, list, name, path, socket_address, word,
 };
 use super::section::{Place, Placed, Reader, Section};
-use super::{text_file, tls};
-use crate::cluster::{Secret, Settings, SubackMode};
+use super::{raft, text_file, tls};
+use crate::cluster::{Consistency, Secret, Settings, SubackMode};
 
 const MS: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -41,6 +41,11 @@ pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Dra
     if let Some(Placed { value, place }) = read_tls(reader, &mut section)? {
         (draft.settings.tls, draft.tls) = (Some(value), Some(place));
     }
+    let modes = &[("gossip", Consistency::Gossip), ("raft", Consistency::Raft)];
+    let consistency = section.fill("consistency", word(modes), &mut draft.settings.consistency)?;
+    let election = raft::read(reader, &mut section, &mut draft.settings.raft)?;
+    raft::read_health(reader, &mut section, &mut draft.settings.health)?;
+    check_raft(&draft.settings, &consistency, &election)?;
     let is_present = section.is_present();
     reader.close(section);
     Ok(is_present.then_some(draft))
@@ -88,6 +93,17 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.fill("drain_timeout", duration(Duration::ZERO..=24 * HOUR), &mut settings.drain_timeout)?;
     section.fill("join_grace", duration(Duration::ZERO..=HOUR), &mut settings.join_grace)?;
     Ok(Draft { settings, listen, advertise, dead_after, secret, accepted_secret, tls: None })
+}
+
+fn check_raft(settings: &Settings, consistency: &Place, election: &Place) -> Result<(), ConfigError> {
+    match settings {
+        Settings { consistency: Consistency::Gossip, .. } => Ok(()),
+        Settings { sessions: false, .. } => Err(consistency.error("Raft mode needs cluster.sessions = true")),
+        Settings { suback: SubackMode::Local, .. } => {
+            Err(consistency.error("a SUBACK waits for all nodes in Raft mode: remove cluster.suback"))
+        }
+        Settings { raft, dead_after, .. } => raft::check_election(raft, *dead_after, election),
+    }
 }
 
 /// Reads `[cluster.tls]`. The place is that of `cert`.

@@ -16,6 +16,7 @@ pub mod log;
 mod machine;
 mod mqtt;
 mod places;
+mod raft;
 mod reloadable;
 mod rules;
 mod section;

@@ -353,6 +353,14 @@ impl Section {
         self.table.remove(inner).map(|node| split(name, node)).transpose()
     }
 
+    /// Fails with this sentence if a key is set that `fits`. Such keys do not count as known.
+    pub(super) fn refuse(&self, fits: impl Fn(&str) -> bool, sentence: &str) -> Result<(), ConfigError> {
+        let found = self.table.iter().find(|(key, _)| fits(key));
+        found.map_or(Ok(()), |(key, node)| {
+            Err(ConfigError::new(&node.origin, join(&self.path, key), sentence))
+        })
+    }
+
     /// Adds a warning about a value that is probably unintended.
     pub(super) fn warn(&mut self, place: &Place, problem: &str) {
         self.warnings.push(place.error(problem).to_string());

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::explain::explain;
 use super::settings::BODY_BYTES_MAX;
 use super::{
-    State, bans, changes, clients, configuration, ledger, listings, publish, remote_query, retained,
+    State, bans, changes, clients, configuration, ledger, listings, publish, raft, remote_query, retained,
     route_views, routes,
 };
 use crate::cluster::{CopiesStatus, NodeStatus, Status};
@@ -42,6 +42,8 @@ pub(super) fn router(state: State) -> Router {
         .route("/api/v1/cluster/beliefs/{owner}", get(route_views::of_owner))
         .route("/api/v1/cluster/forget", post(changes::forget))
         .route("/api/v1/cluster/join", post(changes::join))
+        .route("/api/v1/cluster/raft", get(raft::status))
+        .route("/api/v1/cluster/raft/{command}", post(raft::command))
         .route("/api/v1/config", get(configuration::show))
         .route("/api/v1/reload", post(changes::reload))
         .route("/api/v1/cluster/leave", post(changes::leave))
@@ -112,6 +114,8 @@ async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
     if let Some(own) = status.nodes.iter_mut().find(|node| node.is_self) {
         let mut alarms = state.certificates.alarms();
         alarms.extend(Some(own.alarm.to_string()).filter(|alarm| !alarm.is_empty()));
+        let raft = state.cluster.as_ref().and_then(|cluster| cluster.raft());
+        alarms.extend(raft.map(|raft| raft.operator().alarm()).filter(|alarm| !alarm.is_empty()));
         own.alarm = alarms.join("; ").into();
     }
     Json(status)

@@ -19,6 +19,7 @@ mod logins;
 mod merge;
 mod publish;
 mod query;
+mod raft;
 mod readers;
 mod remote_query;
 mod retained;
@@ -98,7 +99,8 @@ impl State {
             Some(cluster) if !cluster.is_ready() => {
                 vec!["the routes of the live peers are not all here yet".to_owned()]
             }
-            Some(_) | None => Vec::new(),
+            Some(cluster) => cluster.raft().and_then(|raft| raft.operator().obstacle()).into_iter().collect(),
+            None => Vec::new(),
         };
         let readiness =
             move || storing.storage_obstacle().into_iter().chain(of_cluster()).collect::<Vec<_>>();

@@ -23,6 +23,25 @@ pub fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
+/// The time since the machine started. Unlike [`now`], it also passes while the machine is suspended.
+#[must_use]
+pub fn since_boot() -> Duration {
+    #[cfg(feature = "simulation")]
+    if let Some(elapsed) = turmoil::sim_elapsed() {
+        return elapsed;
+    }
+    #[cfg(target_os = "linux")]
+    {
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        Duration::try_from(time).unwrap_or(Duration::MAX)
+    }
+    #[cfg(not(target_os = "linux"))]
+    {
+        static FIRST: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+        now().saturating_duration_since(*FIRST.get_or_init(now))
+    }
+}
+
 /// Reads both clocks at nearly the same instant; the wall clock as in [`unix_ms`].
 #[must_use]
 pub fn both() -> (Instant, u64) {

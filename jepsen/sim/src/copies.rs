@@ -2,8 +2,11 @@
 //!
 //! Each fault begins when all sessions have their copies, and stays within what those copies cover.
 
+mod contenders;
 mod machine;
 mod messenger;
+pub mod raft;
+mod raft_disk;
 mod visitor;
 mod visits;
 
@@ -90,6 +93,8 @@ struct World {
     copies: usize,
     has_disks: bool,
     faults: BTreeMap<String, u64>,
+    /// Set in Raft mode.
+    raft: Option<raft::Checks>,
 }
 
 /// Runs one seed. The calling thread must be fresh.
@@ -99,7 +104,7 @@ struct World {
 /// An invariant was violated.
 pub fn run(seed: u64) -> Result<Outcome, String> {
     entropy::seed(seed);
-    let mut world = World::new(seed);
+    let mut world = World::new(seed, false);
     let outcome = world.run();
     let World { copies, has_disks, faults, .. } = &world;
     outcome
@@ -107,10 +112,13 @@ pub fn run(seed: u64) -> Result<Outcome, String> {
 }
 
 impl World {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, is_raft: bool) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xC091E5);
         let (count, copies, has_disks) =
             (rng.random_range(3..=4), rng.random_range(2..=3), rng.random_bool(0.7));
+        let raft = is_raft.then(|| raft::settings(&mut rng));
+        let (count, has_disks) =
+            if is_raft { (count + usize::from(rng.random_bool(0.2)), true) } else { (count, has_disks) };
         let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
         let latency_ms_max = rng.random_range(1..=20);
         let mut sim = turmoil::Builder::new()
@@ -124,8 +132,9 @@ impl World {
             .build();
         let seeds: Vec<String> =
             (0..count).map(|node| format!("{}:{MESH_PORT}", sim.lookup(name(node).as_str()))).collect();
-        let machines: Vec<Arc<Machine>> =
-            (0..count).map(|node| Arc::new(Machine::new(node, seeds.clone(), copies, has_disks))).collect();
+        let machines: Vec<Arc<Machine>> = (0..count)
+            .map(|node| Arc::new(Machine::new(node, seeds.clone(), copies, has_disks, raft.clone())))
+            .collect();
         for (node, machine) in machines.iter().cloned().enumerate() {
             sim.host(name(node).as_str(), move || Arc::clone(&machine).run());
         }
@@ -143,6 +152,7 @@ impl World {
             copies,
             has_disks,
             faults,
+            raft: is_raft.then(raft::Checks::default),
         }
     }
 
@@ -365,6 +375,9 @@ impl World {
                 step.map_err(|problem| format!("at {now:?}: {problem}"))?;
             }
             self.visits.step(now, &self.machines)?;
+            if let Some(checks) = &mut self.raft {
+                checks.step(now, self.tick, &self.machines, &mut self.rng)?;
+            }
             self.sim.step().map_err(|error| error.to_string())?;
         }
         Ok(())

@@ -52,6 +52,9 @@ struct Arguments {
     /// Runs nodes with stores and standbys, which die with or without their disks.
     #[arg(long, conflicts_with_all = ["devices", "nodes"])]
     copies: bool,
+    /// Runs such nodes in Raft mode, with clients that compete for their identifiers.
+    #[arg(long, conflicts_with_all = ["devices", "nodes", "copies"])]
+    raft: bool,
     /// Shows node logs with this filter, such as `flockmq=debug`.
     #[arg(long)]
     log: Option<String>,
@@ -101,6 +104,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(log.into_iter().flat_map(|filter| ["--log", filter]));
     command.args(bug.into_iter().flat_map(|bug| ["--bug", bug]));
     command.args(arguments.copies.then_some("--copies"));
+    command.args(arguments.raft.then_some("--raft"));
     let output = command.output().map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
     let Some(line) = text.lines().last().filter(|_| output.status.success()) else {
@@ -110,7 +114,8 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
 }
 
 /// Runs one seed in this process and prints the outcome.
-fn run_here(seed: u64, bug: Option<&str>, has_copies: bool) -> ExitCode {
+fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
+    let (bug, copies, raft) = (arguments.bug.as_deref(), arguments.copies, arguments.raft);
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
         let Some((bug, _)) = BUGS.iter().find(|(_, known)| *known == name) else {
@@ -119,11 +124,11 @@ fn run_here(seed: u64, bug: Option<&str>, has_copies: bool) -> ExitCode {
         };
         seeded_bugs::put_in(*bug);
     }
-    let outcome =
-        run_fresh(
-            seed,
-            move || if has_copies { copies::run(seed) } else { world::run(seed, has_incarnations) },
-        );
+    let outcome = run_fresh(seed, move || match (copies, raft) {
+        (true, _) => copies::run(seed),
+        (_, true) => copies::raft::run(seed),
+        _ => world::run(seed, has_incarnations),
+    });
     let line = outcome.and_then(|outcome| serde_json::to_string(&outcome).map_err(|it| it.to_string()));
     end(line.map(|line| println!("{line}")))
 }
@@ -173,7 +178,7 @@ fn main() -> ExitCode {
             .init();
     }
     if arguments.one {
-        return run_here(arguments.seeds.start, arguments.bug.as_deref(), arguments.copies);
+        return run_here(arguments.seeds.start, &arguments);
     }
     if let Some(nodes) = arguments.nodes {
         let seed = arguments.seeds.start;

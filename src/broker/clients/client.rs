@@ -12,9 +12,11 @@ use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
 use super::state::{ClientState, Output, is_withheld};
 use crate::auth::Rights;
+use crate::broker::context::Context;
+use crate::cluster::Lease;
 use crate::cluster::Stamp;
 use crate::codec::Qos;
-use crate::metrics::{Arrival as Came, DropReason, Metrics};
+use crate::metrics::{Arrival as Came, DropReason};
 use crate::session::{
     Ahead, Backlog, ClientId, Contents, Copies, Delivery, Outbox, Outlook, Overview, Packets, Room, Session,
     Subscription,
@@ -100,6 +102,8 @@ pub struct Client {
     /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
+    /// The node's lease in Raft mode, which is checked before each write.
+    lease: Option<Arc<Lease>>,
     /// The client's load as a shared subscription member. Updated under the lock after every change.
     pub(in crate::broker) load_cell: LoadCell,
     pub(in crate::broker) state: Mutex<ClientState>,
@@ -181,8 +185,8 @@ pub struct Attached {
 }
 
 impl Client {
-    pub(in crate::broker) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
-        let state = ClientState::new(session, kept, metrics);
+    pub(in crate::broker) fn new(session: Session, kept: Option<Kept>, context: &Context) -> Self {
+        let state = ClientState::new(session, kept, &context.metrics);
         let id = state.session.client_id().clone();
         Self {
             id,
@@ -191,6 +195,7 @@ impl Client {
             is_held: AtomicBool::new(false),
             is_reading: AtomicBool::new(false),
             covered_by: AtomicU64::new(0),
+            lease: context.cluster.as_ref().and_then(|it| it.raft()).map(|raft| Arc::clone(raft.lease())),
             load_cell: LoadCell::default(),
             state: Mutex::new(state),
         }
@@ -382,6 +387,10 @@ impl Client {
                     state.outbox.clear();
                     return;
                 };
+                if !state.is_isolated && self.lease.as_ref().is_some_and(|lease| lease.forbids_writes()) {
+                    drop(state);
+                    return self.close_isolated();
+                }
                 let packets = state.take_free();
                 if !state.outbox.is_held() {
                     self.is_held.store(false, Ordering::Relaxed);
@@ -403,6 +412,7 @@ impl Client {
                 self.write_parting(&*wire, generation, outcome.is_ok());
                 return;
             }
+            state.is_mid_packet = outcome.is_err() && (state.is_mid_packet || 0 < written);
             let must_wake = match outcome {
                 Ok(()) => {
                     // The task of a closing connection may have checked while the last bytes were being

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::Clients;
 use super::client::{Client, Generation, Wire, write_all};
-use super::state::ClientState;
+use super::state::{ClientState, Output};
 use crate::codec::ReasonCode;
 use crate::incidents::{Kind, Who};
 use crate::seeded_bugs::{self, Bug};
@@ -104,6 +104,26 @@ impl Client {
         if let Some(wire) = wire {
             wire.wake();
         }
+    }
+
+    /// Closes the connection with 0x9C, and discards the output that waits. Another node may have the client by now.
+    pub(in crate::broker) fn close_isolated(&self) {
+        let wire = self.with_state(|state| {
+            if state.wire.is_none() || std::mem::replace(&mut state.is_isolated, true) {
+                return None;
+            }
+            state.outbox.clear();
+            let wire = state.say_goodbye(ReasonCode::UseAnotherServer, None);
+            // A DISCONNECT behind a part of a packet would be read as the rest of that packet.
+            if state.is_mid_packet || state.output != Output::Idle {
+                state.outbox.clear();
+            }
+            wire
+        });
+        let Some(wire) = wire else { return };
+        self.tell(Kind::CutOff, "no_lease", &"");
+        self.flush();
+        wire.wake();
     }
 
     /// Writes the final packets of a connection that was detached during a write. Skips them if that write

@@ -40,6 +40,10 @@ pub(in crate::broker) struct ClientState {
     pub(super) touched: bool,
     /// The connection is to be closed once the outbox is written.
     pub(in crate::broker) closing: bool,
+    /// The connection is being closed because the node has no lease.
+    pub(super) is_isolated: bool,
+    /// The socket may have taken only a part of a packet.
+    pub(super) is_mid_packet: bool,
     /// Reading is paused by backpressure: see `Backpressure::must_wait`.
     pub(in crate::broker) is_waiting: bool,
     /// The Will of an offline client, kept until its delay has passed.
@@ -109,6 +113,8 @@ impl ClientState {
             output: Output::Idle,
             touched: false,
             closing: false,
+            is_isolated: false,
+            is_mid_packet: false,
             is_waiting: false,
             pending_will: None,
             ends_at: None,
@@ -140,7 +146,7 @@ impl ClientState {
         self.away = None;
         self.outbox.clear();
         self.output = Output::Idle;
-        self.closing = false;
+        (self.closing, self.is_isolated, self.is_mid_packet) = (false, false, false);
         self.is_waiting = false;
         self.touched = false;
         self.generation

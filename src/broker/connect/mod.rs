@@ -33,6 +33,8 @@ pub enum NotYet {
     Unheard,
     /// The node has begun to stop since the client was admitted. Peers may be adopting its sessions.
     Stopping,
+    /// The node runs in Raft mode and has no lease.
+    NoLease,
 }
 
 /// The conditions under which a client attaches to its session.
@@ -137,7 +139,7 @@ impl Connector {
             match self.connect_by(now, negotiated, wire, terms, burst) {
                 Ok(attached) => return Ok(attached),
                 Err(NotYet::NotTheirs) => return Err(ReasonCode::NotAuthorized),
-                Err(NotYet::Stopping) => return Err(ReasonCode::ServerUnavailable),
+                Err(NotYet::Stopping | NotYet::NoLease) => return Err(ReasonCode::ServerUnavailable),
                 Err(NotYet::OnItsWay | NotYet::Unheard) => {}
             }
         }
@@ -181,6 +183,9 @@ impl Connector {
     ) -> Result<Attached, NotYet> {
         if self.clients.is_stopping() {
             return Err(NotYet::Stopping);
+        }
+        if self.context.lacks_lease() {
+            return Err(NotYet::NoLease);
         }
         let _transaction = self.context.transaction();
         loop {
@@ -233,7 +238,7 @@ impl Connector {
         if may_be_elsewhere {
             session.widen_dedup_window();
         }
-        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
+        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context));
         // Attached before it can be found, so nobody sees a session without its connection.
         let generation = client.with_state(|state| {
             let generation = state.attach(Arc::clone(wire), epoch);

@@ -15,8 +15,8 @@ use super::context::Context;
 use super::shared::Dispatcher;
 use super::subscriptions::{Held, Subscriptions};
 use crate::auth::Rights;
-use crate::cluster::{Reach, RouteKey};
-use crate::codec::{PacketId, Qos, ReasonCode, RetainHandling};
+use crate::cluster::{Reach, RouteKey, Spread};
+use crate::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling};
 use crate::incidents::Kind;
 use crate::log_position::LogPosition;
 use crate::metrics::ReasonLabel;
@@ -71,15 +71,25 @@ impl SubscribeHandler {
         let mut codes = Vec::with_capacity(filters.len());
         let mut known_at: Option<LogPosition> = None;
         let (mut made, mut joined) = (Vec::new(), Vec::new());
-        let is_frozen = self.clients.is_frozen(client);
+        let (is_frozen, strict) = (self.clients.is_frozen(client), self.context.strict());
+        let lacks_lease = self.context.lacks_lease();
+        // In Raft mode: the place of each subscription in the SUBACK, and whether it is new.
+        let mut tentative = Vec::new();
         for filter in filters {
             let granted = filter.and_then(|subscription| {
                 if is_frozen {
                     return Err(ReasonCode::QuotaExceeded);
                 }
+                if lacks_lease {
+                    return Err(ReasonCode::ImplementationSpecificError);
+                }
+                let has =
+                    || client.with_state(|state| state.session.subscription(&subscription.filter).is_some());
+                let is_new = strict.map(|_| !has());
                 // Handle the filters like a sequence of SUBSCRIBE packets [MQTT5-3.8.4-5], but replay only
                 // once for a repeated filter.
                 let position = self.add_subscription(client, generation, &subscription)?;
+                tentative.extend(is_new.map(|is_new| (codes.len(), subscription.filter.clone(), is_new)));
                 let is_shared = subscription.filter.share().is_some();
                 if is_shared { &mut joined } else { &mut made }.push(subscription.filter);
                 Ok((granted_code(subscription.options.qos), position))
@@ -98,8 +108,11 @@ impl SubscribeHandler {
         let this = Arc::clone(self);
         let subscriber = Arc::clone(client);
         let written = self.context.ticket();
-        let acknowledge = move |reach: Reach| {
+        let acknowledge = move |reach: Reach, spread: Spread| {
             let _transaction = this.context.transaction();
+            if spread != Spread::Prompt {
+                this.on_delayed(now, &subscriber, generation, spread, tentative, &mut codes);
+            }
             this.on_reached(&subscriber, generation, packet_id, &codes, reach);
             this.clients.hold(&subscriber, generation, written);
             this.replayer.start(now, &subscriber, generation, &made);
@@ -108,10 +121,45 @@ impl SubscribeHandler {
             burst.flush(&this.context);
             subscriber.flush();
         };
-        match (&self.context.cluster, known_at) {
-            (Some(cluster), Some(position)) => cluster.routing().reach(position, Box::new(acknowledge)),
-            _ => acknowledge(Reach::default()),
+        match (&self.context.cluster, strict, known_at) {
+            (_, Some(raft), Some(position)) => {
+                raft.spread(position, Box::new(move |spread| acknowledge(Reach::default(), spread)));
+            }
+            (Some(cluster), None, Some(position)) => {
+                cluster.routing().reach(position, Box::new(move |reach| acknowledge(reach, Spread::Prompt)));
+            }
+            _ => acknowledge(Reach::default(), Spread::Prompt),
         }
+    }
+
+    /// Withdraws the new subscriptions whose routes have not reached all nodes. After a long wait, also refuses those
+    /// that the failure of another SUBSCRIBE has withdrawn meanwhile.
+    fn on_delayed(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        spread: Spread,
+        tentative: Vec<(usize, SubscriptionFilter, bool)>,
+        codes: &mut [ReasonCode],
+    ) {
+        let mut burst = Burst::default();
+        for (place, filter, is_new) in tentative {
+            let is_left = client.with_state(|state| state.session.subscription(&filter).is_some());
+            if let Some(code) = codes.get_mut(place).filter(|_| spread == Spread::Failed || !is_left) {
+                *code = ReasonCode::ImplementationSpecificError;
+                client.tell(Kind::SubscriptionRefused, code.name(), &filter);
+            }
+            let remove =
+                || client.with_connection(generation, |session, _| session.on_removed(&filter)).flatten();
+            if spread == Spread::Failed && is_new && remove().is_some() {
+                self.remove_subscription(client, &filter);
+                if filter.share().is_some() {
+                    self.dispatcher.on_left(now, client, &filter, &mut burst);
+                }
+            }
+        }
+        burst.flush(&self.context);
     }
 
     /// Sends the SUBACK, once the peers have acknowledged the routes or timed out.
@@ -127,6 +175,11 @@ impl SubscribeHandler {
         let note = (!everybody).then(|| format!("{} of {} peers", reach.acknowledged, reach.peers));
         let answered = client.with_connection(generation, |session, out| {
             let note = note.as_deref().map(|note| (REACH_PROPERTY, note));
+            // MQTT 3.1 has no code for a failure, so its clients would take the subscription for granted.
+            let failure = ReasonCode::ImplementationSpecificError;
+            if session.version() == Some(ProtocolVersion::V31) && codes.contains(&failure) {
+                return Err(failure);
+            }
             session.on_subscribed(packet_id, codes, note, out)
         });
         if let Some(Err(reason)) = answered {

@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::broker::access::Access;
 use crate::broker::clients::{Client, Clients};
 use crate::broker::context::Context;
-use crate::cluster::{self, Claimant, Claimed, Cluster, Demand, Stamp};
+use crate::cluster::{self, Claimant, Claimed, Cluster, Demand, RaftClaim, Stamp, Unavailable};
 use crate::session::{ClientId, Negotiated};
 
 /// Most times that a claim is repeated because a standby knows of its session.
@@ -16,19 +16,76 @@ const REPETITIONS_MAX: u8 = 2;
 /// A claim in progress. Dropping it ends the claim. Keep it until the client is connected, so that a competing
 /// request is served afterwards.
 pub struct Claim {
+    search: Search,
+    /// Set in Raft mode.
+    strict: Option<Box<Strict>>,
+}
+
+/// The claim in the Raft log. The search for the session begins when it is this claim's turn.
+struct Strict {
+    claim: Result<RaftClaim, Unavailable>,
+    wanted: Wanted,
+    is_searching: bool,
+    /// The outcome of the search.
+    found: Option<Claimed>,
+}
+
+/// The search for a session on other nodes.
+#[derive(Default)]
+struct Search {
     /// The request to the peers; `None` if there was nobody to ask.
     asking: Option<cluster::Claim>,
     /// Set in a cluster with standbys.
     repetition: Option<Box<Repetition>>,
 }
 
-/// The means to claim again, after an adoption.
-struct Repetition {
+/// The session that a client wants, and the means to look for it.
+#[derive(Clone)]
+struct Wanted {
     cluster: Arc<Cluster>,
     clients: Arc<Clients>,
     client: ClientId,
     demand: Demand,
     claimant: Claimant,
+}
+
+impl Wanted {
+    /// Starts the search. Returns `None` if there is nobody to ask or to wait for.
+    fn search(&self) -> Option<Search> {
+        let standby = self.cluster.standby();
+        let mut repetition = standby.is_used().then(|| Repetition {
+            wanted: self.clone(),
+            left: REPETITIONS_MAX,
+            inquiry: None,
+        });
+        if let Some(mut repetition) = repetition.take_if(|_| standby.expects_two_copies()) {
+            repetition.inquire(false);
+            return Some(Search { asking: None, repetition: Some(Box::new(repetition)) });
+        }
+        let asking = self.ask();
+        (asking.is_some() || standby.is_in_doubt())
+            .then(|| Search { asking, repetition: repetition.map(Box::new) })
+    }
+
+    fn ask(&self) -> Option<cluster::Claim> {
+        self.cluster.takeover().claim_for(&self.client, self.demand.clone(), self.claimant)
+    }
+}
+
+/// Whether the client's session, or a copy of it, may be on another node.
+fn may_be_elsewhere(cluster: &Cluster, clients: &Clients, client: &ClientId) -> bool {
+    let is_unused = |it: Arc<Client>| !it.with_state(|state| state.has_been_connected());
+    let may_lack_a_copy = || {
+        cluster.standby().is_used()
+            && clients.find(client).is_some_and(is_unused)
+            && cluster.standby().expects_two_copies()
+    };
+    !clients.has_session(client) || may_lack_a_copy()
+}
+
+/// The means to claim again, after an adoption.
+struct Repetition {
+    wanted: Wanted,
     left: u8,
     /// The wait for the standbys' word on whether another claim would find the session.
     inquiry: Option<Pin<Box<dyn Future<Output = bool> + Send + Sync>>>,
@@ -37,7 +94,7 @@ struct Repetition {
 impl Repetition {
     /// Starts to wait for adoptions. `is_missing` if a claim has found nothing.
     fn inquire(&mut self, is_missing: bool) {
-        let (cluster, client) = (Arc::clone(&self.cluster), self.client.clone());
+        let (cluster, client) = (Arc::clone(&self.wanted.cluster), self.wanted.client.clone());
         self.inquiry = Some(Box::pin(async move {
             let is_found = !is_missing || cluster.standby().await_session(&client).await;
             if is_found && cluster.standby().expects_two_copies() {
@@ -52,18 +109,49 @@ impl Claim {
     /// The epoch under which peers are asked; `None` when it is over.
     #[must_use]
     pub fn epoch(&self) -> Option<Stamp> {
-        self.asking.as_ref()?.epoch()
+        self.search.asking.as_ref()?.epoch()
     }
 
     /// Records that the client has sent more packets or has disconnected.
     pub fn note(&mut self, claimant: Claimant) {
-        self.asking.iter().for_each(|claim| claim.note(claimant));
-        self.repetition.iter_mut().for_each(|repetition| repetition.claimant = claimant);
+        self.search.asking.iter().for_each(|claim| claim.note(claimant));
+        self.search.repetition.iter_mut().for_each(|repetition| repetition.wanted.claimant = claimant);
+        self.strict.iter_mut().for_each(|strict| strict.wanted.claimant = claimant);
     }
 
-    /// Waits for the claim's outcome. A claim that finds nothing waits for a session that is being adopted, instead of
-    /// letting the client begin an empty one. Cancel safe.
+    /// Waits for the claim's outcome. Cancel safe.
     pub async fn settled(&mut self) -> Claimed {
+        let Some(strict) = &mut self.strict else { return self.search.settled().await };
+        // Boxed, so that the connections of gossip mode do not carry its state.
+        let outcome = Box::pin(strict.settled(&mut self.search)).await;
+        outcome.unwrap_or_else(|reason| Claimed::Unavailable(reason.as_str()))
+    }
+}
+
+impl Strict {
+    async fn settled(&mut self, search: &mut Search) -> Result<Claimed, Unavailable> {
+        let (claim, Wanted { cluster, clients, client, demand, .. }) =
+            (self.claim.as_mut().map_err(|it| *it)?, &self.wanted);
+        if !self.is_searching {
+            claim.await_turn().await?;
+            let found = may_be_elsewhere(cluster, clients, client).then(|| self.wanted.search());
+            (*search, self.is_searching) = (found.flatten().unwrap_or_default(), true);
+        }
+        let found = match self.found {
+            Some(found) => found,
+            None => *self.found.insert(search.settled().await),
+        };
+        if found == Claimed::Settled {
+            claim.await_exclusive(!demand.clean && clients.find(client).is_none()).await?;
+        }
+        Ok(found)
+    }
+}
+
+impl Search {
+    /// Waits for the outcome. A search that finds nothing waits for a session that is being adopted, instead of letting
+    /// the client begin an empty one. Cancel safe.
+    async fn settled(&mut self) -> Claimed {
         loop {
             if let Some(it) = &mut self.repetition
                 && let Some(inquiry) = &mut it.inquiry
@@ -74,8 +162,8 @@ impl Claim {
                     return Claimed::Settled;
                 }
                 self.asking = None;
-                if !it.clients.has_session(&it.client) {
-                    self.asking = it.cluster.takeover().claim_for(&it.client, it.demand.clone(), it.claimant);
+                if !it.wanted.clients.has_session(&it.wanted.client) {
+                    self.asking = it.wanted.ask();
                 }
             }
             let claimed = match &mut self.asking {
@@ -86,11 +174,12 @@ impl Claim {
             else {
                 return claimed;
             };
-            let standby = it.cluster.standby();
-            let is_missing = standby.is_in_doubt() && it.clients.find(&it.client).is_none();
+            let standby = it.wanted.cluster.standby();
+            let is_missing = standby.is_in_doubt() && it.wanted.clients.find(&it.wanted.client).is_none();
             // This node may have adopted the session while the claim waited for a second dead node.
-            let is_early =
-                self.asking.is_some() && standby.has_unused(&it.client) && standby.expects_two_copies();
+            let is_early = self.asking.is_some()
+                && standby.has_unused(&it.wanted.client)
+                && standby.expects_two_copies();
             if !is_missing && !is_early {
                 return claimed;
             }
@@ -116,15 +205,10 @@ impl Claims {
     /// over.
     #[must_use]
     pub fn may_claim(&self, negotiated: &Negotiated) -> bool {
-        let (client, cluster) = (&negotiated.client_id, self.context.cluster.as_ref());
-        let may_lack_a_copy = |cluster: &Arc<Cluster>| {
-            let is_unused = |it: Arc<Client>| !it.with_state(|state| state.has_been_connected());
-            cluster.standby().is_used()
-                && self.clients.find(client).is_some_and(is_unused)
-                && cluster.standby().expects_two_copies()
+        let is_needed = |cluster: &Arc<Cluster>| {
+            self.context.strict().is_some() || may_be_elsewhere(cluster, &self.clients, &negotiated.client_id)
         };
-        !negotiated.is_assigned()
-            && cluster.is_some_and(|cluster| !self.clients.has_session(client) || may_lack_a_copy(cluster))
+        !negotiated.is_assigned() && self.context.cluster.as_ref().is_some_and(is_needed)
     }
 
     /// Whether a CONNECT read now may be stale, because the process was paused or the connection, accepted at
@@ -153,22 +237,19 @@ impl Claims {
     pub fn claim_for(&self, negotiated: &Negotiated, claimant: Claimant) -> Option<Claim> {
         let cluster = self.context.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;
         let by = self.access.applicant(negotiated.user.as_ref());
-        let (client, demand) = (&negotiated.client_id, Demand { clean: negotiated.clean_start, by });
-        let mut repetition = cluster.standby().is_used().then(|| Repetition {
+        let (client, demand) = (negotiated.client_id.clone(), Demand { clean: negotiated.clean_start, by });
+        let wanted = Wanted {
             cluster: Arc::clone(cluster),
             clients: Arc::clone(&self.clients),
-            client: client.clone(),
-            demand: demand.clone(),
+            client,
+            demand,
             claimant,
-            left: REPETITIONS_MAX,
-            inquiry: None,
-        });
-        if let Some(mut repetition) = repetition.take_if(|_| cluster.standby().expects_two_copies()) {
-            repetition.inquire(false);
-            return Some(Claim { asking: None, repetition: Some(Box::new(repetition)) });
-        }
-        let asking = cluster.takeover().claim_for(client, demand, claimant);
-        (asking.is_some() || cluster.standby().is_in_doubt())
-            .then(|| Claim { asking, repetition: repetition.map(Box::new) })
+        };
+        let Some(raft) = self.context.strict() else {
+            return wanted.search().map(|search| Claim { search, strict: None });
+        };
+        let claim = raft.claim(&wanted.client, negotiated.expiry.is_persistent());
+        let strict = Strict { claim, wanted, is_searching: false, found: None };
+        Some(Claim { search: Search::default(), strict: Some(Box::new(strict)) })
     }
 }

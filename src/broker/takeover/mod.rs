@@ -7,6 +7,7 @@ mod adoption;
 mod claims;
 mod inheritance;
 mod late_messages;
+mod strict;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -34,6 +35,7 @@ use crate::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings
 pub use claims::{Claim, Claims};
 use inheritance::Inheritance;
 pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessions};
+pub(super) use strict::StrictClients;
 
 /// Maximum number of an arriving session's queued messages for which duplicates are expected.
 const EXPECTED_QUEUED_MAX: usize = 4_096;
@@ -56,6 +58,7 @@ pub struct Takeover {
     dedup_window: Arc<DedupWindow>,
     late_messages: Arc<LateMessages>,
     inheritance: Inheritance,
+    pub(super) strict_clients: StrictClients,
     /// Settings without queue limits, so that an arriving session loses no messages.
     no_limits: Arc<Settings>,
 }
@@ -398,6 +401,7 @@ impl Takeover {
             dedup_window: Arc::clone(dedup_window),
             late_messages: Arc::clone(late_messages),
             inheritance: Inheritance::default(),
+            strict_clients: StrictClients(Arc::clone(clients)),
             no_limits: Arc::new(Settings {
                 queue_len_max: usize::MAX,
                 queue_bytes_max: usize::MAX,
@@ -493,7 +497,7 @@ impl Takeover {
         self.dedup_window.on_widened();
         // Duplicates of these messages may still be in transit, sent here for other clients.
         let names = session.newest_ids(EXPECTED_QUEUED_MAX);
-        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
+        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context));
         client.with_state(|state| {
             state.epoch = epoch;
             state.ends_at = ends_at;

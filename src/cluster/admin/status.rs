@@ -8,14 +8,20 @@ use serde::Serialize;
 
 use super::Admin;
 use crate::cluster::frame::FRAME_VERSION;
+use crate::cluster::frame::feature_bits::FEATURE_RAFT;
 use crate::cluster::membership::peers::{Disagreement, Peer, PeerState};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::routing::summary::{agrees, positions, summary};
 use crate::cluster::routing::table::{Digest, Routes};
+use crate::cluster::settings::Consistency;
 use crate::cluster::settings::{SECRET_BYTES_ENOUGH, Secret};
 use crate::cluster::standby::CopiesStatus;
 use crate::log_position::LogPosition;
 use crate::net::clock::now;
+
+/// Operator advice for a peer in Raft mode that has no link to this node in gossip mode.
+const RAFT_PEER_ADVICE: &str = "runs in Raft mode, in which nodes in gossip mode are refused: set this node's \
+cluster.consistency to \"raft\", or run flockmq cluster raft disable";
 
 /// The state that this node reports once the cluster has forgotten it.
 const FORGOTTEN: &str = "forgotten";
@@ -164,7 +170,13 @@ impl Admin {
             node.protocol = self.protocol(node.id);
             node.retained_agrees = self.retained.retained_agrees(node.id);
             let is_there = node.state != PeerState::Left.as_str();
-            for advice in [self.context.clock_advice(node.id), self.retained.retained_mode_advice(node.id)] {
+            let is_refusing = node.state != PeerState::Live.as_str()
+                && self.context.settings.consistency == Consistency::Gossip
+                && self.context.links.get(node.id).is_some_and(|link| link.has(FEATURE_RAFT));
+            let raft_advice = if is_refusing { RAFT_PEER_ADVICE } else { "" };
+            for advice in
+                [raft_advice, self.context.clock_advice(node.id), self.retained.retained_mode_advice(node.id)]
+            {
                 if node.alarm.is_empty() && is_there {
                     node.alarm = advice.into();
                 }

@@ -113,6 +113,9 @@ async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, str
 
 async fn run_stream(connections: &Connections, kind: StreamKind, connection: Connection) {
     let Connection { opened, socket, proof } = connection;
+    if connections.objection(&opened.peer).is_some() {
+        return connections.context.count_rejected("mesh_consistency");
+    }
     if !connections.on_hello(&opened.peer) {
         if connections.membership.refuses(opened.peer.node, opened.peer.incarnation) {
             connections.context.count_rejected("mesh_forgotten");

@@ -110,6 +110,9 @@ async fn connect(
                 connections.context.count_rejected(reason);
             }
         })?;
+    if let Some(objection) = connections.objection(&connection.opened.peer) {
+        return Err(DialError::Objection(objection));
+    }
     if !connections.on_hello(&connection.opened.peer) {
         return Err(DialError::OlderLife);
     }

@@ -90,6 +90,10 @@ impl Connections {
         }
     }
 
+    fn objection(&self, hello: &Hello) -> Option<&'static str> {
+        self.features.iter().find_map(|feature| feature.objection(hello))
+    }
+
     /// Handles the hello of an authenticated node. Returns false if the node is refused.
     fn on_hello(&self, hello: &Hello) -> bool {
         let is_welcome = self.membership.change_peers(|peers, events| {

@@ -1,6 +1,6 @@
 //! The bits by which a node says in its hello what it is able to do.
 //!
-//! Sessions, fetch, disk, copies and AES depend on a node's configuration or processor. The oldest release that a flock may hold knows
+//! Sessions, fetch, disk, copies, Raft and AES depend on a node's configuration or processor. The oldest release that a flock may hold knows
 //! bits 0 to 14, and looks for them in the hellos of its peers: so they are announced even where nothing here reads them.
 //!
 //! The bit of a later frame stands beside that frame, in its feature's `KINDS`. docs/internals/protocol.md lists all bits.
@@ -59,6 +59,9 @@ pub(in crate::cluster) const FEATURE_AES: u64 = 1 << 16;
 /// Feature bit: the node has standbys, so its persistent sessions may outlive it.
 pub(in crate::cluster) const FEATURE_COPIED: u64 = 1 << 19;
 
+/// Feature bit: the node runs in Raft mode (frame kinds 0x50 to 0x54).
+pub(in crate::cluster) const FEATURE_RAFT: u64 = 1 << 21;
+
 /// The bits of this file.
 pub(in crate::cluster) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
@@ -76,4 +79,5 @@ pub(in crate::cluster) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_GROUPS_KEPT
     | FEATURE_RESUME
     | FEATURE_AES
-    | FEATURE_COPIED;
+    | FEATURE_COPIED
+    | FEATURE_RAFT;

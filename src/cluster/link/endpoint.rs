@@ -85,6 +85,8 @@ pub(in crate::cluster) enum DialError {
     Timeout,
     #[error("an older incarnation of the node answers there")]
     OlderLife,
+    #[error("{0}")]
+    Objection(&'static str),
 }
 
 /// A connection that is ready for the link handshake.

@@ -4,9 +4,9 @@ use super::channel::Cipher;
 use super::handshake::Versions;
 use crate::cluster::frame::feature_bits::{
     FEATURE_AES, FEATURE_COPIED, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH,
-    FEATURE_QUESTIONS, FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
+    FEATURE_QUESTIONS, FEATURE_RAFT, FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
 };
-use crate::cluster::settings::Settings;
+use crate::cluster::settings::{Consistency, Settings};
 
 /// The protocol versions and features that a release announces in the handshake.
 #[derive(Clone, Copy, Debug)]
@@ -31,5 +31,6 @@ pub(in crate::cluster) fn features_wanted(settings: &Settings) -> u64 {
     let disk = if settings.keeps_sessions { u64::MAX } else { !FEATURE_DISK };
     let aes = if Cipher::has_fast_aes() { u64::MAX } else { !FEATURE_AES };
     let copied = if 1 < settings.copies { u64::MAX } else { !FEATURE_COPIED };
-    FEATURES & copied & sessions & fetch & disk & aes
+    let raft = if settings.consistency == Consistency::Raft { u64::MAX } else { !FEATURE_RAFT };
+    FEATURES & raft & copied & sessions & fetch & disk & aes
 }

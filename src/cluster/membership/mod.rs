@@ -6,4 +6,5 @@ pub mod frame;
 pub mod gossip;
 pub(super) mod past;
 pub(super) mod peers;
+pub(super) mod seeds;
 pub(super) mod twins;

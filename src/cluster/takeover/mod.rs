@@ -140,6 +140,8 @@ pub enum Claimed {
     Lost,
     /// Another user has the session, and keeps it.
     NotTheirs,
+    /// Raft mode refuses the client, for this reason.
+    Unavailable(&'static str),
 }
 
 /// An action for the driver. Actions must be executed in order.

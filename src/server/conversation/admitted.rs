@@ -231,6 +231,9 @@ impl Conversation {
                     return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
                 }
                 Err(NotYet::Stopping) => return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "")),
+                Err(NotYet::NoLease) => {
+                    return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "no_lease"));
+                }
                 Err(NotYet::OnItsWay) => claim = self.shared.broker.claims().claim_for(&negotiated, claimant),
             }
         }
@@ -281,6 +284,9 @@ impl Conversation {
         self.shared.metrics.takeover_seconds.observe(waited.as_secs_f64());
         if claimed == Claimed::NotTheirs {
             return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
+        }
+        if let Claimed::Unavailable(reason) = claimed {
+            return Err(self.refuse_connect(ReasonCode::ServerUnavailable, reason));
         }
         if claimed == Claimed::Lost {
             self.shared.count_refused(ReasonCode::SessionTakenOver.name());

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use flockmq::auth::Authenticator;
 use flockmq::broker::{self, Broker};
-use flockmq::cluster::{self, Cluster, Identity, Inbound, NodeId, Secret};
+use flockmq::cluster::{
+    self, Cluster, Consistency, Identity, Inbound, Isolated, NodeId, RaftSettings, RaftStatus, Secret,
+};
 use flockmq::metrics::Metrics;
 use flockmq::net::clock;
 use flockmq::server::{self, Acceptor, Listener};
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::{Instrument as _, error_span};
 
+use super::raft_disk::SimulatedDisk;
 use crate::history::NodeAt;
 use crate::host::{BROKER_TICK, CLIENT_STEP, DEVICES_ADDRESS, LEAVE_GRACE, MESH_PORT};
 use crate::stream::{ServerEnd, Stream};
@@ -23,18 +26,24 @@ use crate::stream::{ServerEnd, Stream};
 /// The time of one commit. A crash loses the writes since the last one.
 const COMMIT_TIME: Duration = Duration::from_millis(7);
 
+/// Pause between two reports of the Raft group.
+const REPORT_PAUSE: Duration = Duration::from_millis(50);
+
 /// One machine of the cluster.
 pub struct Machine {
     node: NodeAt,
     seeds: Vec<String>,
     copies: usize,
     has_disk: bool,
+    /// Set in Raft mode.
+    raft: Option<RaftSettings>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     disk: Memory,
+    raft_disk: Arc<SimulatedDisk>,
     /// The number of disks before this one. Each has its own node ID.
     replaced: u128,
     /// The incarnation that has last written the disk; 0 if it is new.
@@ -45,8 +54,19 @@ struct State {
     streams: Vec<Arc<Stream>>,
     /// A node that the operator forgets as soon as this one takes it for down.
     to_forget: Option<NodeId>,
+    /// A command of the operator for the Raft group.
+    order: Option<Order>,
+    /// The last report, which reads clocks that only the node's own tasks have.
+    raft_status: Option<RaftStatus>,
+    is_paused: bool,
     is_leaving: bool,
     has_left: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Order {
+    Transfer(NodeAt),
+    Recover,
 }
 
 #[derive(Clone)]
@@ -71,10 +91,31 @@ async fn forget(cluster: Arc<Cluster>, node: NodeId) {
     }
 }
 
+/// Gives a command. A recovery is repeated until it is accepted.
+async fn obey(cluster: Arc<Cluster>, order: Order) {
+    let Some(operator) = cluster.raft().map(|raft| raft.operator()) else { return };
+    match order {
+        // The chosen node may be a learner.
+        Order::Transfer(node) => _ = operator.transfer(&format!("node{node}")).await,
+        Order::Recover => {
+            let group = operator.status().group;
+            while operator.status().group == group && operator.recover().await.is_err() {
+                sleep(BROKER_TICK).await;
+            }
+        }
+    }
+}
+
 impl Machine {
     /// A machine with an empty disk, or without one.
-    pub fn new(node: NodeAt, seeds: Vec<String>, copies: usize, has_disk: bool) -> Self {
-        Self { node, seeds, copies, has_disk, state: Mutex::default() }
+    pub fn new(
+        node: NodeAt,
+        seeds: Vec<String>,
+        copies: usize,
+        has_disk: bool,
+        raft: Option<RaftSettings>,
+    ) -> Self {
+        Self { node, seeds, copies, has_disk, raft, state: Mutex::default() }
     }
 
     /// The ID of its current or next node.
@@ -112,8 +153,51 @@ impl Machine {
         if self.state.lock().has_left { Ok(()) } else { Err(format!("node{} still runs", self.node)) }
     }
 
+    /// Tells the node to make another one the leader.
+    pub fn order_transfer(&self, to: NodeAt) {
+        self.state.lock().order = Some(Order::Transfer(to));
+    }
+
+    /// Tells the node to found a new group, as soon as it can.
+    pub fn order_recovery(&self) {
+        self.state.lock().order = Some(Order::Recover);
+    }
+
+    /// The files of its Raft member.
+    pub fn raft_disk(&self) -> Arc<SimulatedDisk> {
+        Arc::clone(&self.state.lock().raft_disk)
+    }
+
+    /// Whether it closes its clients without a lease.
+    pub fn closes_isolated(&self) -> bool {
+        self.raft.as_ref().is_some_and(|raft| raft.isolated == Isolated::Close)
+    }
+
+    /// The group as its node sees it.
+    pub fn raft_status(&self) -> Result<RaftStatus, String> {
+        self.state.lock().raft_status.clone().ok_or_else(|| format!("node{} has not started", self.node))
+    }
+
+    /// Whether its node runs and refuses clients.
+    pub fn lacks_lease(&self) -> bool {
+        self.running().is_ok_and(|running| running.metrics.raft.has_lease.get() == 0)
+    }
+
+    /// Whether its node has a working link to the other one, or is that one.
+    pub fn sees_live(&self, node: NodeId) -> bool {
+        self.running().is_ok_and(|it| {
+            it.cluster.admin().status().nodes.iter().any(|it| it.id == node && it.state == "live")
+        })
+    }
+
+    /// Whether the node's tasks are stopped.
+    pub fn is_paused(&self) -> bool {
+        self.state.lock().is_paused
+    }
+
     /// Stops or resumes the node's tasks.
     pub fn set_paused(&self, is_paused: bool) {
+        self.state.lock().is_paused = is_paused;
         match self.running() {
             Ok(running) if is_paused => running.process.pause(),
             Ok(running) => running.process.resume(),
@@ -124,11 +208,11 @@ impl Machine {
     /// Records the end of the process.
     pub fn on_killed(&self, keeps_disk: bool) {
         let mut state = self.state.lock();
-        let State { disk, replaced, data_of, streams, .. } = std::mem::take(&mut *state);
+        let State { disk, raft_disk, replaced, data_of, streams, .. } = std::mem::take(&mut *state);
         // The broker outlives its tasks here, and with it the sockets.
         streams.iter().for_each(|stream| drop(stream.server_end()));
         *state = match keeps_disk {
-            true => State { disk, replaced, data_of, ..State::default() },
+            true => State { disk, raft_disk, replaced, data_of, ..State::default() },
             false => State { replaced: replaced + 1, ..State::default() },
         };
     }
@@ -185,11 +269,14 @@ impl Machine {
             copies: self.copies,
             keeps_sessions: self.has_disk,
             data_of: std::mem::replace(&mut self.state.lock().data_of, incarnation),
+            consistency: if self.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
+            raft: self.raft.clone().unwrap_or_default(),
             ..cluster::Settings::default()
         };
         let identity = Identity { id: self.id(), incarnation, name: format!("node{}", self.node) };
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let cluster = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await?;
+        cluster.raft().inspect(|raft| raft.set_disk(self.raft_disk()));
         let (store, mut recovered) = self.open_store(&tasks, &metrics)?;
         let broker = Arc::new(Broker::with_store(
             broker::Settings { sys_interval: Duration::ZERO, ..broker::Settings::default() },
@@ -213,7 +300,15 @@ impl Machine {
         let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::default());
         broker.caught_up().await;
         self.state.lock().running = Some(Running { cluster: Arc::clone(&cluster), metrics, process });
+        let mut reports_at = clock::now();
         while !self.state.lock().is_leaving {
+            if let Some(raft) = cluster.raft().filter(|_| reports_at <= clock::now()) {
+                reports_at = clock::now() + REPORT_PAUSE;
+                self.state.lock().raft_status = Some(raft.operator().status());
+            }
+            if let Some(order) = self.state.lock().order.take() {
+                tasks.spawn("operator", obey(Arc::clone(&cluster), order));
+            }
             let backlog = std::mem::take(&mut self.state.lock().backlog);
             backlog.into_iter().for_each(|socket| acceptor.accept(Box::new(socket), DEVICES_ADDRESS.into()));
             if let Some(id) = self.state.lock().to_forget.take() {

@@ -15,6 +15,7 @@ use crate::cluster::context::Context;
 use crate::cluster::frame::ControlFrame;
 use crate::cluster::membership::driver::MembershipDriver;
 use crate::cluster::membership::peers::{Peer, PeerState};
+use crate::cluster::membership::seeds::{self, Seeds, is_at};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::retained::driver::RetainedDriver;
 use crate::cluster::routing::driver::RoutingDriver;
@@ -95,6 +96,16 @@ impl Rounds {
     /// Empty until it is set.
     pub(in crate::cluster) fn http(&self) -> String {
         self.http.lock().clone().unwrap_or_default()
+    }
+
+    /// The nodes at the seeds, among this node and its linked peers.
+    pub(in crate::cluster) fn seed_nodes(&self) -> Seeds {
+        let mut nodes: Vec<_> =
+            self.own_addresses.iter().map(|own| (self.context.me(), own.clone())).collect();
+        self.membership.with_peers(|peers| {
+            nodes.extend(peers.iter().filter(|(_, it)| it.link_up).map(|(id, it)| (id, it.address.clone())));
+        });
+        seeds::find(&self.seeds.lock(), &nodes)
     }
 
     /// Whether every seed is a peer that is in step, or this node itself.
@@ -217,9 +228,6 @@ impl Rounds {
             };
             members.iter().filter(is_live).collect()
         });
-        let is_at = |address: &str, seed: &str, resolved: &[SocketAddr]| {
-            address == seed || address.parse().is_ok_and(|address: SocketAddr| resolved.contains(&address))
-        };
         let missing: Vec<String> = {
             let seeds = self.seeds.lock();
             let missing = seeds.iter().filter(|(seed, resolved)| {

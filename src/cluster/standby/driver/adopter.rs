@@ -20,6 +20,7 @@ use crate::cluster::frame::feature_bits::FEATURE_DISK;
 use crate::cluster::membership::driver::MembershipDriver;
 use crate::cluster::membership::peers::PeerState;
 use crate::cluster::node_id::NodeId;
+use crate::cluster::raft::driver::RaftDriver;
 use crate::cluster::routing::driver::RoutingDriver;
 use crate::cluster::stamp::Stamp;
 use crate::cluster::standby::StandbyHost;
@@ -56,6 +57,7 @@ pub(super) struct Adopter {
     pub(super) replicas: Arc<Replicas>,
     pub(super) relay: Arc<Relay>,
     pub(super) records: Arc<Records>,
+    pub(super) raft: Option<Arc<RaftDriver>>,
     /// Lock order: after the replicas.
     pub(super) state: Mutex<Adoptions>,
 }
@@ -221,11 +223,24 @@ impl Adopter {
                 && now() < adopter_heard_at + settings.dead_after + settings.session_timeout;
             // The answers are older than the last batch, so each standby might take its own replica for the longest.
             let is_growing = before != Some(own);
-            if !is_busy && !is_awaited && !is_growing && !answers.iter().any(is_obstacle) {
+            // An adopter that has finished has a shorter log, so the rest of this replica must still be merged.
+            let is_outdone = answers.iter().any(|(_, answer)| matches!(answer, Some(Answer::Adopted(_))));
+            let is_chosen = !is_busy && !is_awaited && !is_growing && !answers.iter().any(is_obstacle);
+            if is_chosen && (is_outdone || self.is_appointed(owner)) {
                 return true;
             }
             sleep(VOTE_PAUSE).await;
         }
+    }
+
+    /// Whether the Raft log, if there is one, lets this node adopt.
+    fn is_appointed(&self, (owner, life): Life) -> bool {
+        self.raft.as_ref().is_none_or(|raft| {
+            let has_ended = self.membership.with_peers(|peers| {
+                peers.get(owner).is_none_or(|peer| life < peer.incarnation || peer.state() == PeerState::Left)
+            });
+            raft.may_adopt(owner, life, has_ended)
+        })
     }
 
     /// Answers the vote of another standby.

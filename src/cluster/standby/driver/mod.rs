@@ -39,6 +39,7 @@ use crate::cluster::link::{Link, LinkError};
 use crate::cluster::membership::driver::MembershipDriver;
 use crate::cluster::membership::gossip::{Member, Membership};
 use crate::cluster::node_id::NodeId;
+use crate::cluster::raft::driver::RaftDriver;
 use crate::cluster::routing::driver::RoutingDriver;
 use crate::cluster::stamp::Stamp;
 use crate::cluster::takeover::driver::TakeoverDriver;
@@ -82,6 +83,7 @@ pub struct StandbyDriver {
 }
 
 impl StandbyDriver {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
     pub(in crate::cluster) fn new(
         context: &Arc<Context>,
         gossip: Arc<dyn Membership>,
@@ -90,6 +92,7 @@ impl StandbyDriver {
         forwarding: &Arc<ForwardingDriver>,
         takeover: &Arc<TakeoverDriver>,
         wills: &Arc<WillDriver>,
+        raft: Option<Arc<RaftDriver>>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this: &Weak<Self>| {
             let questions = Questions::new(context, membership, this.clone());
@@ -104,6 +107,7 @@ impl StandbyDriver {
                 replicas: Arc::clone(&replicas),
                 relay: Arc::clone(&relay),
                 records: Arc::clone(&records),
+                raft,
                 state: parking_lot::Mutex::default(),
             });
             let comeback = Arc::new(Comeback {
@@ -152,7 +156,8 @@ impl StandbyDriver {
                 tokio::time::sleep(if is_idle { self.context.settings.heartbeat_interval } else { TICK })
                     .await;
                 let now = now();
-                self.sender.on_tick(now);
+                self.sender
+                    .on_tick(now, self.adopter.raft.as_ref().is_some_and(|raft| raft.needs_standbys()));
                 if is_used {
                     self.comeback.on_tick(now);
                     self.adopter.on_tick();

@@ -108,7 +108,8 @@ impl LogSender {
         }
     }
 
-    pub(super) fn on_tick(&self, now: Instant) {
+    /// With `keeps_standbys`, none is given up or replaced.
+    pub(super) fn on_tick(&self, now: Instant, keeps_standbys: bool) {
         let Some(log) = self.log.get() else { return };
         // A writer that is blocked on its socket closes no batches.
         self.close_batch();
@@ -116,7 +117,9 @@ impl LogSender {
         let reachable = self.reachable(now);
         let (standbys, has_changed) = self.drive(|streams| {
             let was_complete = streams.is_complete();
-            streams.on_tick(now, &reachable);
+            if !keeps_standbys {
+                streams.on_tick(now, &reachable);
+            }
             (streams.peers().collect::<Vec<_>>(), was_complete != streams.is_complete())
         });
         if log.is_logging() == standbys.is_empty() {

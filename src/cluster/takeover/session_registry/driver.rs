@@ -12,6 +12,7 @@ use crate::cluster::frame::{ControlFrame, Kinds};
 use crate::cluster::link::handshake::Hello;
 use crate::cluster::link::{Link, LinkError};
 use crate::cluster::node_id::{NodeId, first_number};
+use crate::cluster::settings::Consistency;
 use crate::cluster::stamp::Stamp;
 use crate::metrics::ReasonLabel;
 use crate::net::clock::now;
@@ -25,6 +26,9 @@ const ANSWERS_PER_TIMEOUT: u32 = 4;
 pub(in crate::cluster) trait RegistryListener: Send + Sync {
     /// The node `from` claims the client's session under this epoch.
     fn on_claim_seen(&self, client: &ClientId, epoch: Stamp, from: NodeId);
+
+    /// The client's session has begun, arrived, left or ended. Called only in Raft mode.
+    fn on_session_changed(&self, client: &ClientId);
 
     /// These peers are to be asked for the session of a claim of this node; no more follow once it `is_done`.
     fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool);
@@ -53,10 +57,20 @@ impl RegistryDriver {
     /// Registers a new local session in the session registry.
     pub fn note_session(&self, client: &ClientId, epoch: Stamp) {
         self.drive(|registry, out| registry.note(client, epoch, out));
+        self.tell_changed(client);
     }
 
     pub(in crate::cluster) fn forget_session_now(&self, client: &ClientId, epoch: Stamp) {
         self.drive(|registry, out| registry.forget(client, epoch, out));
+        self.tell_changed(client);
+    }
+
+    fn tell_changed(&self, client: &ClientId) {
+        if self.context.settings.consistency == Consistency::Raft
+            && let Some(listener) = self.listener.upgrade()
+        {
+            listener.on_session_changed(client);
+        }
     }
 
     /// Begins to locate a session for a claim. The caller passes `out` to [`Self::perform_all`] once it holds no lock.

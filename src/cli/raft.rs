@@ -1,0 +1,114 @@
+//! `flockmq cluster raft`: shows and changes the Raft group.
+
+use clap::Subcommand;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::api::{get, parse, post};
+use super::console::{Failure, say, say_json, say_table, visible};
+
+const PATH: &str = "/api/v1/cluster/raft";
+/// The length of a short node id.
+const ID_CHARS: usize = 8;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Show the leader, the voters and learners, and the nodes that are in
+    #[command(after_help = "Examples:
+  flockmq cluster raft status --node 10.0.0.5:8080")]
+    Status,
+    /// Make a node a voter
+    #[command(after_help = "Examples:
+  flockmq cluster raft add node4
+
+The number of voters stays odd, so another voter may become a learner.")]
+    Add(Node),
+    /// Make a voter a learner, or remove a node that is out and down
+    #[command(after_help = "Examples:
+  flockmq cluster raft remove node3
+
+The clients of a removed node may begin new sessions.")]
+    Remove(Node),
+    /// Make a voter the leader
+    #[command(after_help = "Examples:
+  flockmq cluster raft transfer node2")]
+    Transfer(Node),
+    /// Found a new group at the asked node, after most voters are lost for good
+    #[command(after_help = "Examples:
+  flockmq cluster raft recover --node 10.0.0.5:8080
+
+Run it on one node only, and only if the missing voters are not merely cut off. The other nodes follow by themselves.")]
+    Recover,
+    /// Make the asked node's group join another one that it has links to
+    #[command(after_help = "Examples:
+  flockmq cluster raft join --discard --node 10.0.0.5:8080")]
+    Join {
+        /// Confirm that the asked node's group loses its log; sessions and messages stay
+        #[arg(long, required = true)]
+        discard: bool,
+    },
+    /// End the promises of Raft mode, before a rolling restart in gossip mode
+    #[command(after_help = "Examples:
+  flockmq cluster raft disable")]
+    Disable,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Node {
+    /// The node's id, or its short id or name if unique
+    #[arg(value_name = "NODE")]
+    whom: String,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    mode: String,
+    term: u64,
+    leader: Option<String>,
+    reason: String,
+    alarm: String,
+    applied: u64,
+    claims: u64,
+    nodes: Vec<Line>,
+}
+
+#[derive(Deserialize)]
+struct Line {
+    id: String,
+    name: String,
+    role: String,
+    state: String,
+    is_linked: bool,
+    lag: Option<u64>,
+}
+
+pub(super) async fn run(address: &str, command: &Command, as_json: bool) -> Result<(), Failure> {
+    let change = async |name: &str, body| post(address, &format!("{PATH}/{name}"), &body).await;
+    let answer = match command {
+        Command::Status => get(address, PATH).await,
+        Command::Add(node) => change("add", json!({ "node": node.whom })).await,
+        Command::Remove(node) => change("remove", json!({ "node": node.whom })).await,
+        Command::Transfer(node) => change("transfer", json!({ "node": node.whom })).await,
+        Command::Recover => change("recover", json!({})).await,
+        Command::Join { discard } => change("join", json!({ "discard": discard })).await,
+        Command::Disable => change("disable", json!({})).await,
+    }?;
+    if as_json { say_json(&answer) } else { show(parse(address, answer)?) }
+}
+
+fn show(Status { mode, term, leader, reason, alarm, applied, claims, nodes }: Status) -> Result<(), Failure> {
+    let row = |Line { id, name, role, state, is_linked, lag }: Line| {
+        let role = if leader.as_ref() == Some(&id) && is_linked { "leader".to_owned() } else { role };
+        let link = if is_linked { "up" } else { "down" }.to_owned();
+        let lag = lag.map(|lag| lag.to_string()).unwrap_or_default();
+        vec![name, id.chars().take(ID_CHARS).collect(), role, state, link, lag]
+    };
+    if !nodes.is_empty() {
+        say_table(&["node", "id", "role", "state", "link", "lag"], nodes.into_iter().map(row))?;
+    }
+    say(visible(&format!("mode {mode}, term {term}, index {applied}, {claims} claims")))?;
+    [("no lease", reason), ("alarm", alarm)]
+        .into_iter()
+        .filter(|(_, text)| !text.is_empty())
+        .try_for_each(|(kind, text)| say(format_args!("{kind}: {}", visible(&text))))
+}

@@ -1,0 +1,160 @@
+//! Sends the library's requests over the links.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
+use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::Types;
+use crate::cluster::context::Context;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::raft::command::{GroupId, RaftId};
+use crate::cluster::raft::driver::peers::Peers;
+use crate::cluster::raft::frame::{Answer, Question, Request};
+use crate::cluster::raft::log::{Member, Position, Vote};
+use crate::seeded_bugs::{self, Bug};
+
+type Outcome<T> = Result<T, RPCError<RaftId, Member, RaftError<RaftId>>>;
+
+#[derive(Clone)]
+pub(super) struct Network {
+    context: Arc<Context>,
+    peers: Arc<Peers>,
+    group: GroupId,
+    confirmed: Arc<Mutex<Confirmed>>,
+}
+
+/// The last index that each member has confirmed to this leader.
+#[derive(Default)]
+struct Confirmed {
+    leader: Option<Vote>,
+    indexes: BTreeMap<RaftId, u64>,
+}
+
+impl Confirmed {
+    fn of(&mut self, leader: Vote) -> &mut BTreeMap<RaftId, u64> {
+        if self.leader.replace(leader) != Some(leader) {
+            self.indexes.clear();
+        }
+        &mut self.indexes
+    }
+}
+
+impl Network {
+    pub(super) fn new(context: &Arc<Context>, peers: &Arc<Peers>, group: GroupId) -> Self {
+        Self { context: Arc::clone(context), peers: Arc::clone(peers), group, confirmed: Arc::default() }
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Channel;
+
+    async fn new_client(&mut self, id: RaftId, member: &Member) -> Channel {
+        Channel { network: self.clone(), id, node: member.node }
+    }
+}
+
+/// The way to one member.
+pub(super) struct Channel {
+    network: Network,
+    id: RaftId,
+    node: NodeId,
+}
+
+fn unreachable() -> Unreachable {
+    Unreachable::new(&io::Error::from(io::ErrorKind::NotConnected))
+}
+
+impl Channel {
+    async fn ask(&self, request: Request) -> Answer {
+        self.network.peers.ask(self.node, self.network.group, Question::Protocol(self.id, request)).await
+    }
+}
+
+impl RaftNetwork<Types> for Channel {
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Outcome<AppendEntriesResponse<RaftId>> {
+        let (vote, previous): (Vote, Option<Position>) =
+            (request.vote.into(), request.prev_log_id.map(Into::into));
+        let last = request.entries.last().map(|entry| entry.log_id.index).or(previous.map(|it| it.index));
+        let confirmed = self.network.confirmed.lock().of(vote).get(&self.id).copied();
+        let entries = request.entries.into_iter().map(Into::into).collect();
+        let committed = request.leader_commit.map(Into::into);
+        match self.ask(Request::Append { vote, previous, entries, committed }).await {
+            Answer::Done => {
+                if let Some(last) = last {
+                    let mut confirmed = self.network.confirmed.lock();
+                    let known = confirmed.of(vote).entry(self.id).or_default();
+                    *known = last.max(*known);
+                }
+                Ok(AppendEntriesResponse::Success)
+            }
+            // The member has lost entries, which the library takes for a bug.
+            Answer::Conflict
+                if previous.map(|it| it.index) <= confirmed && !seeded_bugs::has(Bug::ForgetfulVoter) =>
+            {
+                self.network.peers.outdate(self.node, self.id);
+                Err(unreachable().into())
+            }
+            Answer::Conflict => Ok(AppendEntriesResponse::Conflict),
+            Answer::Vote(higher) => Ok(AppendEntriesResponse::HigherVote(higher.into())),
+            _ => Err(unreachable().into()),
+        }
+    }
+
+    async fn vote(&mut self, request: VoteRequest<RaftId>, _: RPCOption) -> Outcome<VoteResponse<RaftId>> {
+        let request = Request::Vote { vote: request.vote.into(), last: request.last_log_id.map(Into::into) };
+        let Answer::Ballot { vote, is_granted, last } = self.ask(request).await else {
+            return Err(unreachable().into());
+        };
+        Ok(VoteResponse::new(openraft::Vote::from(vote), last.map(Into::into), is_granted))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: openraft::Vote<RaftId>,
+        snapshot: Snapshot<Types>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<RaftId>, StreamingError<Types, Fatal<RaftId>>> {
+        let settings = &self.network.context.settings.raft;
+        let send = async {
+            let mut offset = 0;
+            for piece in snapshot.snapshot.chunks(settings.message_bytes_max) {
+                let end = offset + piece.len();
+                let head = (end == snapshot.snapshot.len()).then(|| (&snapshot.meta).into());
+                let request = Request::Snapshot {
+                    vote: vote.into(),
+                    offset: offset as u64,
+                    bytes: piece.to_vec(),
+                    head,
+                };
+                match timeout(settings.timeout, self.ask(request)).await {
+                    Ok(Answer::Done) => offset = end,
+                    Ok(Answer::Vote(vote)) => return Ok(SnapshotResponse::new(vote.into())),
+                    _ => break,
+                }
+            }
+            Err(unreachable().into())
+        };
+        tokio::select! {
+            sent = send => sent,
+            closed = cancel => Err(closed.into()),
+        }
+    }
+
+    fn backoff(&self) -> Backoff {
+        Backoff::new(std::iter::repeat(self.network.context.settings.raft.heartbeat_interval))
+    }
+}

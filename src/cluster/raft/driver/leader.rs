@@ -1,0 +1,258 @@
+//! The work of the leader: it writes the nodes' batches, grants leases, declares nodes out, and chooses the voters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tracing::info;
+
+use super::TICK;
+use super::engine::{Leader, Progress};
+use super::member::Member;
+use super::peers::Reply;
+use crate::cluster::node_id::NodeId;
+use crate::cluster::raft::command::{Batch, Decision, Proposal, RaftId};
+use crate::cluster::raft::founding::Standing;
+use crate::cluster::raft::frame::{Answer, Question};
+use crate::cluster::raft::leases::{LeaseRequest, Leases};
+use crate::cluster::raft::log;
+use crate::cluster::raft::roles::{Candidate, Change, next_change};
+use crate::cluster::raft::table::{Head, Mode};
+use crate::cluster::settings::RaftSettings;
+use crate::net::clock::now;
+use crate::seeded_bugs::{self, Bug};
+
+/// Most entries that wait for a quorum, so that the log of a leader that is cut off stops growing.
+const BACKLOG_MAX: u64 = 8;
+/// A member that lacks no more entries has caught up.
+const LAG_MAX: u64 = 256;
+
+#[derive(Default)]
+pub(super) struct Leadership {
+    /// The latest batch and the latest request of each node.
+    batches: Mutex<BTreeMap<NodeId, Batch>>,
+    requests: Mutex<BTreeMap<NodeId, (LeaseRequest, Reply)>>,
+    has_batches: Notify,
+    has_requests: Notify,
+    /// Lock order: after the replica.
+    tenure: Mutex<Option<Tenure>>,
+    is_giving_way: AtomicBool,
+}
+
+/// The leases of one term.
+struct Tenure {
+    term: u64,
+    /// The end of the log when this leader began. A leader that restarts keeps its term, and does not know which of its
+    /// entries are committed.
+    inherited: u64,
+    leases: Leases,
+}
+
+fn as_leader(member: &Member) -> Option<Leader> {
+    member.engine.leader().filter(|leader| leader.is_me)
+}
+
+impl Leadership {
+    pub(super) fn on_batch(&self, batch: Batch) {
+        self.batches.lock().insert(batch.node, batch);
+        self.has_batches.notify_one();
+    }
+
+    pub(super) fn on_request(&self, from: NodeId, request: LeaseRequest, reply: Reply) {
+        self.requests.lock().insert(from, (request, reply));
+        self.has_requests.notify_one();
+    }
+
+    pub(super) async fn run(&self, member: &Arc<Member>) {
+        tokio::join!(
+            self.write_batches(member),
+            self.grant_leases(member),
+            self.decide(member),
+            self.choose_roles(member)
+        );
+    }
+
+    /// Writes all waiting batches as one entry. A batch that is not written is sent again by its node.
+    async fn write_batches(&self, member: &Member) {
+        loop {
+            self.has_batches.notified().await;
+            let (mut batches, mut commands) = (Vec::new(), 0);
+            for batch in std::mem::take(&mut *self.batches.lock()).into_values() {
+                if RaftSettings::COMMANDS_MAX < commands + batch.commands.len() && !batches.is_empty() {
+                    self.on_batch(batch);
+                } else {
+                    commands += batch.commands.len();
+                    batches.push(batch);
+                }
+            }
+            if !batches.is_empty() {
+                self.write(member, Proposal::Batches(batches)).await;
+            }
+        }
+    }
+
+    async fn write(&self, member: &Member, proposal: Proposal) {
+        if member.engine.backlog() < BACKLOG_MAX && !self.is_giving_way.load(Ordering::Relaxed) {
+            // The outcome shows in the table.
+            _ = timeout(member.parts.settings().election_max, member.engine.write(proposal)).await;
+        }
+    }
+
+    /// Runs `act` on this term's leases. `None` until the table has all entries of earlier leaders.
+    fn with_leases<T>(
+        &self,
+        member: &Member,
+        term: u64,
+        act: impl FnOnce(&mut Leases, &Head) -> T,
+    ) -> Option<T> {
+        let replica = member.replicated.replica.lock();
+        let (head, mut tenure) = (&replica.table.head, self.tenure.lock());
+        tenure.take_if(|tenure| tenure.term != term);
+        let tenure = tenure.get_or_insert_with(|| {
+            let lease = member.parts.context.settings.dead_after;
+            let patience = if seeded_bugs::has(Bug::LeaseIgnored) { lease / 4 } else { lease };
+            let leases = Leases::new(patience + member.parts.settings().election_min);
+            Tenure { term, inherited: member.engine.progress().last.unwrap_or_default(), leases }
+        });
+        (tenure.inherited <= head.applied).then(|| act(&mut tenure.leases, head))
+    }
+
+    /// Answers the requests that have come before a quorum confirms this leader. Any later leader is then elected after
+    /// those requests, and counts from its election.
+    async fn grant_leases(&self, member: &Member) {
+        let settings = member.parts.settings();
+        loop {
+            self.has_requests.notified().await;
+            let (requests, leader) = (std::mem::take(&mut *self.requests.lock()), as_leader(member));
+            let is_confirmed = leader.is_some()
+                && timeout(settings.election_min, member.engine.confirm()).await == Ok(true)
+                && as_leader(member) == leader;
+            if is_confirmed {
+                member.on_leader_heard();
+            }
+            for (node, (request, reply)) in requests {
+                let grant = |leases: &mut Leases, head: &Head| {
+                    let is_granted = leases.grant(now(), head, node, request);
+                    Answer::Lease { is_granted, watermark: leases.watermark(now(), head) }
+                };
+                let answer =
+                    leader.filter(|_| is_confirmed).and_then(|it| self.with_leases(member, it.term, grant));
+                reply(answer.unwrap_or(Answer::Refused));
+            }
+            sleep(settings.heartbeat_interval / 3).await;
+        }
+    }
+
+    async fn decide(&self, member: &Member) {
+        loop {
+            sleep(TICK).await;
+            let Some(Leader { term, .. }) = as_leader(member) else { continue };
+            let decide = |leases: &mut Leases, head: &Head| (leases.decisions(now(), head), head.mode);
+            let Some((mut decisions, mode)) = self.with_leases(member, term, decide) else { continue };
+            let has_lease = || present(member).values().all(|standing| standing.has_lease);
+            if mode == Mode::Starting
+                && member.parts.lease.is_valid()
+                && has_lease()
+                && member.parts.gossip_peers().is_empty()
+            {
+                decisions.push(Decision::Strict);
+            }
+            if !decisions.is_empty() {
+                self.write(member, Proposal::Decisions { term, decisions }).await;
+            }
+        }
+    }
+
+    async fn choose_roles(&self, member: &Arc<Member>) {
+        let settings = member.parts.settings();
+        loop {
+            sleep(settings.heartbeat_interval).await;
+            let is_current = |it: Leader| self.with_leases(member, it.term, |_, _| ()).is_some();
+            if !as_leader(member).is_some_and(is_current) || BACKLOG_MAX <= member.engine.backlog() {
+                continue;
+            }
+            let progress = member.engine.progress();
+            if !progress.roster.is_voter(member.identity.raft_id) {
+                self.give_way(member, None).await;
+            } else if let Some(change) = due_change(member, &progress)
+                && timeout(settings.timeout, member.engine.change(change)).await == Ok(true)
+            {
+                let roster = member.engine.progress().roster;
+                let names = |is_voter| {
+                    let members = roster.members.iter().filter(|(id, _)| roster.is_voter(**id) == is_voter);
+                    members.map(|(_, it)| it.name.as_str()).collect::<Vec<_>>().join(" ")
+                };
+                info!(
+                    voters = names(true),
+                    learners = names(false),
+                    "the members of the Raft group have changed"
+                );
+            }
+        }
+    }
+
+    /// Stops writing, and has another voter elect itself: this one, or any that is linked. Returns whether this node no longer leads.
+    pub(super) async fn give_way(&self, member: &Arc<Member>, to: Option<NodeId>) -> bool {
+        let roster = member.engine.progress().roster;
+        let is_meant =
+            |(node, it): &(NodeId, Standing)| roster.is_voter(it.raft_id) && to.is_none_or(|to| to == *node);
+        let heir = present(member).into_iter().filter(is_meant).max_by_key(|(_, it)| it.has_lease);
+        let Some((node, Standing { raft_id, .. })) = heir.filter(|_| as_leader(member).is_some()) else {
+            return false;
+        };
+        self.is_giving_way.store(true, Ordering::Relaxed);
+        let hand_over = async {
+            let has_all = |it: Progress| it.matched.get(&raft_id).copied() == it.last;
+            while !has_all(member.engine.progress()) {
+                sleep(TICK / 10).await;
+            }
+            member.parts.peers.ask(node, member.identity.group, Question::Elect).await;
+            while as_leader(member).is_some() {
+                sleep(TICK / 10).await;
+            }
+        };
+        let has_given_way = timeout(member.parts.settings().election_max, hand_over).await.is_ok();
+        self.is_giving_way.store(false, Ordering::Relaxed);
+        has_given_way
+    }
+}
+
+/// The standings of the linked nodes of this group.
+fn present(member: &Member) -> BTreeMap<NodeId, Standing> {
+    let mut standings = member.parts.standings();
+    standings.retain(|_, standing| standing.group == Some(member.identity.group));
+    standings
+}
+
+fn due_change(member: &Member, Progress { roster, last, matched, .. }: &Progress) -> Option<Change> {
+    if let [_, wanted] = &roster.voters[..] {
+        return Some(Change::SetVoters(wanted.clone())); // An earlier leader has begun this change.
+    }
+    let standings = present(member);
+    if let Some((node, new)) = standings.iter().find(|(_, it)| !roster.members.contains_key(&it.raft_id)) {
+        let new_member = log::Member { node: *node, name: new.name.clone(), has_disk: new.has_disk };
+        return Some(Change::AddLearner(new.raft_id, new_member));
+    }
+    let candidates: Vec<Candidate> = member.replicated.with_head(|head| {
+        let candidate = |(id, it): (&RaftId, &log::Member)| {
+            let (is_leader, record) = (*id == member.identity.raft_id, head.nodes.get(&it.node));
+            Candidate {
+                id: *id,
+                member: it.clone(),
+                is_leader,
+                is_voter: roster.is_voter(*id),
+                is_present: is_leader
+                    || standings.get(&it.node).is_some_and(|standing| standing.raft_id == *id),
+                is_caught_up: is_leader
+                    || matched.get(id).is_some_and(|index| *last <= Some(index + LAG_MAX)),
+                state: record.map(|record| record.state),
+                preference: record.and_then(|record| record.preference),
+            }
+        };
+        roster.members.iter().map(candidate).collect()
+    });
+    next_change(&candidates, &member.parts.settings().voters)
+}

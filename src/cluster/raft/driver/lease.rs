@@ -1,0 +1,62 @@
+//! This node's permission to serve, which the broker reads without a lock.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::net::clock::since_boot;
+
+/// The lease, and whether one is needed.
+#[derive(Debug)]
+pub struct Lease {
+    /// The end of the lease in milliseconds since boot, a time that also passes while the machine is suspended.
+    until_ms: AtomicU64,
+    is_needed: AtomicBool,
+    /// `cluster.raft.isolated = "close"`.
+    guards_writes: bool,
+}
+
+fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Lease {
+    pub(super) fn new(guards_writes: bool) -> Self {
+        Self { until_ms: AtomicU64::new(0), is_needed: AtomicBool::new(true), guards_writes }
+    }
+
+    /// Sets the end, as a time since boot.
+    pub(super) fn set_end(&self, until: Duration) {
+        self.until_ms.store(ms(until), Ordering::Release);
+    }
+
+    pub(super) fn set_needed(&self, is_needed: bool) {
+        self.is_needed.store(is_needed, Ordering::Release);
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.outlasts(Duration::ZERO)
+    }
+
+    /// Whether the lease has more than this time left.
+    pub(super) fn outlasts(&self, time: Duration) -> bool {
+        ms(since_boot() + time) < self.until_ms.load(Ordering::Acquire)
+    }
+
+    /// Whether the flock keeps the promises of Raft mode. False while it switches from or to gossip mode.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        self.is_needed.load(Ordering::Acquire)
+    }
+
+    /// Whether clients and subscriptions must be refused.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.is_needed() && !self.is_valid()
+    }
+
+    /// Whether connected clients must be closed instead of written to.
+    #[must_use]
+    pub fn forbids_writes(&self) -> bool {
+        self.guards_writes && self.is_missing()
+    }
+}

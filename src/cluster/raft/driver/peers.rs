@@ -1,0 +1,129 @@
+//! The peers of Raft mode: their standings, and the questions that wait for their answers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::cluster::context::Context;
+use crate::cluster::link::Link;
+use crate::cluster::node_id::{NodeId, first_number};
+use crate::cluster::raft::command::{GroupId, RaftId};
+use crate::cluster::raft::founding::Standing;
+use crate::cluster::raft::frame::{Answer, Question, RaftFrame};
+use crate::net::clock::now;
+
+/// The way back for the answer to one question.
+pub(super) type Reply = Box<dyn FnOnce(Answer) + Send>;
+
+/// The last standing that came over a link.
+#[derive(Default)]
+struct Heard(Mutex<Option<Report>>);
+
+struct Report {
+    standing: Standing,
+    life: u64,
+    at: Instant,
+    is_outdated: bool,
+}
+
+pub(super) struct Peers {
+    context: Arc<Context>,
+    last_number: AtomicU64,
+    /// Each entry has a waiting task, which removes it.
+    open: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<Answer>)>>,
+}
+
+/// Closes a question when its task stops waiting.
+struct Asking<'a>(&'a Peers, u64);
+
+impl Drop for Asking<'_> {
+    fn drop(&mut self) {
+        self.0.open.lock().remove(&self.1);
+    }
+}
+
+impl Peers {
+    pub(super) fn new(context: &Arc<Context>) -> Arc<Self> {
+        let last_number = AtomicU64::new(first_number(context.identity.incarnation));
+        Arc::new(Self { context: Arc::clone(context), last_number, open: Mutex::default() })
+    }
+
+    /// Returns false if there is no connection to the peer.
+    pub(super) fn send(&self, to: NodeId, frame: RaftFrame) -> bool {
+        let link = self.context.links.get(to).filter(|link| link.session_sender.send(frame));
+        link.inspect(|link| link.wake_control()).is_some()
+    }
+
+    /// Asks a member of the group. The caller applies a timeout.
+    pub(super) async fn ask(&self, to: NodeId, group: GroupId, question: Question) -> Answer {
+        let (number, (tell, told)) = (self.last_number.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        self.open.lock().insert(number, (to, tell));
+        let _asking = Asking(self, number);
+        let is_member = self.context.links.get(to).is_some_and(|link| is_member(&link, group));
+        if !is_member || !self.send(to, RaftFrame::Question { number, group, question }) {
+            return Answer::Refused;
+        }
+        told.await.unwrap_or(Answer::Refused)
+    }
+
+    pub(super) fn reply_to(self: &Arc<Self>, to: NodeId, number: u64) -> Reply {
+        let this = Arc::clone(self);
+        Box::new(move |answer| _ = this.send(to, RaftFrame::Answer { number, answer }))
+    }
+
+    pub(super) fn on_answer(&self, from: NodeId, number: u64, answer: Answer) {
+        let asked = self.open.lock().extract_if(number..=number, |_, (to, _)| *to == from).next();
+        if let Some((_, (_, tell))) = asked {
+            _ = tell.send(answer); // The task may have just stopped waiting.
+        }
+    }
+
+    /// Ends the questions to a peer whose connection has ended.
+    pub(super) fn on_closed(&self, peer: NodeId) {
+        self.open.lock().retain(|_, (to, _)| *to != peer);
+    }
+
+    pub(super) fn on_standing(&self, link: &Link, life: u64, standing: Standing) {
+        let mut report = link.state::<Heard>().0.lock();
+        let is_outdated =
+            report.as_ref().is_some_and(|it| it.is_outdated && it.standing.raft_id == standing.raft_id);
+        *report = Some(Report { standing, life, at: now(), is_outdated });
+    }
+
+    /// Shuts out a Raft id whose log has lost entries, and tells its node.
+    pub(super) fn outdate(&self, peer: NodeId, raft_id: RaftId) {
+        if let Some(link) = self.context.links.get(peer)
+            && let Some(report) = link.state::<Heard>().0.lock().as_mut()
+        {
+            report.is_outdated |= report.standing.raft_id == raft_id;
+        }
+        self.send(peer, RaftFrame::Outdated(raft_id));
+    }
+
+    /// The standings that linked peers have sent within this time.
+    pub(super) fn standings(&self, within: Duration) -> BTreeMap<NodeId, Standing> {
+        let now = now();
+        let standing = |link: Arc<Link>| {
+            let report = link.state::<Heard>().0.lock();
+            let fresh = report.as_ref().filter(|it| now < it.at + within && !it.is_outdated)?;
+            link.session_sender.is_open().then(|| (link.peer, fresh.standing.clone()))
+        };
+        self.context.links.all().into_iter().filter_map(standing).collect()
+    }
+}
+
+/// Whether the link's peer is in the group, with a log that can be trusted.
+fn is_member(link: &Link, group: GroupId) -> bool {
+    let report = link.state::<Heard>().0.lock();
+    report.as_ref().is_some_and(|it| it.standing.group == Some(group) && !it.is_outdated)
+}
+
+/// Like [`is_member`], if the standing has come from this incarnation.
+pub(super) fn speaks_for_member(link: &Link, life: u64, group: GroupId) -> bool {
+    let is_known = link.state::<Heard>().0.lock().as_ref().is_some_and(|it| it.life == life);
+    is_known && is_member(link, group)
+}

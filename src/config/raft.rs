@@ -1,0 +1,149 @@
+//! `[cluster.raft]` and `[cluster.health]`. The keys have the names that RMQTT gives them.
+
+use std::time::Duration;
+
+use humantime::format_duration;
+
+use super::error::ConfigError;
+use super::kind::{boolean, bytes, duration, integer, list, name, word};
+use super::section::{Place, Reader, Section};
+use crate::cluster::{Compression, HealthSettings, Isolated, RaftSettings};
+
+const MS: Duration = Duration::from_millis(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+const ALWAYS_ON: &str = "This protects the flock from nodes that were cut off and cannot be switched off.";
+
+/// The keys that have no use here, with the sentence that says what replaces them. A `*` stands for any ending.
+const REFUSED: &[(&[&str], &str)] = &[
+    (&["proposal_batch_timeout", "batch_append"], "Batches form by themselves: nothing waits for a timer."),
+    (&["max_inflight_msgs"], "Each node has one batch under way: see cluster.raft.proposal_batch_size."),
+    (&["skip_bcast_commit"], "Every node has to hear of a commit at once: CONNACK waits for it."),
+    (&["priority", "leader_id"], "Leaders are elected: move one with flockmq cluster raft transfer."),
+    (
+        &["grpc_*", "node_grpc_*", "laddr", "raft_peer_addrs", "message_type", "task_exec_queue_*"],
+        "Raft uses the links between nodes: see cluster.node_address, cluster.heartbeat_interval and cluster.dead_after.",
+    ),
+];
+
+/// Reads `[cluster.raft]`. Returns the place of the longest election timeout.
+pub(super) fn read(
+    reader: &mut Reader,
+    cluster: &mut Section,
+    settings: &mut RaftSettings,
+) -> Result<Place, ConfigError> {
+    let mut section = cluster.subsection("raft", "cluster.raft")?;
+    for (keys, sentence) in REFUSED {
+        let fits = |key: &str| {
+            keys.iter().any(|it| it.strip_suffix('*').map_or(*it == key, |start| key.starts_with(start)))
+        };
+        section.refuse(fits, sentence)?;
+    }
+    let voters = section.fill("voters", list(name), &mut settings.voters)?;
+    if let Some(twice) =
+        settings.voters.iter().find(|it| 1 < settings.voters.iter().filter(|other| other == it).count())
+    {
+        return Err(voters.error(format!("{twice:?} is listed twice")));
+    }
+    section.fill(
+        "isolated",
+        word(&[("serve", Isolated::Serve), ("close", Isolated::Close)]),
+        &mut settings.isolated,
+    )?;
+    section.fill("timeout", duration(100 * MS..=MINUTE), &mut settings.timeout)?;
+    section.fill("try_lock_timeout", duration(100 * MS..=MINUTE), &mut settings.claim_timeout)?;
+    let election = read_ticks(&mut section, settings)?;
+    section.fill(
+        "snapshot_interval",
+        duration(1_000 * MS..=24 * 60 * MINUTE),
+        &mut settings.snapshot_interval,
+    )?;
+    section.fill("max_size_per_msg", bytes(4 << 10..=512 << 10), &mut settings.message_bytes_max)?;
+    let commands =
+        |node: &_| integer(1..=RaftSettings::COMMANDS_MAX as u32)(node).map(|count| count as usize);
+    section.fill("proposal_batch_size", commands, &mut settings.batch_max)?;
+    let methods = &[
+        ("lz4", Compression::Lz4),
+        ("zstd", Compression::Zstd),
+        ("zlib", Compression::Zlib),
+        ("snappy", Compression::Snappy),
+        ("none", Compression::None),
+    ];
+    section.fill("compression", word(methods), &mut settings.compression)?;
+    for key in ["pre_vote", "check_quorum"] {
+        if let Some(off) = section.take(key, boolean)?.filter(|it| !it.value) {
+            return Err(off.place.error(ALWAYS_ON));
+        }
+    }
+    if let Some(other) =
+        section.take("read_only_option", name)?.filter(|it| !it.value.eq_ignore_ascii_case("safe"))
+    {
+        return Err(other.place.error("Reads ask a quorum: only Safe is there."));
+    }
+    reader.close(section);
+    Ok(election)
+}
+
+/// Reads the times of the protocol, which are multiples of `heartbeat`.
+fn read_ticks(section: &mut Section, settings: &mut RaftSettings) -> Result<Place, ConfigError> {
+    let (mut tick, mut heartbeat, mut election) = (50 * MS, 3, 6);
+    let ticks = || integer(1..=10_000_u32);
+    section.fill("heartbeat", duration(MS..=MINUTE), &mut tick)?;
+    section.fill("heartbeat_tick", ticks(), &mut heartbeat)?;
+    let place = section.fill("election_tick", ticks(), &mut election)?;
+    // RMQTT writes 0 for a bound that follows from `election_tick`.
+    let mut bound =
+        |key| Ok::<_, ConfigError>(section.take(key, integer(0..=10_000_u32))?.filter(|it| 0 < it.value));
+    let (min, max) = (bound("min_election_tick")?, bound("max_election_tick")?);
+    let (min, min_place) = min.map_or((election, place), |it| (it.value, it.place));
+    let (max, max_place) = max.map_or((2 * min, min_place.clone()), |it| (it.value, it.place));
+    if min < 2 * heartbeat {
+        return Err(min_place.error(format!(
+            "{min} ticks are too few: at least twice cluster.raft.heartbeat_tick, {}",
+            2 * heartbeat
+        )));
+    }
+    if max <= min {
+        return Err(max_place
+            .error(format!("{max} ticks are too few: more than the shortest election timeout, {min}")));
+    }
+    (settings.heartbeat_interval, settings.election_min, settings.election_max) =
+        (tick * heartbeat, tick * min, tick * max);
+    Ok(max_place)
+}
+
+/// Refuses times with which leases would run out during an election.
+pub(super) fn check_election(
+    settings: &RaftSettings,
+    dead_after: Duration,
+    place: &Place,
+) -> Result<(), ConfigError> {
+    if settings.election_time() < dead_after {
+        return Ok(());
+    }
+    let (election, lease) = (format_duration(settings.election_time()), format_duration(dead_after));
+    Err(place.error(format!(
+        "an election may take {election}, and leases last cluster.dead_after, {lease}: lower the ticks, or raise that"
+    )))
+}
+
+/// Reads `[cluster.health]`.
+pub(super) fn read_health(
+    reader: &mut Reader,
+    cluster: &mut Section,
+    settings: &mut HealthSettings,
+) -> Result<(), ConfigError> {
+    let mut section = cluster.subsection("health", "cluster.health")?;
+    section.fill("exit_on_node_unavailable", boolean, &mut settings.exits)?;
+    // RMQTT's default is -1, which a process reports as 255.
+    let code = |node: &_| integer(-1..=255_i64)(node).map(|code| u8::try_from(code).unwrap_or(u8::MAX));
+    section.fill("exit_code", code, &mut settings.exit_code)?;
+    section.fill(
+        "max_continuous_unavailable_count",
+        integer(1..=1_000_000_u32),
+        &mut settings.failures_max,
+    )?;
+    section.fill("unavailable_check_interval", duration(10 * MS..=60 * MINUTE), &mut settings.interval)?;
+    reader.close(section);
+    Ok(())
+}

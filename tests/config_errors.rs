@@ -608,3 +608,39 @@ fn invalid_auth_rule_is_reported_with_key_and_line() {
     let many = "[[auth.rule]]\npermission = \"deny\"\n".repeat(1_001);
     check(&many, "node.toml:2001: auth.rule.1000.permission: there are 1000 rules already");
 }
+
+#[test]
+fn raft_keys_without_a_use_say_what_replaces_them() {
+    let check = |line: &str, problem: &str| {
+        let key = line.split(' ').next().unwrap();
+        let text = format!("[cluster]\nconsistency = \"raft\"\n[cluster.raft]\n{line}\n");
+        let error = load_with(&text, &[], &Overrides::default()).expect_err(line);
+        assert!(error.starts_with(&format!("node.toml:4: cluster.raft.{key}: {problem}")), "{error}");
+    };
+    check("batch_append = true", "Batches form by themselves");
+    check("max_inflight_msgs = 256", "Each node has one batch under way");
+    check("skip_bcast_commit = false", "Every node has to hear of a commit at once");
+    check("leader_id = 1", "Leaders are elected");
+    check("grpc_timeout = \"6s\"", "Raft uses the links between nodes");
+    check("task_exec_queue_max = 1", "Raft uses the links between nodes");
+    check("pre_vote = false", "This protects the flock");
+    check("read_only_option = \"LeaseBased\"", "Reads ask a quorum");
+    check("election_tick = 5", "5 ticks are too few");
+    check(
+        "election_tick = 20",
+        "an election may take 4s 450ms, and leases last cluster.dead_after, 2s 500ms",
+    );
+    check("voters = [\"a\", \"a\"]", "\"a\" is listed twice");
+}
+
+#[test]
+fn raft_mode_needs_sessions_and_the_suback_barrier() {
+    check(
+        "[cluster]\nconsistency = \"raft\"\nsessions = false",
+        "node.toml:2: cluster.consistency: Raft mode needs cluster.sessions = true",
+    );
+    check(
+        "[cluster]\nconsistency = \"raft\"\nsuback = \"local\"",
+        "node.toml:2: cluster.consistency: a SUBACK waits for all nodes in Raft mode: remove cluster.suback",
+    );
+}

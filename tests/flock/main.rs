@@ -51,6 +51,7 @@ mod pauses;
 mod procedures;
 mod process;
 mod proxies;
+mod raft;
 mod refusals;
 mod released;
 mod reloading;

@@ -211,6 +211,12 @@ impl Claims {
         !negotiated.is_assigned() && self.context.cluster.as_ref().is_some_and(is_needed)
     }
 
+    /// Whether Raft mode refuses all clients now.
+    #[must_use]
+    pub fn lacks_lease(&self) -> bool {
+        self.context.lacks_lease()
+    }
+
     /// Whether a CONNECT read now may be stale, because the process was paused or the connection, accepted at
     /// `came`, had to wait.
     #[must_use]

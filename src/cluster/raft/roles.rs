@@ -44,7 +44,7 @@ pub(super) fn next_change(members: &[Candidate], listed: &[String]) -> Option<Ch
     let is_replaced = |old: &Candidate| {
         let is_successor = |new: &Candidate| {
             let has_its_name = new.member.name == old.member.name && old.state != Some(NodeState::In);
-            new.is_present && !new.is_voter && (new.member.node == old.member.node || has_its_name)
+            new.is_present && (new.member.node == old.member.node || has_its_name && !new.is_voter)
         };
         !old.is_present && (old.state == Some(NodeState::Forgotten) || members.iter().any(is_successor))
     };

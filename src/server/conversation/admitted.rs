@@ -130,6 +130,9 @@ impl Conversation {
         heard: Option<&LastPackets>,
         burst: &mut Burst,
     ) -> Result<(), End> {
+        if self.shared.broker.claims().lacks_lease() {
+            return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "no_lease"));
+        }
         let may_claim = self.shared.broker.claims().may_claim(&negotiated);
         let Some(earlier) = self.earlier(&negotiated.client_id, may_claim, heard)? else {
             return self.claim(now, negotiated, may_claim, heard, burst);

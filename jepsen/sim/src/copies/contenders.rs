@@ -178,6 +178,7 @@ impl Contenders {
                 let subscribe = Subscribe { packet_id, subscription_id: None, user, filters };
                 connection.stream.send_packet(&Packet::Subscribe(subscribe), now);
             }
+            Packet::ConnAck(_) => connection.is_over = true,
             Packet::SubAck(answer) => {
                 connection.is_subscribed = answer.codes.iter().all(|code| !code.is_error())
             }

@@ -23,6 +23,7 @@ pub(crate) const CLUSTER: Folders = Folders {
 
 const ROWS: &[Folder] = &[
     // Drivers: locks, clocks and tasks.
+    folder("health", &["raft::driver", "membership::driver", "membership"]),
     folder(
         "admin",
         &[
@@ -52,6 +53,7 @@ const ROWS: &[Folder] = &[
     folder(
         "standby::driver",
         &[
+            "raft::driver",
             "takeover::driver",
             "wills::driver",
             "forwarding::driver",
@@ -63,6 +65,7 @@ const ROWS: &[Folder] = &[
             "forwarding",
         ],
     ),
+    folder("raft::driver", &["routing::driver", "membership::driver", "raft", "membership"]),
     folder(
         "connections",
         &[
@@ -128,6 +131,7 @@ const ROWS: &[Folder] = &[
     folder("link", &["takeover", "forwarding", "routing"]),
     // The features' state machines, queues and frames.
     folder("admin::remote_query", &[]),
+    folder("raft", &[]),
     folder("standby", &[]),
     folder("takeover", &["wills"]),
     folder("wills", &[]),

@@ -34,7 +34,10 @@ const fn row(module: &'static str, may_import: &'static [Arrow], leaves: bool) -
 const SETTINGS: &[&str] = &[
     "*Settings",
     "Carrier",
+    "Compression",
+    "Consistency",
     "Durability",
+    "Isolated",
     "Listener",
     "MinVersion",
     "Mountpoint",
@@ -214,6 +217,7 @@ pub(crate) const SANS_IO: &[&str] = &[
     "cluster::wills",
     "cluster::bans",
     "cluster::standby",
+    "cluster::raft",
     "cluster::forwarding::frame",
     "cluster::forwarding::queue",
     "cluster::membership::frame",

@@ -29,7 +29,7 @@ pub(crate) struct Cell {
     pub(crate) tags: Vec<String>,
     /// A broker feature that the cell needs and that does not exist yet. Such a cell is listed but not run.
     pub(crate) awaits: Option<String>,
-    /// The cluster mode: "gossip", or "single" for a standalone node.
+    /// The cluster mode: "gossip", "raft", or "single" for a standalone node.
     pub(crate) mode: String,
     pub(crate) broker: broker::Kind,
     pub(crate) nodes: Node,
@@ -135,6 +135,12 @@ impl Cell {
         );
         ensure!(!self.rolling || self.at_once == 1, "rolling faults come one at a time");
         Ok(())
+    }
+
+    /// The lines for `[cluster]`, with the one that the mode needs.
+    pub(crate) fn all_cluster_lines(&self) -> String {
+        let mode = if self.mode == "raft" { "consistency = \"raft\"\n" } else { "" };
+        format!("{mode}{}", self.cluster_lines)
     }
 
     pub(crate) fn in_cluster(&self) -> bool {

@@ -107,7 +107,7 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
         fakes_clock: cell.nemesis.iter().any(|spec| spec.kind.is_clock()),
         memory_mib: cell.memory_mib,
         has_users: 0 < cell.load.strangers,
-        cluster_lines: cell.cluster_lines.clone(),
+        cluster_lines: cell.all_cluster_lines(),
         lines: cell.lines.clone(),
     };
     let mut brokers = Brokers::start(plan, &network, directory)?;

@@ -304,7 +304,7 @@ impl Cluster {
 
     /// Waits until `[cluster.health]` ends the node, and returns its exit code.
     pub async fn unavailable(&self) -> u8 {
-        health::await_unavailable(self).await
+        health::await_unavailable(&self.context.settings.health, &self.membership, self.raft()).await
     }
 
     /// The number of nodes that are to have this node's sessions, itself included.

@@ -46,6 +46,8 @@ pub(crate) struct Terms {
     pub(crate) gap_ms: u64,
     /// Maximum overlap of two connections of one client.
     pub(crate) overlap_ms: u64,
+    /// Whether that limit also holds during faults.
+    pub(crate) one_owner: bool,
     /// Time limit from a SUBACK that reached all peers to the first delivery, at nodes without faults.
     pub(crate) visible_ms: u64,
     /// Delivery time allowed for a subscriber that leaves before the end of the run.
@@ -70,6 +72,7 @@ impl Default for Terms {
             agree_ms: 3_000,
             gap_ms: 2_000,
             overlap_ms: 500,
+            one_owner: false,
             visible_ms: 2_000,
             settle_ms: 3_000,
             clocks_agree: true,

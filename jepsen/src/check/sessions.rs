@@ -34,6 +34,7 @@ pub(super) fn single(facts: &Facts<'_>) -> Verdict {
                 concerns && span.begin <= end && connected <= span.end.saturating_add(facts.terms.agree())
             });
             let from = faults.map(|span| span.end.saturating_add(facts.terms.agree())).max();
+            let from = from.filter(|_| !facts.terms.one_owner);
             let allowed = connected.saturating_add(limit).max(from.unwrap_or(0).saturating_add(limit));
             if end > allowed {
                 verdict.violation(|| {

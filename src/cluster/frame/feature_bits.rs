@@ -59,7 +59,7 @@ pub(in crate::cluster) const FEATURE_AES: u64 = 1 << 16;
 /// Feature bit: the node has standbys, so its persistent sessions may outlive it.
 pub(in crate::cluster) const FEATURE_COPIED: u64 = 1 << 19;
 
-/// Feature bit: the node runs in Raft mode (frame kinds 0x50 to 0x54).
+/// Feature bit: the node runs in Raft mode (frame kinds 0x1c to 0x1f and 0x2e).
 pub(in crate::cluster) const FEATURE_RAFT: u64 = 1 << 21;
 
 /// The bits of this file.

@@ -14,13 +14,16 @@ use crate::cluster::stamp::Stamp;
 use crate::log_position::LogPosition;
 
 /// The kinds of these frames.
-pub(super) const KINDS: &[Kinds] = &[Kinds::control(STANDING..=OUTDATED, "raft").needing(FEATURE_RAFT)];
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(STANDING..=ANSWER, "raft").needing(FEATURE_RAFT),
+    Kinds::control(OUTDATED..=OUTDATED, "raft").needing(FEATURE_RAFT),
+];
 
-const STANDING: u8 = 0x50;
-const PROPOSE: u8 = 0x51;
-const QUESTION: u8 = 0x52;
-const ANSWER: u8 = 0x53;
-const OUTDATED: u8 = 0x54;
+const STANDING: u8 = 0x1c;
+const PROPOSE: u8 = 0x1d;
+const QUESTION: u8 = 0x1e;
+const ANSWER: u8 = 0x1f;
+const OUTDATED: u8 = 0x2e;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RaftFrame {

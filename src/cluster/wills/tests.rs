@@ -324,7 +324,7 @@ fn will_delay_counts_from_the_owners_last_sign_of_life() {
     world.miss(OWNER);
     world.pass(DELAY - DEAD_AFTER - Duration::from_millis(1));
     world.run();
-    assert_eq!(world.published, []);
+    assert_eq!(world.published, [0_u128; 0]);
     world.pass(Duration::from_millis(1));
     world.run();
     assert_eq!(world.published, [World::holders(3)[0]]);
@@ -344,7 +344,7 @@ fn will_delay_of_an_offline_client_continues_after_node_death() {
     world.miss(OWNER);
     world.pass(Duration::from_millis(499));
     world.run();
-    assert_eq!(world.published, []);
+    assert_eq!(world.published, [0_u128; 0]);
     world.pass(Duration::from_millis(1));
     world.run();
     assert_eq!(world.published.len(), 1);
@@ -359,7 +359,7 @@ fn normal_disconnect_revokes_the_will_replicas() {
     world.kill(OWNER);
     world.miss(OWNER);
     world.settle();
-    assert_eq!(world.published, []);
+    assert_eq!(world.published, [0_u128; 0]);
 }
 
 /// Before the death is noticed, after it, and when only one of the holders has heard of it.
@@ -384,7 +384,7 @@ fn the_will_of_a_client_that_came_back_elsewhere_in_time_is_not_published() {
                 world.miss(OWNER);
             }
             world.settle();
-            assert_eq!(world.published, [], "noticed: {is_noticed}, heard by {heard_by}");
+            assert_eq!(world.published, [0_u128; 0], "noticed: {is_noticed}, heard by {heard_by}");
         }
     }
 }
@@ -434,7 +434,7 @@ fn a_node_that_returns_before_the_delay_is_over_keeps_its_wills() {
     world.cut_off(OWNER);
     world.heal(OWNER);
     world.settle();
-    assert_eq!(world.published, []);
+    assert_eq!(world.published, [0_u128; 0]);
     assert!(world.site(OWNER).replica.is_some());
     world.kill(OWNER);
     world.miss(OWNER);
@@ -520,7 +520,7 @@ fn a_node_that_is_back_does_not_publish_the_will_of_a_client_that_was_elsewhere(
             }
             world.restart(OWNER);
             world.settle();
-            assert_eq!(world.published, [], "missed: {is_missed}, stays: {stays}");
+            assert_eq!(world.published, [0_u128; 0], "missed: {is_missed}, stays: {stays}");
         }
     }
 }
@@ -534,7 +534,7 @@ fn a_node_that_leaves_has_published_its_wills_itself() {
     }
     world.miss(OWNER);
     world.settle();
-    assert_eq!(world.published, []);
+    assert_eq!(world.published, [0_u128; 0]);
 }
 
 #[test]

@@ -63,6 +63,9 @@ pub struct Messenger {
     /// The numbers that may overtake earlier ones: the first that it sent to another node during a fault. The two nodes
     /// each spool for a subscriber that neither can reach.
     overtaking: Range<usize>,
+    /// The messages that may come twice, because they were unacknowledged when their publisher left a node that was cut
+    /// off. `None` in runs whose clients stay with such a node.
+    resent: Option<BTreeSet<(String, usize)>>,
     published: usize,
     /// The unfinished messages by number, each with whether its PUBREC has come.
     pending: BTreeMap<usize, bool>,
@@ -95,6 +98,7 @@ impl Messenger {
             served_by: None,
             is_disturbed: false,
             overtaking: 0..0,
+            resent: None,
             published: 0,
             pending: BTreeMap::new(),
             unreleased: BTreeSet::new(),
@@ -133,6 +137,11 @@ impl Messenger {
     /// Tells it whether a fault is on.
     pub fn set_disturbed(&mut self, is_disturbed: bool) {
         self.is_disturbed = is_disturbed;
+    }
+
+    /// Tells it that publishers may leave a node that is cut off.
+    pub fn allow_changes_of_side(&mut self) {
+        self.resent.get_or_insert_default();
     }
 
     /// An error unless it is connected and subscribed.
@@ -314,7 +323,11 @@ impl Messenger {
             return Ok(());
         }
         let arrived = self.arrived.entry(topic.to_owned()).or_default();
-        if !arrived.insert(number) && qos == Qos::ExactlyOnce {
+        let is_resent = self.resent.as_mut().is_some_and(|resent| {
+            resent.extend(may_overtake.then(|| (topic.to_owned(), number)));
+            resent.contains(&(topic.to_owned(), number))
+        });
+        if !arrived.insert(number) && qos == Qos::ExactlyOnce && !is_resent {
             return Err(format!("got {number} of {topic} twice at QoS 2"));
         }
         if 0 < number && !may_overtake && !arrived.contains(&(number - 1)) {

@@ -179,7 +179,9 @@ impl World {
         let may_roam = self.machines[0].closes_isolated() && matches!(fault, Fault::Pause | Fault::Isolate);
         let is_single_death =
             matches!(fault, Fault::Destroy | Fault::Crash | Fault::Leave | Fault::LoseLog | Fault::Transfer);
-        if !may_roam && !is_single_death {
+        if may_roam {
+            self.messengers.iter_mut().for_each(Messenger::allow_changes_of_side);
+        } else if !is_single_death {
             self.manner = Manner::Staying;
             self.wait("the connections", Self::is_everybody_connected)?;
             self.pass_up_to(500)?;

@@ -20,20 +20,20 @@ fn raft_frames_have_their_golden_bytes() {
         Standing { name: "n".to_owned(), raft_id: 3, log_of: 4, has_log: true, ..Standing::default() };
     let (groups, keys, nodes) = ("aa".repeat(16), "cc".repeat(16), format!("{}01", "00".repeat(15)));
     for (frame, golden) in [
-        (RaftFrame::Standing(standing), "00000010 0150 016e 00 03 04 00 00 01 00 00 00 00 00 00".to_owned()),
+        (RaftFrame::Standing(standing), "00000010 011c 016e 00 03 04 00 00 01 00 00 00 00 00 00".to_owned()),
         (
             RaftFrame::Propose(group, Batch { node: node(1), life: 5, number: 6, commands: vec![claim] }),
-            format!("00000039 0151 {groups} {nodes} 05 06 01 02 {keys} ac02 01"),
+            format!("00000039 011d {groups} {nodes} 05 06 01 02 {keys} ac02 01"),
         ),
         (
             RaftFrame::Question { number: 7, group, question: append },
-            format!("00000020 0152 07 {groups} 00 09 00 020301 00 01 020304 00 00"),
+            format!("00000020 011e 07 {groups} 00 09 00 020301 00 01 020304 00 00"),
         ),
         (
             RaftFrame::Answer { number: 7, answer: Answer::Lease { is_granted: true, watermark: 8 } },
-            "00000006 0153 07 05 01 08".to_owned(),
+            "00000006 011f 07 05 01 08".to_owned(),
         ),
-        (RaftFrame::Outdated(3), "00000003 0154 03".to_owned()),
+        (RaftFrame::Outdated(3), "00000003 012e 03".to_owned()),
     ] {
         let mut bytes = Vec::new();
         frame.encode(&mut bytes).unwrap();
@@ -47,7 +47,7 @@ fn raft_frames_have_their_golden_bytes() {
 
 proptest! {
     #[test]
-    fn any_body_is_refused_or_survives_a_round_trip(kind in 0x50..=0x54_u8, body in prop::collection::vec(0..4_u8, 0..60)) {
+    fn any_body_is_refused_or_survives_a_round_trip(kind in 0x1c..=0x1f_u8, body in prop::collection::vec(0..4_u8, 0..60)) {
         if let Ok(frame) = RaftFrame::decode(kind, &body) {
             let mut bytes = Vec::new();
             frame.encode(&mut bytes).unwrap();

@@ -156,6 +156,8 @@ fn send(publisher: &mut Client, healthy: &mut Client, topic: &str, numbers: std:
             "for the healthy one"
         );
     }
+    // A large message is written before its burst is counted. The PINGRESP comes after that.
+    publisher.ping();
 }
 
 fn number(payload: &[u8]) -> usize {

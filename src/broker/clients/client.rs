@@ -12,10 +12,9 @@ use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
 use super::state::{ClientState, Output, is_withheld};
 use crate::auth::Rights;
-use crate::broker::context::Context;
-use crate::cluster::Lease;
 use crate::cluster::Stamp;
 use crate::codec::Qos;
+use crate::metrics::Metrics;
 use crate::metrics::{Arrival as Came, DropReason};
 use crate::session::{
     Ahead, Backlog, ClientId, Contents, Copies, Delivery, Outbox, Outlook, Overview, Packets, Room, Session,
@@ -32,6 +31,11 @@ pub struct Gone;
 
 /// The socket of a connected client, as far as the broker needs it.
 pub trait Wire: Send + Sync + 'static {
+    /// Whether the connection must be closed instead of written to, because the node has lost its lease.
+    fn is_forbidden(&self) -> bool {
+        false
+    }
+
     /// Writes without waiting.
     ///
     /// # Errors
@@ -102,8 +106,6 @@ pub struct Client {
     /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
-    /// The node's lease in Raft mode, which is checked before each write.
-    lease: Option<Arc<Lease>>,
     /// The client's load as a shared subscription member. Updated under the lock after every change.
     pub(in crate::broker) load_cell: LoadCell,
     pub(in crate::broker) state: Mutex<ClientState>,
@@ -185,8 +187,8 @@ pub struct Attached {
 }
 
 impl Client {
-    pub(in crate::broker) fn new(session: Session, kept: Option<Kept>, context: &Context) -> Self {
-        let state = ClientState::new(session, kept, &context.metrics);
+    pub(in crate::broker) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
+        let state = ClientState::new(session, kept, metrics);
         let id = state.session.client_id().clone();
         Self {
             id,
@@ -195,7 +197,6 @@ impl Client {
             is_held: AtomicBool::new(false),
             is_reading: AtomicBool::new(false),
             covered_by: AtomicU64::new(0),
-            lease: context.cluster.as_ref().and_then(|it| it.raft()).map(|raft| Arc::clone(raft.lease())),
             load_cell: LoadCell::default(),
             state: Mutex::new(state),
         }
@@ -387,7 +388,7 @@ impl Client {
                     state.outbox.clear();
                     return;
                 };
-                if !state.is_isolated && self.lease.as_ref().is_some_and(|lease| lease.forbids_writes()) {
+                if !state.is_isolated && wire.is_forbidden() {
                     drop(state);
                     return self.close_isolated();
                 }

@@ -1,6 +1,7 @@
 //! Sessions and their connections: CONNECT and takeover on this node.
 
 mod admission;
+mod leased;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -21,6 +22,7 @@ use crate::codec::ReasonCode;
 use crate::metrics::FromLabel;
 use crate::session::{Closing, Farewell, Negotiated, Session};
 pub use admission::{Admission, Candidate, Gatekeeper};
+use leased::LeasedWire;
 
 /// Why a client does not get its session at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,6 +189,10 @@ impl Connector {
         if self.context.lacks_lease() {
             return Err(NotYet::NoLease);
         }
+        let leased = self.context.cluster.as_ref().and_then(|cluster| cluster.raft()).map(|raft| {
+            Arc::new(LeasedWire { wire: Arc::clone(wire), lease: Arc::clone(raft.lease()) }) as Arc<dyn Wire>
+        });
+        let wire = leased.as_ref().unwrap_or(wire);
         let _transaction = self.context.transaction();
         loop {
             let known = self.clients.find(&negotiated.client_id);
@@ -238,7 +244,7 @@ impl Connector {
         if may_be_elsewhere {
             session.widen_dedup_window();
         }
-        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context));
+        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
         // Attached before it can be found, so nobody sees a session without its connection.
         let generation = client.with_state(|state| {
             let generation = state.attach(Arc::clone(wire), epoch);

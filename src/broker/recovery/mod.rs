@@ -143,7 +143,7 @@ impl Recovery {
         let outstanding = std::mem::take(&mut snapshot.outstanding);
         let session = Session::from_snapshot(id.clone(), snapshot, self.clients.away_limits());
         let kept = Kept::new(store, Some(number), self.clients.settings().queue_memory_max);
-        let client = Arc::new(Client::new(session, Some(kept), &self.context));
+        let client = Arc::new(Client::new(session, Some(kept), &self.context.metrics));
         if !self.clients.insert(&client) {
             client.with_state(|state| {
                 let pending = state.session.pending();

@@ -122,8 +122,7 @@ impl Claim {
     /// Waits for the claim's outcome. Cancel safe.
     pub async fn settled(&mut self) -> Claimed {
         let Some(strict) = &mut self.strict else { return self.search.settled().await };
-        // Boxed, so that the connections of gossip mode do not carry its state.
-        let outcome = Box::pin(strict.settled(&mut self.search)).await;
+        let outcome = strict.settled(&mut self.search).await;
         outcome.unwrap_or_else(|reason| Claimed::Unavailable(reason.as_str()))
     }
 }

@@ -497,7 +497,7 @@ impl Takeover {
         self.dedup_window.on_widened();
         // Duplicates of these messages may still be in transit, sent here for other clients.
         let names = session.newest_ids(EXPECTED_QUEUED_MAX);
-        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context));
+        let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
         client.with_state(|state| {
             state.epoch = epoch;
             state.ends_at = ends_at;

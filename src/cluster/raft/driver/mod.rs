@@ -207,7 +207,8 @@ impl RaftDriver {
         };
         let record = member.replicated.with_head(|head| head.nodes.get(&node).cloned());
         let Some(record) = record.filter(|record| record.joined_as.1 == life) else { return true };
-        if record.adopter != Some(me) && (has_ended || !record.is_in()) {
+        let is_taken = record.adopter.is_some_and(|it| member.replicated.with_head(|head| head.is_in(it)));
+        if !is_taken && (has_ended || !record.is_in()) {
             member.replicated.propose(Command::Adopt { node, life, has_ended });
         }
         has_ended || !lease.is_needed() || record.adopter == Some(me)

@@ -1,0 +1,44 @@
+//! The wire of a client in Raft mode. Clients in gossip mode have no such wrapper, and so pay no memory for it.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use crate::broker::clients::{Arrival, Wire};
+use crate::cluster::Lease;
+use crate::session::Contents;
+
+/// A wire that knows the node's lease.
+pub(super) struct LeasedWire {
+    pub(super) wire: Arc<dyn Wire>,
+    pub(super) lease: Arc<Lease>,
+}
+
+impl Wire for LeasedWire {
+    fn is_forbidden(&self) -> bool {
+        self.lease.forbids_writes()
+    }
+
+    fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        self.wire.try_write(bytes)
+    }
+
+    fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.wire.try_write_pieces(pieces)
+    }
+
+    fn count(&self, contents: Contents) {
+        self.wire.count(contents);
+    }
+
+    fn wake(&self) {
+        self.wire.wake();
+    }
+
+    fn takes_last_packets(&self) -> bool {
+        self.wire.takes_last_packets()
+    }
+
+    fn arrival(&self) -> Option<Arrival> {
+        self.wire.arrival()
+    }
+}

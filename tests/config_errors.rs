@@ -620,6 +620,7 @@ fn raft_keys_without_a_use_say_what_replaces_them() {
     check("batch_append = true", "Batches form by themselves");
     check("max_inflight_msgs = 256", "Each node has one batch under way");
     check("skip_bcast_commit = false", "Every node has to hear of a commit at once");
+    check("health = { exit_code = 1 }", "These keys are under [cluster.health]");
     check("leader_id = 1", "Leaders are elected");
     check("grpc_timeout = \"6s\"", "Raft uses the links between nodes");
     check("task_exec_queue_max = 1", "Raft uses the links between nodes");

@@ -27,7 +27,7 @@ The number of voters stays odd, so another voter may become a learner.")]
     #[command(after_help = "Examples:
   flockmq cluster raft remove node3
 
-The clients of a removed node may begin new sessions.")]
+A running voter needs a learner to take its vote. The clients of a removed node may begin new sessions.")]
     Remove(Node),
     /// Make a voter the leader
     #[command(after_help = "Examples:
@@ -103,10 +103,14 @@ fn show(Status { mode, term, leader, reason, alarm, applied, claims, nodes }: St
         let lag = lag.map(|lag| lag.to_string()).unwrap_or_default();
         vec![name, id.chars().take(ID_CHARS).collect(), role, state, link, lag]
     };
+    let voters = nodes.iter().filter(|node| node.role == "voter").count();
     if !nodes.is_empty() {
         say_table(&["node", "id", "role", "state", "link", "lag"], nodes.into_iter().map(row))?;
     }
-    say(visible(&format!("mode {mode}, term {term}, index {applied}, {claims} claims")))?;
+    say(visible(&format!(
+        "mode {mode}, term {term}, index {applied}, {claims} claims; voters that may fail: {}",
+        voters.saturating_sub(1) / 2
+    )))?;
     [("no lease", reason), ("alarm", alarm)]
         .into_iter()
         .filter(|(_, text)| !text.is_empty())

@@ -18,6 +18,7 @@ const ALWAYS_ON: &str = "This protects the flock from nodes that were cut off an
 const REFUSED: &[(&[&str], &str)] = &[
     (&["proposal_batch_timeout", "batch_append"], "Batches form by themselves: nothing waits for a timer."),
     (&["max_inflight_msgs"], "Each node has one batch under way: see cluster.raft.proposal_batch_size."),
+    (&["health"], "These keys are under [cluster.health], because they also work in gossip mode."),
     (&["skip_bcast_commit"], "Every node has to hear of a commit at once: CONNACK waits for it."),
     (&["priority", "leader_id"], "Leaders are elected: move one with flockmq cluster raft transfer."),
     (

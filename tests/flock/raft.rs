@@ -185,6 +185,28 @@ fn raft_refuses_a_client_whose_only_session_is_out_of_reach() {
 }
 
 #[test]
+fn raft_lets_the_clients_of_a_replaced_node_begin_new_sessions() {
+    let mut flock = start(3, |_, spec| with_copies(spec, 1));
+    let sleeper = sleeper(&flock.nodes[2]);
+    let refused = command(&flock.nodes[0], &["remove", "node2"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("no learner"), "{refused:?}");
+    destroy(&mut flock, 2);
+    flock.nodes[2].restart();
+    let accepted = || Client::try_connect(flock.nodes[0].mqtt(), &sleeper).ok();
+    assert!(!wait_for("the client is accepted", PATIENCE, accepted).session_present);
+}
+
+#[test]
+fn raft_recover_works_on_a_follower_whose_leader_has_no_quorum() {
+    let mut flock = start(5, |_, _| {});
+    succeed(&flock.nodes[0], &["transfer", "node1"]);
+    flock.nodes[2..].iter_mut().for_each(Node::kill);
+    wait_unready(&flock.nodes[1], "these voters are missing: node3, node4, node5");
+    succeed(&flock.nodes[1], &["recover"]);
+    wait_group(&flock, 0..2, 1);
+}
+
+#[test]
 fn raft_minority_refuses_clients_and_subscriptions_and_catches_up_after_the_heal() {
     let Some(network) = Network::new(3) else { return };
     let flock = start(3, |node, spec| network.place(node, spec));
@@ -347,6 +369,8 @@ fn flock_switches_to_raft_and_back_by_rolling_restarts() {
     succeed(&flock.nodes[0], &["disable"]);
     flock.wait_converged(3);
     for node in 0..2 {
+        let rejected = flock.nodes[2].metric_of("flockmq_cluster_rejected_total", "reason=\"mesh_frame\"");
+        assert_eq!(rejected, 0.0, "a node in gossip mode gets no Raft frames");
         reconfigure(&mut flock, node, "");
         client(&flock.nodes[1], "meanwhile").subscribe("news", 0);
     }

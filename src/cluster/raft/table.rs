@@ -130,6 +130,16 @@ impl Head {
         self.nodes.get(&node).is_some_and(NodeRecord::is_in)
     }
 
+    /// The nodes that are out, and under whose names other nodes have joined since.
+    pub(super) fn replaced(&self) -> impl Iterator<Item = NodeId> {
+        let has_successor =
+            |old: &NodeRecord| self.nodes_in().any(|(_, new)| new.name == old.name && old.since < new.since);
+        self.nodes
+            .iter()
+            .filter(move |(_, it)| it.state == NodeState::Out && has_successor(it))
+            .map(|(node, _)| *node)
+    }
+
     fn set_state(&mut self, node: NodeId, state: NodeState) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
         (record.state, record.since) = (state, self.applied);
@@ -187,6 +197,7 @@ impl Head {
             return;
         }
         self.set_state(node, NodeState::Forgotten);
+        self.nodes.entry(node).and_modify(|record| record.preference = None);
         let forgotten = || self.nodes.iter().filter(|(_, record)| record.state == NodeState::Forgotten);
         if FORGOTTEN_MAX < forgotten().count()
             && let Some(oldest) = forgotten().min_by_key(|(_, record)| record.since).map(|(node, _)| *node)

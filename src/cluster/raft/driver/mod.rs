@@ -292,7 +292,7 @@ impl Feature for RaftDriver {
 
     fn on_sessions_open(&self, peer: NodeId) {
         let standing = self.state.lock().standing.clone();
-        if let Some(standing) = standing.filter(|_| self.parts.raft_peers().contains(&peer)) {
+        if let Some(standing) = standing {
             self.parts.peers.send(peer, RaftFrame::Standing(standing));
         }
     }

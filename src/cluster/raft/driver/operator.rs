@@ -98,7 +98,11 @@ impl RaftOperator<'_> {
             },
             group: Some(member.identity.group.to_string()),
             term: member.engine.progress().term,
-            leader: member.engine.leader().filter(|_| member.hears_leader()).map(|leader| leader.node),
+            leader: member
+                .engine
+                .leader()
+                .filter(|_| member.hears_leader() && (has_lease || has_quorum(&nodes)))
+                .map(|leader| leader.node),
             applied: table.head.applied,
             digest: format!("{:016x}", table.head.digest),
             claims: table.claim_count(),
@@ -144,13 +148,17 @@ impl RaftOperator<'_> {
                 waiting
             };
         };
-        let is_missing = |it: &RaftNode| it.role == "voter" && !it.is_linked;
-        let missing: Vec<String> = nodes(&member).into_iter().filter(is_missing).map(|it| it.name).collect();
+        let nodes = nodes(&member);
+        let missing =
+            nodes.iter().filter(|it| it.role == "voter" && !it.is_linked).map(|it| it.name.as_str());
         match (member.hears_leader(), unlinked(&member)) {
-            (false, _) if missing.is_empty() => "the Raft group is electing a leader".to_owned(),
-            (false, _) => {
-                format!("the Raft group has no leader here: these voters are missing: {}", missing.join(", "))
+            _ if !has_quorum(&nodes) => {
+                format!(
+                    "the Raft group has no quorum here: these voters are missing: {}",
+                    missing.collect::<Vec<_>>().join(", ")
+                )
             }
+            (false, _) => "the Raft group is electing a leader".to_owned(),
             (true, names) if names.is_empty() => "waiting for a lease from the Raft leader".to_owned(),
             (true, names) => format!("no Raft lease without links to these nodes: {}", names.join(", ")),
         }
@@ -197,11 +205,24 @@ impl RaftOperator<'_> {
     /// Makes a voter a learner. A node that is out and has no link is removed with its claims.
     ///
     /// # Errors
-    /// The node is unknown, or is still a voter after the timeout.
+    /// The node is unknown, no learner can take its vote, or it is still a voter after the timeout.
     pub async fn remove(&self, name: &str) -> Result<(), RaftError> {
         let member = self.serving()?;
-        let RaftNode { id: node, state, is_linked, .. } = find(&member, name)?;
-        let is_gone = state != "in" && !is_linked;
+        let RaftNode { id: node, name, role, state, is_linked, .. } = find(&member, name)?;
+        let is_gone = !is_linked;
+        if is_gone && state == "in" {
+            return refused(format!("the lease of {name} is still running: try again in a few seconds"));
+        }
+        let may_vote = |it: &RaftNode| {
+            let has_disk =
+                member.replicated.with_head(|head| head.nodes.get(&it.id).is_some_and(|it| it.has_disk));
+            it.role == "learner" && it.is_linked && has_disk
+        };
+        if !is_gone && role == "voter" && !nodes(&member).iter().any(may_vote) {
+            return refused(format!(
+                "no learner with a data_dir can take the vote of {name}: start one, or stop {name} first"
+            ));
+        }
         member.replicated.propose(if is_gone {
             Command::Forget { node }
         } else {
@@ -246,21 +267,18 @@ impl RaftOperator<'_> {
     /// Founds a new group with this node as its voter, after the old one has lost its quorum for good.
     ///
     /// # Errors
-    /// The group still has a leader or a linked quorum, or this node has no data directory.
+    /// The group still has a lease or a linked quorum, or this node has no data directory.
     pub async fn recover(&self) -> Result<(), RaftError> {
         if self.0.parts.disk.get().is_none() {
             return refused("this node has no data_dir: recover on a node that has one");
         }
         let before = self.status();
-        let voters = || before.nodes.iter().filter(|it| it.role == "voter");
-        let has_quorum = voters().count() < 2 * voters().filter(|it| it.is_linked).count();
-        if has_quorum
-            || before.leader.is_some()
-            || self.0.parts.standings().values().any(|it| it.has_lease)
-            || before.has_lease
-        {
+        if has_quorum(&before.nodes) {
+            return refused("most voters are linked to this node: there is nothing to recover");
+        }
+        if before.has_lease || self.0.parts.standings().values().any(|it| it.has_lease) {
             return refused(
-                "the Raft group has a quorum, or a lease is still running: there is nothing to recover",
+                "a node still has a lease, so the group may have a quorum: try again in a few seconds",
             );
         }
         self.0.state.lock().order = Some(Order::Recover);
@@ -295,6 +313,12 @@ impl RaftOperator<'_> {
         self.await_status(|it| it.mode == "disabled", "the command is not committed yet, and may still be")
             .await
     }
+}
+
+/// Whether most voters are linked.
+fn has_quorum(nodes: &[RaftNode]) -> bool {
+    let voters = || nodes.iter().filter(|it| it.role == "voter");
+    voters().count() < 2 * voters().filter(|it| it.is_linked).count()
 }
 
 fn nodes(member: &Member) -> Vec<RaftNode> {

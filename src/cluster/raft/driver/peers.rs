@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::cluster::context::Context;
+use crate::cluster::frame::feature_bits::FEATURE_RAFT;
 use crate::cluster::link::Link;
 use crate::cluster::node_id::{NodeId, first_number};
 use crate::cluster::raft::command::{GroupId, RaftId};
@@ -52,9 +53,13 @@ impl Peers {
         Arc::new(Self { context: Arc::clone(context), last_number, open: Mutex::default() })
     }
 
-    /// Returns false if there is no connection to the peer.
+    /// Returns false if there is no connection to the peer, or the peer runs in gossip mode.
     pub(super) fn send(&self, to: NodeId, frame: RaftFrame) -> bool {
-        let link = self.context.links.get(to).filter(|link| link.session_sender.send(frame));
+        let link = self
+            .context
+            .links
+            .get(to)
+            .filter(|link| link.has(FEATURE_RAFT) && link.session_sender.send(frame));
         link.inspect(|link| link.wake_control()).is_some()
     }
 
@@ -110,7 +115,8 @@ impl Peers {
         let standing = |link: Arc<Link>| {
             let report = link.state::<Heard>().0.lock();
             let fresh = report.as_ref().filter(|it| now < it.at + within && !it.is_outdated)?;
-            link.session_sender.is_open().then(|| (link.peer, fresh.standing.clone()))
+            (link.has(FEATURE_RAFT) && link.session_sender.is_open())
+                .then(|| (link.peer, fresh.standing.clone()))
         };
         self.context.links.all().into_iter().filter_map(standing).collect()
     }

@@ -89,7 +89,7 @@ impl Upkeep {
         let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let replica = member.replicated.replica.lock();
         let head = &replica.table.head;
-        metrics.is_leader.set(i64::from(leader.is_some_and(|it| it.is_me)));
+        metrics.is_leader.set(i64::from(leader.is_some_and(|it| it.is_me) && member.hears_leader()));
         metrics.applied.set(gauge(head.applied));
         metrics.claims.set(gauge(replica.table.claim_count() as u64));
         metrics.log_bytes.set(gauge(member.engine.log_bytes().0 as u64));
@@ -153,12 +153,15 @@ fn audit(member: &Member) {
     }
 }
 
-/// Tells the log of the nodes that gossip has given up, once they are out.
+/// Tells the log of the nodes that gossip has given up or that are replaced, once they are out.
 fn forget_ended(member: &Member) {
     if !member.parts.lease.is_valid() {
         return;
     }
-    let ended = std::mem::take(&mut *member.parts.ended.lock());
+    let mut ended = std::mem::take(&mut *member.parts.ended.lock());
+    if member.replicated.replica.lock().proposals.is_idle() {
+        member.replicated.with_head(|head| ended.extend(head.replaced()));
+    }
     for node in ended {
         let is_back =
             member.parts.membership.with_peers(|peers| peers.get(node).is_some_and(|peer| peer.link_up));

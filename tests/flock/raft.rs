@@ -166,6 +166,20 @@ fn raft_voter_that_lost_its_disk_is_replaced_and_its_sessions_are_adopted() {
 }
 
 #[test]
+fn raft_voter_that_returns_is_adopted_without_the_quorum_that_it_completes() {
+    let mut flock = start(3, |_, spec| {
+        with_copies(spec, 3);
+        spec.cluster_lines.push_str("raft.isolated = \"close\"\n");
+    });
+    wait_copies(&flock, 0..3, 3);
+    let sleeper = sleeper(&flock.nodes[2]);
+    flock.nodes[1..].iter_mut().for_each(Node::kill);
+    flock.nodes[2].restart();
+    wake(&flock.nodes[2], &sleeper);
+    assert!(!flock.nodes[2].log().contains("has not finished adopting"));
+}
+
+#[test]
 fn raft_refuses_a_client_whose_only_session_is_out_of_reach() {
     let mut flock = start(3, |_, spec| with_copies(spec, 1));
     let sleeper = sleeper(&flock.nodes[2]);

@@ -139,8 +139,12 @@ impl Cell {
 
     /// The lines for `[cluster]`, with the one that the mode needs.
     pub(crate) fn all_cluster_lines(&self) -> String {
-        let mode = if self.mode == "raft" { "consistency = \"raft\"\n" } else { "" };
+        let mode = if self.is_raft() { "consistency = \"raft\"\n" } else { "" };
         format!("{mode}{}", self.cluster_lines)
+    }
+
+    pub(crate) fn is_raft(&self) -> bool {
+        self.mode == "raft"
     }
 
     pub(crate) fn in_cluster(&self) -> bool {

@@ -23,7 +23,7 @@ usage: jepsen/run COMMAND
   cell NAME [--seed S] [--seconds T]   one cell
   ci [--minutes M] [--seed S]          the cells of continuous integration, as many as fit (25 minutes unless given)
   controls [--seed S]                  what has to fail: another broker under faults, bugs that are put in
-  soak --hours H [--seed S]            all cells, again and again with new seeds
+  soak --hours H [--seed S] [PREFIX]   all cells, or those whose names begin so, again and again with new seeds
   report [--minutes M] [SYSTEM...]     one workload and the same faults for FlockMQ and other brokers, as a table
 options: --jobs N (runs at the same time, 2 unless given), --rate F (publishers send F times as much as the cells say),
 --out DIR (where files go), --keep (the history of a green run, too)";
@@ -245,8 +245,11 @@ fn soak(cells: &[Cell], options: &Options) -> Result<bool> {
     net::available().context("network namespaces cannot be made here")?;
     let began = Instant::now();
     let end = began + Duration::from_secs_f64(options.hours * 3_600.0);
-    let chosen = cells.iter().filter(|cell| cell.must_fail.is_empty() && cell.bug.is_none()).collect();
-    let (mut chosen, _) = runnable(chosen);
+    let prefix = options.names.iter().find(|name| !name.starts_with("--")).map_or("", String::as_str);
+    let is_meant =
+        |cell: &&Cell| cell.must_fail.is_empty() && cell.bug.is_none() && cell.name.starts_with(prefix);
+    let (mut chosen, _) = runnable(cells.iter().filter(is_meant).collect());
+    ensure!(!chosen.is_empty(), "no cell that can run begins with {prefix:?}");
     let mut chance = Chance::new(options.seed, "soak");
     let (mut done, mut seed) = (Done::default(), options.seed);
     while done.skipped.is_empty() {

@@ -159,7 +159,7 @@ fn go_through(
         wait_subscribed(history, brokers)?;
     }
     let mut nemesis = Nemesis::new(cell.nemesis.clone(), cell.at_once, cell.rolling, cell.pause_ms, seed);
-    let mut field = Field { history, network, brokers, nodes: cell.nodes };
+    let mut field = Field { history, network, brokers, nodes: cell.nodes, has_leader: cell.is_raft() };
     nemesis.run(&mut field, Duration::from_secs(cell.seconds))?;
     history.note(What::Calm);
     wait_crowd(history, brokers)?;

@@ -25,7 +25,7 @@ use crate::history::Node;
 use crate::net::{self, Network};
 pub(crate) use kind::Kind;
 pub(crate) use operator::Stop;
-pub(crate) use said::{Counted, Status, counted, status};
+pub(crate) use said::{Counted, Status, counted, leads, status};
 
 /// Timeout for a node to become ready on a busy machine.
 const START_PATIENCE: Duration = Duration::from_secs(60);

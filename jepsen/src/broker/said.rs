@@ -64,6 +64,12 @@ pub(super) fn has_copies(node: Node) -> bool {
     body.is_ok_and(|body| serde_json::from_str::<Health>(&body).is_ok_and(|health| !health.below_copies))
 }
 
+/// Whether a node leads a Raft group.
+pub(crate) fn leads(node: Node) -> bool {
+    let body = http::get((net::client_address(node), 8080).into(), "/metrics", ASK_PATIENCE);
+    body.is_ok_and(|body| body.lines().any(|line| line == "flockmq_raft_leader 1"))
+}
+
 /// A node's counters since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counted {

@@ -28,6 +28,9 @@ pub(super) fn visible(facts: &Facts<'_>) -> Verdict {
             }
             if !subscription.reached {
                 not_reached += 1;
+                if facts.terms.always_reached {
+                    verdict.violation(|| format!("the SUBACK at {} left out a node", at(subscription.since)));
+                }
                 continue;
             }
             let (from, to) = (published.node, subscription.node);

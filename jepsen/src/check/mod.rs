@@ -48,6 +48,8 @@ pub(crate) struct Terms {
     pub(crate) overlap_ms: u64,
     /// Whether that limit also holds during faults.
     pub(crate) one_owner: bool,
+    /// Whether a SUBACK must reach all peers or fail.
+    pub(crate) always_reached: bool,
     /// Time limit from a SUBACK that reached all peers to the first delivery, at nodes without faults.
     pub(crate) visible_ms: u64,
     /// Delivery time allowed for a subscriber that leaves before the end of the run.
@@ -73,6 +75,7 @@ impl Default for Terms {
             gap_ms: 2_000,
             overlap_ms: 500,
             one_owner: false,
+            always_reached: false,
             visible_ms: 2_000,
             settle_ms: 3_000,
             clocks_agree: true,

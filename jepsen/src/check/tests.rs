@@ -343,6 +343,14 @@ fn c6_publish_after_suback_arrives_in_time() {
     came(Some(105)).check("C6", 0);
     came(Some(4_000)).check("C6", 1);
     came(None).check("C6", 1);
+    let mut left_out = came(Some(105));
+    for event in &mut left_out.log.events {
+        if let What::Subscribed { reached, .. } = &mut event.what {
+            *reached = false;
+        }
+    }
+    assert_eq!(left_out.judge_with("C6", Terms::default()).violations, 0);
+    assert_eq!(left_out.judge_with("C6", Terms { always_reached: true, ..Terms::default() }).violations, 1);
 }
 
 #[test]
@@ -402,6 +410,10 @@ fn c8_takeover_closes_the_older_connection_in_time() {
     closed(9_000, false).check("C8", 1);
     closed(7_000, true).check("C8", 0);
     closed(9_000, true).check("C8", 1);
+    assert_eq!(
+        closed(7_000, true).judge_with("C8", Terms { one_owner: true, ..Terms::default() }).violations,
+        1
+    );
 }
 
 #[test]

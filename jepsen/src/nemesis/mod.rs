@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use serde::Deserialize;
 
-use crate::broker::Brokers;
+use crate::broker::{self, Brokers};
 use crate::chance::Chance;
 use crate::groups::Group;
 use crate::history::{History, Node, Severity, What};
@@ -171,6 +171,8 @@ pub(crate) struct Field<'a> {
     pub(crate) network: &'a Network,
     pub(crate) brokers: &'a mut Brokers,
     pub(crate) nodes: Node,
+    /// Whether the nodes form a Raft group. Half of the faults then hit its leader.
+    pub(crate) has_leader: bool,
 }
 
 /// An active fault.
@@ -290,6 +292,11 @@ impl Nemesis {
             true => self.turn(field.nodes),
             false => self.chance.below(usize::from(field.nodes)) as Node,
         };
+        let leader = match field.has_leader && self.chance.below(2) == 0 {
+            true => (0..field.nodes).find(|node| broker::leads(*node)),
+            false => None,
+        };
+        let node = leader.unwrap_or(node);
         let is_busy = |node: &Node| self.active.iter().any(|active| active.nodes.contains(node));
         if is_busy(&node) {
             return Ok(());
@@ -310,7 +317,7 @@ impl Nemesis {
         let mut severity = kind.severity();
         match &kind {
             Kind::Partition { shape, .. } | Kind::Flap { shape, .. } | Kind::Air { shape, .. } => {
-                let (pairs, of_cut) = shape.pairs(field.nodes, &mut self.chance);
+                let (pairs, of_cut) = shape.pairs(field.nodes, leader, &mut self.chance);
                 active.pairs = pairs;
                 if matches!(kind, Kind::Partition { traffic: Traffic::All, .. }) {
                     severity = of_cut;
@@ -338,7 +345,7 @@ impl Nemesis {
         // A clock that is wrong, or garbage, makes no node slower.
         let untouched = matches!(kind, Kind::Clock { .. } | Kind::ClockRate { .. } | Kind::Garbage);
         let nodes = if untouched { Vec::new() } else { active.nodes.clone() };
-        let detail = format!("{kind:?}");
+        let detail = format!("{kind:?}{}", if leader.is_some() { " at the leader" } else { "" });
         let (id, name) = (active.id, kind.name().to_owned());
         field.history.note(What::Fault { id, kind: name, detail, severity, pairs, nodes });
         deeds::begin(&mut active, field, &mut self.chance)?;

@@ -28,10 +28,16 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// The affected directions (from, to), and the severity of cutting them.
-    pub(crate) fn pairs(self, nodes: Node, chance: &mut Chance) -> (Vec<(Node, Node)>, Severity) {
+    /// The affected directions (from, to), and the severity of cutting them. A shape around one node is around `target`.
+    pub(crate) fn pairs(
+        self,
+        nodes: Node,
+        target: Option<Node>,
+        chance: &mut Chance,
+    ) -> (Vec<(Node, Node)>, Severity) {
         let mut order: Vec<Node> = (0..nodes).collect();
         chance.shuffle(&mut order);
+        order.sort_by_key(|node| Some(*node) != target);
         let first = order.first().copied().unwrap_or(0);
         let second = order.get(1).copied().unwrap_or(0);
         let place = |node: Node| order.iter().position(|it| *it == node).unwrap_or(0);
@@ -68,7 +74,7 @@ mod tests {
     #[track_caller]
     fn check(shape: Shape, nodes: u8, counts: &[usize]) {
         for seed in 0..50 {
-            let (pairs, _) = shape.pairs(nodes, &mut Chance::new(seed, ""));
+            let (pairs, _) = shape.pairs(nodes, None, &mut Chance::new(seed, ""));
             assert!(counts.contains(&pairs.len()), "{shape:?}, seed {seed}: {pairs:?}");
             assert!(pairs.iter().all(|(from, to)| from != to && *from < nodes && *to < nodes));
         }
@@ -89,7 +95,7 @@ mod tests {
 
     #[test]
     fn on_a_ring_each_node_sees_another_majority() {
-        let (pairs, _) = Shape::Ring.pairs(5, &mut Chance::new(1, ""));
+        let (pairs, _) = Shape::Ring.pairs(5, None, &mut Chance::new(1, ""));
         for node in 0..5 {
             assert_eq!(pairs.iter().filter(|(from, _)| *from == node).count(), 2);
         }

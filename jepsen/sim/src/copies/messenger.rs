@@ -66,6 +66,9 @@ pub struct Messenger {
     /// The messages that may come twice, because they were unacknowledged when their publisher left a node that was cut
     /// off. `None` in runs whose clients stay with such a node.
     resent: Option<BTreeSet<(String, usize)>>,
+    /// Whether its session may be on its way from a node that has just come back. Messages for it that wait at other
+    /// nodes then arrive after newer ones.
+    may_get_late: bool,
     published: usize,
     /// The unfinished messages by number, each with whether its PUBREC has come.
     pending: BTreeMap<usize, bool>,
@@ -99,6 +102,7 @@ impl Messenger {
             is_disturbed: false,
             overtaking: 0..0,
             resent: None,
+            may_get_late: false,
             published: 0,
             pending: BTreeMap::new(),
             unreleased: BTreeSet::new(),
@@ -137,6 +141,12 @@ impl Messenger {
     /// Tells it whether a fault is on.
     pub fn set_disturbed(&mut self, is_disturbed: bool) {
         self.is_disturbed = is_disturbed;
+        self.may_get_late &= is_disturbed;
+    }
+
+    /// Tells it that a node is back which its clients were free to leave.
+    pub fn on_return_of(&mut self, node: NodeAt) {
+        self.may_get_late = self.served_by == Some(node);
     }
 
     /// Tells it that publishers may leave a node that is cut off.
@@ -330,7 +340,7 @@ impl Messenger {
         if !arrived.insert(number) && qos == Qos::ExactlyOnce && !is_resent {
             return Err(format!("got {number} of {topic} twice at QoS 2"));
         }
-        if 0 < number && !may_overtake && !arrived.contains(&(number - 1)) {
+        if 0 < number && !may_overtake && !self.may_get_late && !arrived.contains(&(number - 1)) {
             return Err(format!("got {number} of {topic} before {}", number - 1));
         }
         Ok(())

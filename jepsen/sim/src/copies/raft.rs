@@ -190,6 +190,7 @@ impl World {
         *self.faults.entry(format!("{fault:?}")).or_default() += 1;
         let nodes = self.victims(fault == Fault::Amnesia)?;
         let node = nodes[0];
+        let left = may_roam.then_some(node);
         self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
         debug!(at = ?self.sim.elapsed(), ?fault, ?nodes, "fault");
         match fault {
@@ -201,10 +202,10 @@ impl World {
                 self.wait("the shutdown", |world| world.machines[node].has_left())?;
                 self.kill(&nodes[..1], true)
             }
-            Fault::Pause => self.hold(|world, is_on| world.machines[node].set_paused(is_on)),
-            Fault::Isolate => self.hold(|world, is_on| world.set_cut(node, is_on)),
+            Fault::Pause => self.hold(left, |world, is_on| world.machines[node].set_paused(is_on)),
+            Fault::Isolate => self.hold(left, |world, is_on| world.set_cut(node, is_on)),
             Fault::CutPair => {
-                self.hold(|world, is_on| world.set_cut_between(&nodes[..1], &nodes[1..2], is_on))
+                self.hold(None, |world, is_on| world.set_cut_between(&nodes[..1], &nodes[1..2], is_on))
             }
             Fault::LoseLog => self.restart_with_log(node, BTreeMap::new()),
             Fault::RestoreLog => {
@@ -246,11 +247,14 @@ impl World {
         Ok(nodes)
     }
 
-    /// Turns a fault on and off.
-    fn hold(&mut self, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
+    /// Turns a fault on and off. Messengers may leave the node `left` meanwhile.
+    fn hold(&mut self, left: Option<NodeAt>, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
         set(self, true);
         self.pass_up_to(FAULT_MS_MAX * 3 / 2)?;
         set(self, false);
+        if let Some(node) = left {
+            self.messengers.iter_mut().for_each(|messenger| messenger.on_return_of(node));
+        }
         // A stream that has lost a segment stays silent until one end gives up.
         self.pass(Duration::from_secs(3))
     }

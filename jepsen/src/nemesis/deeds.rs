@@ -127,8 +127,9 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
         | Kind::Leave
         | Kind::Drain
         | Kind::Upgrade => {
+            // A new process would hold the mounts of the other dead disks.
+            active.nodes.iter().try_for_each(|node| make_ready(&active.kind, *node, field))?;
             for node in &active.nodes {
-                make_ready(&active.kind, *node, field)?;
                 field.brokers.spawn(*node)?;
                 field.history.note(What::Started { node: *node });
             }

@@ -22,6 +22,8 @@ use crate::history::NodeAt;
 use crate::line::{V5, each_packet};
 use crate::stream::Stream;
 
+/// Half of `cluster.session_timeout`: a move waits no longer for messages on their way to the old node.
+const LATE_AFTER: Duration = Duration::from_secs(1);
 /// Most unacknowledged messages of one messenger.
 const WINDOW: usize = 3;
 /// The chances, in each millisecond, of a message and of a voluntary disconnect.
@@ -66,9 +68,11 @@ pub struct Messenger {
     /// The messages that may come twice, because they were unacknowledged when their publisher left a node that was cut
     /// off. `None` in runs whose clients stay with such a node.
     resent: Option<BTreeSet<(String, usize)>>,
-    /// Whether its session may be on its way from a node that has just come back. Messages for it that wait at other
-    /// nodes then arrive after newer ones.
-    may_get_late: bool,
+    /// The last node that came back after its clients were free to leave it, and the time until which its links may
+    /// be silent.
+    returned: Option<(NodeAt, Duration)>,
+    /// The time until which messages may arrive after newer ones, because its session has moved over such links.
+    late_until: Duration,
     published: usize,
     /// The unfinished messages by number, each with whether its PUBREC has come.
     pending: BTreeMap<usize, bool>,
@@ -102,7 +106,8 @@ impl Messenger {
             is_disturbed: false,
             overtaking: 0..0,
             resent: None,
-            may_get_late: false,
+            returned: None,
+            late_until: Duration::ZERO,
             published: 0,
             pending: BTreeMap::new(),
             unreleased: BTreeSet::new(),
@@ -141,12 +146,11 @@ impl Messenger {
     /// Tells it whether a fault is on.
     pub fn set_disturbed(&mut self, is_disturbed: bool) {
         self.is_disturbed = is_disturbed;
-        self.may_get_late &= is_disturbed;
     }
 
     /// Tells it that a node is back which its clients were free to leave.
-    pub fn on_return_of(&mut self, node: NodeAt) {
-        self.may_get_late = self.served_by == Some(node);
+    pub fn on_return_of(&mut self, node: NodeAt, silent_until: Duration) {
+        self.returned = Some((node, silent_until));
     }
 
     /// Tells it that publishers may leave a node that is cut off.
@@ -295,6 +299,12 @@ impl Messenger {
     fn on_accepted(&mut self, now: Duration, has_session: bool) -> Result<(), String> {
         debug!(at = ?now, messenger = self.number, node = self.node, has_session, "accepted");
         self.is_accepted = true;
+        let connected_at = self.away_until;
+        if let Some((node, silent_until)) = self.returned.filter(|(_, until)| connected_at < *until)
+            && (self.served_by == Some(node) || connected_at + LATE_AFTER <= now)
+        {
+            self.late_until = now.max(silent_until) + LATE_AFTER;
+        }
         if self.served_by.replace(self.node) != Some(self.node) && self.is_disturbed {
             let first = self.pending.keys().next().copied().unwrap_or(self.published);
             self.overtaking = first..self.published + 1;
@@ -340,7 +350,7 @@ impl Messenger {
         if !arrived.insert(number) && qos == Qos::ExactlyOnce && !is_resent {
             return Err(format!("got {number} of {topic} twice at QoS 2"));
         }
-        if 0 < number && !may_overtake && !self.may_get_late && !arrived.contains(&(number - 1)) {
+        if 0 < number && !may_overtake && self.late_until <= now && !arrived.contains(&(number - 1)) {
             return Err(format!("got {number} of {topic} before {}", number - 1));
         }
         Ok(())

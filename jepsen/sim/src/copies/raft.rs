@@ -252,11 +252,12 @@ impl World {
         set(self, true);
         self.pass_up_to(FAULT_MS_MAX * 3 / 2)?;
         set(self, false);
-        if let Some(node) = left {
-            self.messengers.iter_mut().for_each(|messenger| messenger.on_return_of(node));
-        }
         // A stream that has lost a segment stays silent until one end gives up.
-        self.pass(Duration::from_secs(3))
+        let (now, silence) = (self.sim.elapsed(), Duration::from_secs(3));
+        if let Some(node) = left {
+            self.messengers.iter_mut().for_each(|messenger| messenger.on_return_of(node, now + silence));
+        }
+        self.pass(silence)
     }
 
     fn set_cut_between(&mut self, one: &[NodeAt], other: &[NodeAt], is_cut: bool) {

@@ -408,8 +408,16 @@ impl World {
     }
 
     fn has_all_copies(&self) -> Result<(), String> {
+        self.has_standbys().and_then(|()| self.has_converged())
+    }
+
+    fn has_converged(&self) -> Result<(), String> {
+        self.machines.iter().try_for_each(|machine| machine.has_converged())
+    }
+
+    fn has_standbys(&self) -> Result<(), String> {
         let ids: Vec<_> = self.machines.iter().map(|machine| machine.id()).collect();
-        self.machines.iter().try_for_each(|machine| machine.has_all_copies(&ids))
+        self.machines.iter().try_for_each(|machine| machine.has_standbys(&ids))
     }
 
     fn is_everybody_connected(&self) -> Result<(), String> {

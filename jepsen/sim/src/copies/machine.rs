@@ -218,16 +218,21 @@ impl Machine {
     }
 
     /// An error unless the node sees exactly these nodes live, and has its standbys among them.
-    pub fn has_all_copies(&self, ids: &[NodeId]) -> Result<(), String> {
+    pub fn has_standbys(&self, ids: &[NodeId]) -> Result<(), String> {
         let status = self.running()?.cluster.admin().status();
         let live: Vec<NodeId> = status.nodes.iter().filter(|it| it.state == "live").map(|it| it.id).collect();
         let standbys = &status.copies.standbys;
-        let is_complete = status.converged
-            && live.len() == ids.len()
+        let is_complete = live.len() == ids.len()
             && ids.iter().all(|id| live.contains(id))
             && (status.copies.present, standbys.len()) == (self.copies, self.copies - 1)
             && standbys.iter().all(|standby| ids.contains(&standby.id));
         if is_complete { Ok(()) } else { Err(format!("node{} reports {status:?}", self.node)) }
+    }
+
+    /// An error unless the node knows that all live nodes have the same routes.
+    pub fn has_converged(&self) -> Result<(), String> {
+        let status = self.running()?.cluster.admin().status();
+        if status.converged { Ok(()) } else { Err(format!("node{} reports {status:?}", self.node)) }
     }
 
     /// The number of its sessions.

@@ -141,7 +141,7 @@ impl World {
     fn run_raft(&mut self) -> Result<Outcome, String> {
         self.visits.is_on = false;
         self.checks().contenders.are_exclusive = self.machines[0].closes_isolated();
-        self.wait("the founding", Self::is_group_whole)?;
+        self.wait_for_group("the founding")?;
         self.messengers =
             (0..MESSENGERS).map(|number| Messenger::new(number, MESSENGERS, false, self.tick)).collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
@@ -151,7 +151,7 @@ impl World {
             self.manner = Manner::Roaming;
             self.pass_up_to(1_000)?;
             self.disturb_group()?;
-            healed_in = healed_in.max(self.wait("the group after a fault", Self::is_group_whole)?);
+            healed_in = healed_in.max(self.wait_for_group("the group after a fault")?);
             self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(false));
         }
         let (now, admissions) = (self.sim.elapsed(), self.checks().contenders.admissions);
@@ -186,7 +186,7 @@ impl World {
             self.wait("the connections", Self::is_everybody_connected)?;
             self.pass_up_to(500)?;
         }
-        self.wait("the group before a fault", Self::is_group_whole)?;
+        self.wait_for_group("the group before a fault")?;
         *self.faults.entry(format!("{fault:?}")).or_default() += 1;
         let nodes = self.victims(fault == Fault::Amnesia)?;
         let node = nodes[0];
@@ -211,7 +211,7 @@ impl World {
             Fault::RestoreLog => {
                 let backup = self.machines[node].raft_disk().0.lock().clone();
                 self.kill(&nodes[..1], true)?;
-                self.wait("the group after a backup", Self::is_group_whole)?;
+                self.wait_for_group("the group after a backup")?;
                 self.restart_with_log(node, backup)
             }
             Fault::Amnesia => {
@@ -289,6 +289,18 @@ impl World {
     }
 
     /// An error unless all nodes have leases and copies, and the group has as many voters as it should.
+    /// Waits until the group is whole and the routes have converged. Returns the time for both.
+    fn wait_for_group(&mut self, what: &str) -> Result<Duration, String> {
+        let waited = self.wait(what, Self::is_group_whole)?;
+        // Nodes compare their routes by gossip, so they can agree only while no client comes or goes.
+        let manner = std::mem::replace(&mut self.manner, Manner::Staying);
+        let are_on = std::mem::take(&mut self.checks().contenders.are_on);
+        let converged =
+            self.wait(what, |world| world.is_group_whole().and_then(|()| world.has_converged()))?;
+        (self.manner, self.checks().contenders.are_on) = (manner, are_on);
+        Ok(waited + converged)
+    }
+
     fn is_group_whole(&self) -> Result<(), String> {
         let voters = self.machines.len() - (1 - self.machines.len() % 2);
         for machine in &self.machines {
@@ -306,7 +318,7 @@ impl World {
                 return Err(format!("{} reports {status:?}", machine.id().short()));
             }
         }
-        self.has_all_copies()
+        self.has_standbys()
     }
 
     fn has_no_stray_claims(&self) -> Result<(), String> {

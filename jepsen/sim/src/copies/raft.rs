@@ -288,7 +288,6 @@ impl World {
         Ok(())
     }
 
-    /// An error unless all nodes have leases and copies, and the group has as many voters as it should.
     /// Waits until the group is whole and the routes have converged. Returns the time for both.
     fn wait_for_group(&mut self, what: &str) -> Result<Duration, String> {
         let waited = self.wait(what, Self::is_group_whole)?;
@@ -301,6 +300,7 @@ impl World {
         Ok(waited + converged)
     }
 
+    /// An error unless all nodes have leases and copies, and the group has as many voters as it should.
     fn is_group_whole(&self) -> Result<(), String> {
         let voters = self.machines.len() - (1 - self.machines.len() % 2);
         for machine in &self.machines {

@@ -54,6 +54,8 @@ pub(super) async fn run_dialed(
     tokio::select! {
         Err(error) = read_acks(connections, link, reader) => error,
         Err(error) = write_publishes(connections, link, writer) => error,
+        // An idle connection would notice the same outage only after a timeout, with messages waiting in it.
+        () = link.control_replaced_since(now()) => LinkError::Outdated,
     }
 }
 

@@ -36,7 +36,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, rand::random());
     let mut address = link.watch_address();
     let mut last_error = String::new();
-    let mut was_wanted = false;
+    let (mut was_wanted, mut control_lost_at) = (false, None);
     loop {
         let is_over = was_wanted && address.borrow_and_update().is_none();
         if kind == StreamKind::Data && is_over {
@@ -49,13 +49,17 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
         let Some(wanted) = wanted else { continue };
         address.mark_unchanged();
         was_wanted = true;
-        let mut is_nobody_there = false;
+        let (dialed_at, mut is_nobody_there) = (now(), false);
         let error = match connect(connections, link, kind, &wanted).await {
             Ok(connection) => {
                 let began = now();
+                if kind == StreamKind::Control {
+                    link.on_control_made(began, control_lost_at);
+                }
                 let error = run_connection(connections, link, kind, &wanted, connection).await;
-                if kind == StreamKind::Data {
-                    link.queue.with(|queue| queue.on_closed());
+                match kind {
+                    StreamKind::Control => control_lost_at = Some(now()),
+                    StreamKind::Data => link.queue.with(|queue| queue.on_closed()),
                 }
                 debug!(peer = %link.peer.short(), ?kind, %error, "link ended");
                 if SUCCESS_MIN <= now().saturating_duration_since(began) {
@@ -79,7 +83,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
         let hurried = async {
             match kind {
                 StreamKind::Control => link.hurried().await,
-                StreamKind::Data => std::future::pending().await,
+                StreamKind::Data => link.control_made_since(dialed_at).await,
             }
             tokio::time::sleep(PAUSE_MIN).await;
         };

@@ -16,7 +16,7 @@ pub(super) mod table;
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
@@ -52,6 +52,8 @@ pub(super) enum LinkError {
     Misplaced(&'static str),
     #[error("nothing came from the peer for too long")]
     Silent,
+    #[error("the control connection to the peer had to be made anew")]
+    Outdated,
     #[error("buffered messages were given up")]
     Cut,
     #[error("the disk has room again for messages that had to wait at the peer")]
@@ -67,7 +69,7 @@ impl LinkError {
     pub(super) fn reason(&self) -> Option<&'static str> {
         match self {
             Self::Stream(StreamError::Record(RecordError)) => Some("mesh_record"),
-            Self::Stream(_) | Self::Silent | Self::Cut | Self::Refused => None,
+            Self::Stream(_) | Self::Silent | Self::Outdated | Self::Cut | Self::Refused => None,
             Self::Frame(_) | Self::Misplaced(_) => Some("mesh_frame"),
             Self::Snapshot(_) => Some("mesh_snapshot"),
             Self::Retired => Some("mesh_retired"),
@@ -93,6 +95,8 @@ pub(super) struct Link {
     address: watch::Sender<Option<String>>,
     /// Cuts the dial backoff short because a client is waiting for the peer's answer.
     hurried: Notify,
+    /// The start of the newest dialed control connection, and the end of the one before it.
+    control_times: watch::Sender<(Option<Instant>, Option<Instant>)>,
     /// Wakes the control stream's writer when routes change or pulls are queued.
     control_wake: Notify,
     /// Whether the peer has sent timestamps that were rejected as too far ahead.
@@ -124,6 +128,7 @@ impl Link {
             numbering,
             address: watch::Sender::new(None),
             hurried: Notify::new(),
+            control_times: watch::Sender::default(),
             control_wake: Notify::new(),
             is_ahead: AtomicBool::new(false),
             features: AtomicU64::new(0),
@@ -157,6 +162,23 @@ impl Link {
     /// Waits for [`Link::hurry`].
     pub(super) async fn hurried(&self) {
         self.hurried.notified().await;
+    }
+
+    /// Records a new control connection, with the end of the one that it replaces.
+    pub(super) fn on_control_made(&self, now: Instant, lost_at: Option<Instant>) {
+        self.control_times.send_replace((Some(now), lost_at));
+    }
+
+    /// Waits until a control connection has been made after this time.
+    pub(super) async fn control_made_since(&self, since: Instant) {
+        // The sender lives in the link itself, so it cannot be gone.
+        _ = self.control_times.subscribe().wait_for(|(made_at, _)| Some(since) < *made_at).await;
+    }
+
+    /// Waits until a control connection has ended after this time, and has been replaced.
+    pub(super) async fn control_replaced_since(&self, since: Instant) {
+        // The sender lives in the link itself, so it cannot be gone.
+        _ = self.control_times.subscribe().wait_for(|(_, lost_at)| Some(since) < *lost_at).await;
     }
 
     /// Waits for [`Link::wake_control`].

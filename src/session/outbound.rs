@@ -77,6 +77,8 @@ struct Inflight {
     stage: Stage,
     /// Sent on the present connection; false after a reconnect until it is sent again.
     sent: bool,
+    /// The times that the PUBLISH may have reached the client. Exact only at QoS 2, and only up to the maximum.
+    writes: u8,
     /// When it was sent for the first time; `None` when that was at another node.
     sent_at: Option<Instant>,
     /// Position in the session's journal; 0 if the session is not persisted.
@@ -325,7 +327,7 @@ impl Outbound {
             return false;
         }
         copies.encode(&address, out);
-        out.on_publish(copies.publication().payload.len());
+        out.on_publish(qos, copies.publication().payload.len());
         self.aliases.on_sent(topic.as_str(), address.alias);
         out.tally.delivered += 1;
         true
@@ -478,7 +480,7 @@ impl Outbound {
                 }
             };
             if keep {
-                entry.sent = true;
+                (entry.sent, entry.writes) = (true, entry.writes.saturating_add(1));
                 self.sent += 1;
                 index += 1;
             } else if let Some(entry) = self.inflight.remove(index) {
@@ -662,7 +664,7 @@ pub fn queued_bytes(message: &Message, subscription_ids: &[u32]) -> usize {
 impl Inflight {
     fn new(id: PacketId, pending: Pending, now: Instant) -> Self {
         let place = pending.place;
-        Self { id, stage: Stage::Published(pending), sent: true, sent_at: Some(now), place }
+        Self { id, stage: Stage::Published(pending), sent: true, writes: 1, sent_at: Some(now), place }
     }
 
     fn gone(&self) -> Change {
@@ -752,7 +754,7 @@ impl Pending {
         }
         let sent = encode_message(&self.message, now, &address, dup, out);
         if sent {
-            out.on_publish(self.message.payload().len());
+            out.on_publish(self.qos, self.message.payload().len());
             aliases.on_sent(topic, address.alias);
         } else {
             out.tally.expired += 1;

@@ -5,7 +5,7 @@ mod packets;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::codec::{Packet, ProtocolVersion};
+use crate::codec::{Packet, ProtocolVersion, Qos};
 use crate::message::{DurabilityWait, Message};
 pub(super) use packets::SHARED_BYTES_MIN;
 pub use packets::{Packets, Slices};
@@ -84,6 +84,8 @@ struct End {
     at: usize,
     event: u64,
     durability_wait: DurabilityWait,
+    /// The QoS 2 messages in the range.
+    exactly_once: u16,
 }
 
 /// The room that all queues of the node together have left.
@@ -110,6 +112,8 @@ pub struct Outbox {
     /// is reached.
     is_closed: bool,
     queue_room: QueueRoom,
+    /// The QoS 2 messages that have never been taken and are in no held range.
+    exactly_once: u16,
     contents: Contents,
     /// The ranges that may not be sent yet.
     held: Option<Box<Held>>,
@@ -158,7 +162,7 @@ impl Outbox {
     }
 
     fn take_all(&mut self) -> Packets {
-        self.held = None;
+        (self.held, self.exactly_once) = (None, 0);
         self.taken = self.packets.len().min(ROOM_MAX) as u32;
         std::mem::take(&mut self.packets)
     }
@@ -174,15 +178,15 @@ impl Outbox {
         if self.packets.is_empty() {
             return;
         }
-        let at = self.packets.len();
+        let (at, exactly_once) = (self.packets.len(), std::mem::take(&mut self.exactly_once));
         let ends = &mut self.held.get_or_insert_default().ends;
         let event = ends.back().map_or(event, |last| event.max(last.event));
         let is_same = |last: &&mut End| {
             last.event == event && last.durability_wait.is_empty() && durability_wait.is_empty()
         };
         match ends.back_mut().filter(is_same) {
-            Some(last) => last.at = at,
-            None => ends.push_back(End { at, event, durability_wait }),
+            Some(last) => (last.at, last.exactly_once) = (at, last.exactly_once.saturating_add(exactly_once)),
+            None => ends.push_back(End { at, event, durability_wait, exactly_once }),
         }
     }
 
@@ -238,9 +242,15 @@ impl Outbox {
         self.packets.put_back(unwritten, written);
     }
 
+    /// The number of QoS 2 messages at the end of the output, of which no byte has been taken.
+    pub(super) fn untaken_exactly_once(&self) -> usize {
+        let held = self.held.iter().flat_map(|held| &held.ends).map(|end| end.exactly_once);
+        held.chain([self.exactly_once]).map(usize::from).sum()
+    }
+
     /// Forgets all bytes: their connection is gone.
     pub fn clear(&mut self) {
-        self.held = None;
+        (self.held, self.exactly_once) = (None, 0);
         self.writing = 0;
         self.packets = Packets::default();
         self.contents = Contents::default();
@@ -271,7 +281,8 @@ impl Outbox {
     }
 
     /// A PUBLISH packet with so many bytes of payload was appended by its encoder.
-    pub(super) fn on_publish(&mut self, payload_len: usize) {
+    pub(super) fn on_publish(&mut self, qos: Qos, payload_len: usize) {
+        self.exactly_once = self.exactly_once.saturating_add(u16::from(qos == Qos::ExactlyOnce));
         self.contents.packets += 1;
         // An outbox never gets large enough to overflow this.
         self.contents.payload_bytes = self.contents.payload_bytes.saturating_add(payload_len as u32);
@@ -307,12 +318,12 @@ mod tests {
     fn outbox_counts_packets_once_and_not_after_clear() {
         let mut outbox = Outbox::default();
         outbox.push(ProtocolVersion::V5, &Packet::PingResp);
-        outbox.on_publish(7);
+        outbox.on_publish(Qos::AtMostOnce, 7);
         assert_eq!(outbox.take_contents(), Contents { packets: 2, payload_bytes: 7 });
         let taken = outbox.take();
         outbox.restore(taken, 1);
         assert_eq!(outbox.take_contents(), Contents::default());
-        outbox.on_publish(7);
+        outbox.on_publish(Qos::AtMostOnce, 7);
         outbox.clear();
         assert_eq!(outbox.take_contents(), Contents::default());
     }

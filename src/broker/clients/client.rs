@@ -434,7 +434,7 @@ impl Client {
                         state.output = Output::Broken;
                         // Stay open if the connection task can still process the packets that have arrived.
                         state.closing |= !wire.takes_last_packets();
-                        state.outbox.clear();
+                        state.discard_output();
                         state.on_loss();
                     }
                     true

@@ -112,7 +112,7 @@ impl Client {
             if state.wire.is_none() || std::mem::replace(&mut state.is_isolated, true) {
                 return None;
             }
-            state.outbox.clear();
+            state.discard_output();
             let wire = state.say_goodbye(ReasonCode::UseAnotherServer, None);
             // A DISCONNECT behind a part of a packet would be read as the rest of that packet.
             if state.is_mid_packet || state.output != Output::Idle {

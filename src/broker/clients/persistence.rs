@@ -101,8 +101,15 @@ impl Kept {
 
     /// Arranges to wake the connection when the peer copies that block the first held packet become durable.
     fn await_peers(&self, outbox: &Outbox, wire: &Arc<dyn Wire>) {
-        let Some((_, durability_wait)) = outbox.first_held() else { return };
-        if durability_wait.is_kept() || self.awaits_peers.swap(true, Ordering::AcqRel) {
+        let Some((ticket, durability_wait)) = outbox.first_held() else { return };
+        if durability_wait.is_kept() {
+            // The last copy may have become durable since the caller's look, with no callback waiting for it.
+            if self.store.has_written(Ticket::of_number(ticket)) {
+                wire.wake();
+            }
+            return;
+        }
+        if self.awaits_peers.swap(true, Ordering::AcqRel) {
             return;
         }
         let (awaits_peers, wire) = (Arc::clone(&self.awaits_peers), Arc::clone(wire));
@@ -351,7 +358,7 @@ impl Client {
                 .is_some_and(|((ticket, _), kept)| !kept.store.has_written(Ticket::of_number(ticket)));
             let is_refused = state.generation == generation && is_failing && lacks_disk;
             if is_refused {
-                state.outbox.clear();
+                state.discard_output();
                 self.is_held.store(false, Ordering::Relaxed);
             }
             is_refused

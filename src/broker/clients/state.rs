@@ -177,7 +177,7 @@ impl ClientState {
         if !self.outbox.is_held() {
             wire.count(self.outbox.take_contents());
         }
-        self.outbox.clear();
+        self.discard_output();
         let is_lost = self.output != Output::Idle && !packets.is_empty();
         if self.output != Output::Writing {
             // Nobody reads the result: the connection ends either way.
@@ -195,6 +195,11 @@ impl ClientState {
             wire.wake();
         }
         farewell
+    }
+
+    /// Discards the output of a connection that is ending.
+    pub(super) fn discard_output(&mut self) {
+        self.session.discard_output(&mut self.outbox);
     }
 
     /// The session's part for code that appends packets under the lock.

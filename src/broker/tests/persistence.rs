@@ -703,6 +703,40 @@ fn output_is_marked_held_before_durability_callbacks_can_run() {
     assert!(hasty.was_held.load(Ordering::Relaxed));
 }
 
+/// A mock peer whose copy becomes durable after this many looks.
+struct KeptAfter(AtomicUsize);
+
+impl Keep for KeptAfter {
+    fn has_kept(&self, _number: u64) -> bool {
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err()
+    }
+
+    fn on_kept(&self, _number: u64, call: Box<dyn FnOnce() + Send>) {
+        call();
+    }
+}
+
+#[test]
+fn held_output_is_sent_whenever_its_last_copy_becomes_durable() {
+    for looks in 0..12 {
+        let mut disk_node = DiskNode::start(Memory::default());
+        let peer = disk_node.connect("publisher");
+        let (client, mut durability_wait) = (peer.client(), DurabilityWait::default());
+        durability_wait.add(Arc::new(KeptAfter(AtomicUsize::new(looks))), 1);
+        client.with_state(|state| {
+            let (session, out) = state.session_and_outbox();
+            session.on_packet(disk_node.node.clock.now(), Packet::PingReq, out).unwrap();
+            client.hold(state, Ticket::default(), durability_wait);
+        });
+        peer.was_woken();
+        client.flush();
+        while peer.was_woken() {
+            client.settle(client.generation());
+        }
+        assert!(client.with_state(|state| state.outbox.is_empty()), "after {looks} looks");
+    }
+}
+
 /// Responses are held for the disk while the client keeps sending requests.
 #[test]
 fn a_client_that_waits_for_the_disk_cannot_fill_the_memory() {

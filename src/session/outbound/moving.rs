@@ -29,11 +29,21 @@ impl Outbound {
         snapshot.history = self.history.clone();
     }
 
-    /// Returns, for each in-flight entry, whether it was first sent at or after `since` and is still
-    /// unanswered.
-    pub(in crate::session) fn sent_since(&self, since: Instant) -> Vec<bool> {
-        let is_late = |entry: &Inflight| entry.pending().is_some() && entry.sent_at >= Some(since);
-        self.inflight.iter().map(is_late).collect()
+    /// Returns, for each in-flight entry, whether the client cannot have it: it has never left this node, or first did
+    /// so at or after `since`.
+    pub(in crate::session) fn unseen(&self, since: Instant) -> Vec<bool> {
+        let is_unseen = |entry: &Inflight| entry.writes == 0 || entry.sent_at >= Some(since);
+        self.inflight.iter().map(|entry| entry.pending().is_some() && is_unseen(entry)).collect()
+    }
+
+    /// Records that the last `count` QoS 2 messages for the present connection have not been written.
+    pub(in crate::session) fn on_unwritten(&mut self, count: usize) {
+        let is_meant = |entry: &&mut Inflight| {
+            entry.sent && entry.pending().is_some_and(|it| it.qos == Qos::ExactlyOnce)
+        };
+        for entry in self.inflight.iter_mut().rev().filter(is_meant).take(count) {
+            entry.writes = entry.writes.saturating_sub(1);
+        }
     }
 
     /// Restores the state of a moved or recovered session.
@@ -56,7 +66,14 @@ impl Outbound {
         for Unacknowledged { id, copy } in inflight {
             outbound.released += usize::from(copy.is_none());
             let stage = copy.map_or(Stage::Released, |copy| Stage::Published(outbound.named(copy)));
-            outbound.inflight.push_back(Inflight { id, stage, sent: false, sent_at: None, place: 0 });
+            outbound.inflight.push_back(Inflight {
+                id,
+                stage,
+                sent: false,
+                writes: 1,
+                sent_at: None,
+                place: 0,
+            });
         }
         outbound.recount();
         for queued in queue {

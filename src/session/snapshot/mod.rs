@@ -389,14 +389,13 @@ impl Snapshot {
         self.carry.is_empty()
     }
 
-    /// Requeues deliveries that were sent after the client had connected elsewhere, and so never arrived.
-    /// Takes one flag per in-flight entry, in order.
-    fn take_back(&mut self, sent_too_late: &[bool]) {
+    /// Requeues deliveries that never arrived. Takes one flag per in-flight entry, in order.
+    fn take_back(&mut self, unseen: &[bool]) {
         let mut back = Vec::new();
-        let entries = std::mem::take(&mut self.inflight).into_iter().zip(sent_too_late);
-        for (Unacknowledged { id, copy }, is_too_late) in entries {
+        let entries = std::mem::take(&mut self.inflight).into_iter().zip(unseen);
+        for (Unacknowledged { id, copy }, is_unseen) in entries {
             match copy {
-                Some(copy) if *is_too_late => back.push(copy),
+                Some(copy) if *is_unseen => back.push(copy),
                 copy => self.inflight.push_back(Unacknowledged { id, copy }),
             }
         }
@@ -500,12 +499,18 @@ impl Session {
     }
 
     /// Returns a snapshot for merging into a session whose client has been connected elsewhere `since`.
-    /// Messages sent from here after that time count as unsent.
+    /// Messages sent from here after that time count as unsent, and so do those that were never written.
     #[must_use]
     pub fn snapshot_to_join(&self, since: Instant) -> Snapshot {
         let mut snapshot = self.snapshot();
-        snapshot.take_back(&self.outbound.sent_since(since));
+        snapshot.take_back(&self.outbound.unseen(since));
         snapshot
+    }
+
+    /// Discards the output of a connection that is ending. A merge may send its QoS 2 messages as new ones.
+    pub fn discard_output(&mut self, out: &mut Outbox) {
+        self.outbound.if_used().into_iter().for_each(|it| it.on_unwritten(out.untaken_exactly_once()));
+        out.clear();
     }
 
     /// Merges another session of the client into this one, without duplicates and in order per origin. The

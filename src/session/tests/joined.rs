@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use proptest::prelude::*;
 
 use super::*;
-use crate::message::MessageId;
+use crate::message::{DurabilityWait, MessageId};
 
 const ORIGINS: usize = 3;
 
@@ -107,7 +107,13 @@ impl Side {
         }
     }
 
-    fn deliver(&mut self, (origin, seq): Of, qos: Qos) {
+    fn deliver(&mut self, of: Of, qos: Qos) {
+        self.append(of, qos);
+        self.read();
+    }
+
+    /// Delivers a message, and leaves its packet in the outbox.
+    fn append(&mut self, (origin, seq): Of, qos: Qos) {
         let topic = format!("{origin}/{seq}");
         let publication = Publication {
             topic: TopicRef::parse(&topic).unwrap(),
@@ -128,7 +134,6 @@ impl Side {
             receipt: None,
         };
         self.peer.session.deliver(self.peer.now, &mut copies, &delivery, &mut self.peer.out);
-        self.read();
     }
 
     /// Applies the journal, spills the queue and serves the session's reads.
@@ -343,6 +348,29 @@ proptest! {
 }
 
 /// The session moved, its client acknowledged a message, and both nodes restart with the session on their disks.
+#[test]
+fn merge_sends_the_qos_2_messages_that_the_older_session_has_never_written() {
+    let (mut older, mut newer) = (Side::new(false), Side::new(false));
+    older.deliver((0, 1), Qos::ExactlyOnce);
+    older.append((0, 2), Qos::ExactlyOnce);
+    older.peer.out.hold(1, DurabilityWait::default());
+    older.append((0, 3), Qos::AtLeastOnce);
+    older.append((0, 4), Qos::ExactlyOnce);
+    let Peer { session, out, now, .. } = &mut older.peer;
+    // The retransmissions on a second connection are not written either.
+    for _ in 0..2 {
+        session.on_closed(*now, Closing::Ended);
+        session.discard_output(out);
+        let negotiated = Negotiated::new(&connect(V5, false, persistent()), &newer.peer.settings, 1).unwrap();
+        session.on_connected(*now, &negotiated, true, out);
+    }
+    session.discard_output(out);
+    let snapshot = session.snapshot_to_join(*now + Duration::from_secs(1));
+    let joined = newer.peer.session.join(snapshot, 0, Place::Before, &mut newer.peer.out);
+    newer.take_everything();
+    assert_eq!((joined.left_out, newer.sent), (1, vec![(0, 2), (0, 3), (0, 4)]));
+}
+
 #[test]
 fn stored_session_knows_messages_that_were_acknowledged_after_its_head_was_written() {
     let [mut old, mut new] = [Side::new(false), Side::new(false)];

@@ -392,7 +392,8 @@ impl Store {
     }
 
     /// Whether acknowledgements wait for the disk.
-    pub(super) fn is_synced(&self) -> bool {
+    #[must_use]
+    pub fn is_synced(&self) -> bool {
         self.settings.durability == Durability::Sync
     }
 

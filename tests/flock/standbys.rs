@@ -201,6 +201,64 @@ fn node_that_restarts_at_once_loses_and_repeats_nothing() {
     }
 }
 
+/// The standby's replica still has the messages that the client has received while the standby was silent.
+#[test]
+fn standby_that_fell_behind_does_not_adopt_a_node_that_has_restarted() {
+    let Some(network) = Network::new(2) else { return };
+    let mut flock = Flock::start_with(2, |node, spec| {
+        network.place(node, spec);
+        spec.cluster_lines.push_str("dead_after = \"60s\"\nsession_timeout = \"60s\"\n");
+    });
+    wait_copies(&flock, 0..2, 2);
+    let sleeper = sleeper(&flock, 0);
+    publish(&flock, 0, 0..1);
+    network.cut(Traffic::All, &[0], &[1]);
+    let mut subscriber = Client::connect(flock.nodes[0].mqtt(), &sleeper);
+    assert_eq!(numbers(&[subscriber.expect_message()]), [0]);
+    subscriber.ping();
+    subscriber.ping();
+    flock.nodes[0].kill();
+    flock.nodes[0].restart();
+    network.heal();
+    flock.nodes[0].wait_ready();
+    flock.wait_converged(2);
+    wait_copies(&flock, 0..2, 2);
+    let adopting = || json(&flock.nodes[1], "/api/v1/cluster")["copies"]["adopting"].clone();
+    wait_until("the old replica is gone", PATIENCE, adopting, |now| *now == 0);
+    assert_eq!(total(&flock, &[1], "flockmq_adoptions_total"), 0.0);
+    assert_eq!(collect(&flock, 0, &sleeper), [0; 0]);
+}
+
+/// The owner has the message on its disk, but its standby lacks it, so the publisher's node still keeps it.
+#[test]
+fn unconfirmed_message_reaches_a_session_that_was_adopted_without_it() {
+    let Some(network) = Network::new(3) else { return };
+    let mut flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        spec.cluster_lines.push_str("forward_timeout = \"2s\"\n");
+    });
+    wait_copies(&flock, 0..3, 2);
+    let sleeper = sleeper(&flock, 0);
+    let id = json(&flock.nodes[0], "/api/v1/cluster")["copies"]["standbys"][0]["id"].clone();
+    let is_first = flock.nodes[0].status().node("node2").is_some_and(|it| it.id == id);
+    let (standby, origin) = if is_first { (1, 2) } else { (2, 1) };
+    let mut publisher = client(&flock, origin, "publisher");
+    network.cut(Traffic::All, &[standby], &[0, origin]);
+    publisher.send(b"\x32\x0c\x00\x06post/0\x00\x07\x007");
+    wait_total(&flock, &[0], "flockmq_messages_from_peers_total", 1.0);
+    // No metric shows the commit at once.
+    std::thread::sleep(Duration::from_millis(300));
+    flock.nodes[origin].pause();
+    flock.nodes[0].kill();
+    wait_total(&flock, &[standby], "flockmq_adopted_sessions_total", 1.0);
+    network.heal();
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    flock.nodes[origin].resume();
+    flock.wait_converged(3);
+    assert_eq!(numbers(&[Client::connect(flock.nodes[standby].mqtt(), &sleeper).expect_message()]), [7]);
+}
+
 /// Without data directories, only the standbys carry the session from one node to the next.
 #[test]
 fn rolling_restart_without_disks_keeps_a_session() {

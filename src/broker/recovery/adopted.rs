@@ -22,6 +22,11 @@ impl Recovery {
                 verdict = cluster.standby().await_verdict(covered_from).await;
                 is_adopted = cluster.standby().knows_own_adoption(covered_from);
             }
+            if let Some(Coverage { life, .. }) = recovered.coverage {
+                // A further adoption could only bring back messages that have been delivered, or overtake older ones.
+                let has_everything = verdict.is_some() || store.is_synced();
+                cluster.standby().settle(if has_everything { life } else { 0 }).await;
+            }
         }
         let _transaction = self.context.transaction();
         match self.context.cluster.as_ref().filter(|cluster| 1 < cluster.copies()) {
@@ -51,6 +56,11 @@ impl Recovery {
             self.late_messages.note_moved(&session.client, epoch, session.snapshot, &peers);
         }
         drop_delayed(store, recovered);
+        if let Some(cluster) = &self.context.cluster {
+            for (from, place) in recovered.taken.drain(..) {
+                cluster.forwarding().recover_taken_by_adopted(NodeId::new(from), place);
+            }
+        }
         for spooled in recovered.spooled.extract_if(.., |spooled| spooled_through < spooled.place) {
             store.push(Write::Unspooled { peer: spooled.peer, place: spooled.place });
         }

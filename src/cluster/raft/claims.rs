@@ -45,6 +45,8 @@ pub(super) struct Displacement {
     /// The indexes of the first and the last such claim.
     first: u64,
     last: u64,
+    /// The epochs of the first and the last claim of this node since then, unless the last has become exclusive.
+    own: Option<(u64, u64)>,
     pub(super) since: Instant,
 }
 
@@ -99,7 +101,26 @@ impl Claims {
     }
 
     pub(super) fn displace(&mut self, now: Instant, client: ClientKey, first: u64, last: u64) {
-        self.displaced.entry(client).or_insert(Displacement { first, last, since: now }).last = last;
+        self.displaced.entry(client).or_insert(Displacement { first, last, own: None, since: now }).last =
+            last;
+    }
+
+    /// Notes a committed claim of this node.
+    pub(super) fn on_granted(&mut self, client: ClientKey, epoch: u64) {
+        self.displaced.entry(client).and_modify(|it| it.own.get_or_insert((epoch, epoch)).1 = epoch);
+    }
+
+    /// Notes that all claims before this one of this node have ended.
+    pub(super) fn on_exclusive(&mut self, client: ClientKey, epoch: u64) {
+        self.displaced.entry(client).and_modify(|it| it.own = it.own.filter(|(_, last)| epoch < *last));
+    }
+
+    /// Handles the return of this node's claim with this epoch. A displacement from before that claim stays, since its
+    /// claimant may still be waiting for the watermark.
+    pub(super) fn on_restored(&mut self, client: ClientKey, epoch: u64) {
+        if self.displaced.get(&client).is_some_and(|it| it.own.is_none_or(|(first, _)| epoch < first)) {
+            self.displaced.remove(&client);
+        }
     }
 
     /// Handles a displaced client that was found without a connection. `seen` and `granted` are from before that look.

@@ -68,6 +68,8 @@ pub(super) enum Command {
     Prefer { node: NodeId, is_voter: bool },
     /// The operator ends the strict mode.
     Disable,
+    /// The sessions of a node that has an adopter can be fetched from there.
+    Adopted { node: NodeId, life: u64 },
 }
 
 /// Commands of one incarnation. A node has one batch under way, and numbers its batches upward.

@@ -75,7 +75,7 @@ impl Replica {
                         self.decide(ticket, Some(Grant { index, epoch, before }), out);
                     }
                 }
-                Event::Changed { client, seat, is_claim } => self.on_changed(now, client, seat, is_claim),
+                Event::Changed { client, seat, back_to } => self.on_changed(now, client, seat, back_to),
             }
         }
         self.refuse_all(tickets, out);
@@ -103,6 +103,7 @@ impl Replica {
 
     fn decide(&mut self, ticket: Ticket, grant: Option<Grant>, out: &mut Outcomes) {
         let is_awaited = self.claims.attempts.remove(&ticket) == Some(Attempt::Proposed);
+        grant.inspect(|grant| self.claims.on_granted(ticket.0, grant.epoch));
         match grant {
             Some(grant) if is_awaited => _ = self.claims.attempts.insert(ticket, Attempt::Granted(grant)),
             Some(grant) => self.give_back(ticket.0, grant, grant.before),
@@ -111,7 +112,7 @@ impl Replica {
         out.extend(is_awaited.then_some((ticket, grant)));
     }
 
-    fn on_changed(&mut self, now: Instant, client: ClientKey, seat: Option<Seat>, is_claim: bool) {
+    fn on_changed(&mut self, now: Instant, client: ClientKey, seat: Option<Seat>, back_to: Option<u64>) {
         if self.since().is_none() {
             return; // The next `Join` checks every client.
         }
@@ -120,8 +121,8 @@ impl Replica {
             return;
         }
         self.claims.unchecked.insert(client);
-        if is_own && !is_claim {
-            self.claims.displaced.remove(&client);
+        if let Some(epoch) = back_to.filter(|_| is_own) {
+            self.claims.on_restored(client, epoch);
         } else if !is_own && seat.is_some() {
             self.claims.displace(now, client, index, index);
         }
@@ -169,6 +170,7 @@ impl Replica {
         if self.table.get(client).is_some_and(|ownership| ownership.epoch == grant.epoch) {
             self.claims.displaced.remove(&client);
         }
+        self.claims.on_exclusive(client, grant.epoch);
         self.claims.unchecked.insert(client);
     }
 

@@ -46,6 +46,8 @@ pub(super) struct NodeRecord {
     /// The index at which the node entered its state.
     pub(super) since: u64,
     pub(super) adopter: Option<NodeId>,
+    /// Whether the adoption is complete. An adopter gives up if the node returns first.
+    pub(super) is_adopted: bool,
     /// The operator's wish: true for a voter.
     pub(super) preference: Option<bool>,
 }
@@ -57,7 +59,7 @@ impl NodeRecord {
 
     /// Whether the node has, or returns with, the only copy of its persistent sessions.
     pub(super) fn keeps_sessions(&self) -> bool {
-        self.is_in() || self.state == NodeState::Out && self.has_disk && self.adopter.is_none()
+        self.is_in() || self.state == NodeState::Out && self.has_disk && !self.is_adopted
     }
 }
 
@@ -81,7 +83,8 @@ pub(super) enum Event {
     Changed {
         client: ClientKey,
         seat: Option<Seat>,
-        is_claim: bool,
+        /// The epoch of the claim that is in force again; 0 for a `Hold`, and `None` for anything else.
+        back_to: Option<u64>,
     },
 }
 
@@ -161,6 +164,7 @@ impl Head {
                 state: NodeState::Out,
                 since: self.applied,
                 adopter: None,
+                is_adopted: false,
                 preference: None,
             }
         });
@@ -188,7 +192,14 @@ impl Head {
         };
         if self.nodes.get(&node).is_some_and(is_free) {
             self.nodes.entry(node).and_modify(|record| record.adopter = Some(adopter));
-            self.changed_at = self.applied;
+        }
+    }
+
+    fn on_adopted(&mut self, node: NodeId, life: u64) {
+        if let Some(record) =
+            self.nodes.get_mut(&node).filter(|it| it.joined_as.1 == life && it.adopter.is_some())
+        {
+            (record.is_adopted, self.changed_at) = (true, self.applied);
         }
     }
 
@@ -252,8 +263,8 @@ impl Table {
             match *command {
                 Command::Join { raft_id, has_disk, ref name } => {
                     self.head.nodes.entry(node).and_modify(|record| {
-                        (record.joined_as, record.has_disk, record.adopter) =
-                            ((raft_id, life), has_disk, None);
+                        (record.joined_as, record.has_disk) = ((raft_id, life), has_disk);
+                        (record.adopter, record.is_adopted) = (None, false);
                         record.name.clone_from(name);
                     });
                     self.head.set_state(node, NodeState::In);
@@ -264,29 +275,30 @@ impl Table {
                     let epoch = self.head.next_epoch(stamp);
                     let before = self.shard(client).insert(client, Ownership { seat, epoch, is_persistent });
                     out.push(Event::Granted { at, epoch, before });
-                    out.push(Event::Changed { client, seat: Some(seat), is_claim: true });
+                    out.push(Event::Changed { client, seat: Some(seat), back_to: None });
                 }
                 Command::Hold { client, stamp, is_persistent } if is_in => {
                     let known = self.get(client);
                     if known.is_none_or(|it| it.seat == seat) {
                         let epoch = known.map_or_else(|| self.head.next_epoch(stamp), |it| it.epoch);
-                        self.put(client, Ownership { seat, epoch, is_persistent }, out);
+                        self.put(client, Ownership { seat, epoch, is_persistent }, 0, out);
                     }
                 }
                 Command::Release { client, epoch } if is_own(self, client, epoch) => {
                     self.shard(client).remove(&client);
-                    out.push(Event::Changed { client, seat: None, is_claim: false });
+                    out.push(Event::Changed { client, seat: None, back_to: None });
                 }
                 Command::Restore { client, epoch, to } if is_own(self, client, epoch) => {
                     // The last sweep may have passed while the claim was elsewhere.
                     if !self.outlasts_sweep(to) {
                         self.head.changed_at = self.head.applied;
                     }
-                    self.put(client, Ownership { epoch, ..to }, out);
+                    self.put(client, Ownership { epoch, ..to }, to.epoch, out);
                 }
                 Command::Adopt { node: dead, life, has_ended } => {
                     self.head.adopt(node, dead, life, has_ended)
                 }
+                Command::Adopted { node, life } => self.head.on_adopted(node, life),
                 Command::Forget { node } => self.head.forget(node),
                 Command::Prefer { node, is_voter } => {
                     self.head.nodes.entry(node).and_modify(|record| record.preference = Some(is_voter));
@@ -301,9 +313,9 @@ impl Table {
         }
     }
 
-    fn put(&mut self, client: ClientKey, ownership: Ownership, out: &mut Vec<Event>) {
+    fn put(&mut self, client: ClientKey, ownership: Ownership, back_to: u64, out: &mut Vec<Event>) {
         self.shard(client).insert(client, ownership);
-        out.push(Event::Changed { client, seat: Some(ownership.seat), is_claim: false });
+        out.push(Event::Changed { client, seat: Some(ownership.seat), back_to: Some(back_to) });
     }
 
     fn on_decision(&mut self, decision: Decision, out: &mut Vec<Event>) {
@@ -333,7 +345,7 @@ impl Table {
         };
         for shard in self.shards.iter_mut().filter(|shard| !shard.values().all(stays)) {
             let gone = Arc::make_mut(shard).extract_if(.., |_, ownership| !stays(ownership));
-            out.extend(gone.map(|(client, _)| Event::Changed { client, seat: None, is_claim: false }));
+            out.extend(gone.map(|(client, _)| Event::Changed { client, seat: None, back_to: None }));
         }
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::node_id::NodeId;
 use crate::log_position::LogPosition;
 
-/// The most that fits into one value of gossip.
+/// The most that fits into one value of gossip, beside the settled incarnation.
 const BYTES_MAX: usize = 750;
 /// Most owners that are named as pending.
 const PENDING_MAX: usize = 8;
@@ -44,6 +44,20 @@ impl Board {
     /// Reads a peer's board. A malformed one is empty.
     pub(super) fn decode(bytes: &[u8]) -> Self {
         postcard::take_from_bytes(bytes).map(|(board, _)| board).unwrap_or_default()
+    }
+
+    /// Reads the number that a node which has restarted appends to its board: no replica of its incarnations up to this
+    /// one has anything acknowledged that is not elsewhere.
+    pub(super) fn decode_settled(bytes: &[u8]) -> Option<u64> {
+        let (_, rest): (Self, _) = postcard::take_from_bytes(bytes).ok()?;
+        rest.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    /// Like [`Board::encode`], with the number of [`Board::decode_settled`].
+    pub(super) fn encode_settled(&self, pending: Vec<(NodeId, u64)>, settled: Option<u64>) -> Vec<u8> {
+        let mut bytes = self.encode(pending);
+        bytes.extend(settled.into_iter().flat_map(u64::to_be_bytes));
+        bytes
     }
 
     /// Encodes the records, with these owners as pending.
@@ -109,6 +123,16 @@ mod tests {
         assert!(other.merge(&board) && !other.merge(&board));
         assert_eq!(other.get(adopted(1, 0, 0).owner), Some(adopted(1, 6, 9)));
         assert_eq!(Board::decode(b"\xff"), Board::default());
+    }
+
+    #[test]
+    fn settled_incarnation_follows_the_board() {
+        let mut board = Board::default();
+        board.add(adopted(1, 5, 10));
+        for settled in [None, Some(0), Some(u64::MAX)] {
+            let bytes = board.encode_settled(Vec::new(), settled);
+            assert_eq!((Board::decode(&bytes), Board::decode_settled(&bytes)), (board.clone(), settled));
+        }
     }
 
     #[test]

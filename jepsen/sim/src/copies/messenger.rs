@@ -71,7 +71,8 @@ pub struct Messenger {
     /// The last node that came back after its clients were free to leave it, and the time until which its links may
     /// be silent.
     returned: Option<(NodeAt, Duration)>,
-    /// The time until which messages may arrive after newer ones, because its session has moved over such links.
+    /// The time until which messages may arrive after newer ones, because its session has moved over such links, or
+    /// has been adopted without a spool.
     late_until: Duration,
     published: usize,
     /// The unfinished messages by number, each with whether its PUBREC has come.
@@ -151,6 +152,20 @@ impl Messenger {
     /// Tells it that a node is back which its clients were free to leave.
     pub fn on_return_of(&mut self, node: NodeAt, silent_until: Duration) {
         self.returned = Some((node, silent_until));
+    }
+
+    /// Tells it that a node has restarted and may have been adopted, while another one kept a spool for it.
+    pub fn on_adoption_of(&mut self, node: NodeAt) {
+        if self.served_by == Some(node) {
+            self.late_until = Duration::MAX;
+        }
+    }
+
+    /// Tells it that all nodes are linked again, so that the spools arrive.
+    pub fn on_reunion(&mut self, now: Duration) {
+        if self.late_until == Duration::MAX {
+            self.late_until = now + 2 * LATE_AFTER;
+        }
     }
 
     /// Tells it that publishers may leave a node that is cut off.

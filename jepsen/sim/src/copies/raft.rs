@@ -152,7 +152,10 @@ impl World {
             self.pass_up_to(1_000)?;
             self.disturb_group()?;
             healed_in = healed_in.max(self.wait_for_group("the group after a fault")?);
-            self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(false));
+            for messenger in &mut self.messengers {
+                messenger.set_disturbed(false);
+                messenger.on_reunion(self.sim.elapsed());
+            }
         }
         let (now, admissions) = (self.sim.elapsed(), self.checks().contenders.admissions);
         self.wait("a contender's admission", |world| {
@@ -222,6 +225,9 @@ impl World {
                 self.restart_with_log(nodes[1], BTreeMap::new())?;
                 self.set_cut_between(&nodes[1..2], &[&nodes[..1], &majority[2..]].concat(), true);
                 self.pass(Duration::from_secs(6))?;
+                if self.machines[nodes[1]].sessions() == 0 {
+                    self.messengers.iter_mut().for_each(|messenger| messenger.on_adoption_of(nodes[1]));
+                }
                 nodes.iter().for_each(|node| self.set_cut(*node, false));
                 Ok(())
             }
@@ -281,6 +287,7 @@ impl World {
         for node in others {
             self.crash(*node, true);
             self.machines[*node].raft_disk().0.lock().clear();
+            self.messengers.iter_mut().for_each(|messenger| messenger.on_adoption_of(*node));
         }
         others.iter().for_each(|node| self.start(*node));
         self.checks().recoveries += 1;

@@ -248,6 +248,11 @@ impl ForwardingDriver {
         self.context.queues.get_or_create(peer).incoming.recover(taken);
     }
 
+    /// Like [`Self::recover_taken`], for a node whose sessions have been adopted.
+    pub fn recover_taken_by_adopted(&self, peer: NodeId, taken: LogPosition) {
+        self.context.queues.get_or_create(peer).incoming.recover_adopted(taken);
+    }
+
     /// Whether a peer's spool lacks room for a message with a topic of this length.
     pub(in crate::cluster) fn is_spool_full(&self, peer: NodeId, topic_len: usize) -> bool {
         let queue = self.context.queues.get(peer);

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout_at};
+use tracing::debug;
 
 use super::TICK;
 use super::member::Member;
@@ -135,6 +136,7 @@ impl RaftClaim {
                 let grant = (&mut self.committed).await.ok().flatten().ok_or(Unavailable::NoLease)?;
                 let context = &self.member.parts.context;
                 context.observe(context.me(), Stamp { time: grant.epoch, node: context.me() });
+                debug!(claim = ?self.ticket, ?grant, "claim committed");
                 self.next = grant.before;
                 *self.grant.insert(grant)
             }
@@ -152,6 +154,7 @@ impl RaftClaim {
                 Predecessor::Owner(owner) => {
                     self.last_owner = Some((owner, false));
                     let answer = self.fence(grant, owner).await;
+                    debug!(index = grant.index, ?owner, ?answer, "earlier owner settled");
                     self.hops += 1;
                     self.next = answer.map_or(Predecessor::None, |it| it.before);
                     self.last_owner = Some((owner, answer.is_some()));

@@ -214,6 +214,13 @@ impl RaftDriver {
         has_ended || !lease.is_needed() || record.adopter == Some(me)
     }
 
+    /// Notes that this node has the sessions of an incarnation, so that nobody waits for its return.
+    pub(in crate::cluster) fn on_adopted(&self, node: NodeId, life: u64) {
+        if let Some(member) = &*self.member.load() {
+            member.replicated.propose(Command::Adopted { node, life });
+        }
+    }
+
     /// Whether acknowledgements must keep waiting for silent standbys, because this node may be the one that is cut off.
     /// A standby would then adopt sessions that lack what was acknowledged without it.
     ///

@@ -56,20 +56,24 @@ fn out_counts_only_in_its_term_and_for_its_join() {
 
 #[test]
 fn sweep_keeps_the_sessions_that_return_with_a_disk() {
-    let check = |has_disk, then: Option<Command>, expected: &[u8]| {
+    let check = |has_disk, then: &[Command], expected: &[u8]| {
         let mut table = joined(&[has_disk, true]);
         commit(&mut table, 1, vec![claim(1, true), claim(2, false), Command::Leave]);
-        commit(&mut table, 2, [claim(3, false)].into_iter().chain(then).collect());
+        commit(&mut table, 2, [claim(3, false)].into_iter().chain(then.to_vec()).collect());
         let through = table.head.changed_at;
         decide(&mut table, 1, Decision::Sweep { through: through - 1 });
         assert_eq!(table.claim_count(), 3, "the watermark has not passed the change");
         decide(&mut table, 1, Decision::Sweep { through });
         assert_eq!(table.claims().map(|(client, _)| client.0[0]).collect::<Vec<_>>(), expected);
     };
-    check(true, None, &[1, 3]);
-    check(false, None, &[3]);
-    check(true, Some(Command::Adopt { node: node(1), life: 1, has_ended: false }), &[3]);
-    check(true, Some(Command::Forget { node: node(1) }), &[3]);
+    let adopt = || Command::Adopt { node: node(1), life: 1, has_ended: false };
+    let adopted = || Command::Adopted { node: node(1), life: 1 };
+    check(true, &[], &[1, 3]);
+    check(false, &[], &[3]);
+    check(true, &[adopt()], &[1, 3]);
+    check(true, &[adopted()], &[1, 3]);
+    check(true, &[adopt(), adopted()], &[3]);
+    check(true, &[Command::Forget { node: node(1) }], &[3]);
 }
 
 #[test]
@@ -207,6 +211,22 @@ fn displaced_connection_holds_the_watermark_until_its_claim_comes_back() {
     assert_eq!(flock.nodes[0].claims.progress(99), grant.index - 1);
     flock.nodes[1].abandon(second, None);
     flock.commit(1);
+    assert_eq!((flock.owner(), flock.nodes[0].claims.progress(99)), (Some(0), 99));
+}
+
+#[test]
+fn return_of_a_waiting_claim_leaves_an_older_connection_displaced() {
+    let mut flock = Flock::new(3);
+    let (connected, _) = flock.claim(0);
+    flock.nodes[0].finish(connected);
+    let ((_, rival), (own, _), (refused, _)) = (flock.claim(1), flock.claim(0), flock.claim(2));
+    flock.nodes[2].abandon(refused, None);
+    flock.commit(2);
+    assert_eq!((flock.owner(), flock.nodes[0].claims.progress(99)), (Some(0), rival.index - 1));
+    let (refused, _) = flock.claim(2);
+    flock.nodes[0].finish(own);
+    flock.nodes[2].abandon(refused, None);
+    flock.commit(2);
     assert_eq!((flock.owner(), flock.nodes[0].claims.progress(99)), (Some(0), 99));
 }
 

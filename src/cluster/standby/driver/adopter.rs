@@ -89,13 +89,14 @@ struct Adoption {
 }
 
 impl Adopter {
-    /// Starts an adoption for each full replica whose owner is gone, and drops the other replicas of such owners.
+    /// Starts an adoption for each full replica whose owner is gone and may still need it. Drops the other replicas of
+    /// such owners.
     pub(super) fn on_tick(self: &Arc<Self>) {
         for (owner, through) in self.replicas.owners() {
             if !self.is_gone(owner) {
                 continue;
             }
-            if through.is_none() {
+            if through.is_none() || self.records.is_needed(owner) == Some(false) {
                 self.replicas.discard(owner);
             } else if self.may_adopt() && self.state.lock().voting.insert(owner) {
                 let this = Arc::clone(self);
@@ -129,7 +130,7 @@ impl Adopter {
             peer.map_or((now(), false), |peer| (peer.last_sign, peer.state() == PeerState::Left))
         });
         let has_disk = self.context.links.get(owner.0).is_none_or(|link| link.has(FEATURE_DISK));
-        let is_chosen = self.vote(owner).await;
+        let is_chosen = self.vote(owner, has_disk).await;
         let began = now();
         let announce = |replica: &Replica, seq| {
             let adoption = Adoption {
@@ -170,6 +171,7 @@ impl Adopter {
             self.records.add(Adopted { owner: owner.0, position, spooled_through, unix_seconds });
         }
         self.change(owner.0, |adoption| adoption.is_done = true);
+        self.raft.iter().for_each(|raft| raft.on_adopted(owner.0, owner.1));
         self.context.metrics.copies.adoptions.inc();
         self.context.metrics.copies.adopted_sessions.inc_by(sessions as u64);
         info!(owner = %owner.0.short(), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
@@ -181,10 +183,10 @@ impl Adopter {
     }
 
     /// Returns true once this node is the one to adopt, and false if nobody needs to any more.
-    async fn vote(&self, owner: Life) -> bool {
+    async fn vote(&self, owner: Life, has_disk: bool) -> bool {
         let (me, question) = (self.context.me(), Question::Standing(owner.0, owner.1));
         let (settings, mut adopter_heard_at) = (&self.context.settings, now());
-        let given_up_at = now() + settings.session_timeout;
+        let (given_up_at, mut restarted_at) = (now() + settings.session_timeout, None);
         loop {
             let mut peers = self.questions.audience();
             peers.retain(|node| ![me, owner.0].contains(node) && !seeded_bugs::has(Bug::StaleAdopter));
@@ -198,7 +200,10 @@ impl Adopter {
             let earlier = self.relay.adoption_of(owner.0).filter(|(_, it)| is_as_long(it.position));
             let is_done =
                 |answer: &Option<Answer>| matches!(answer, Some(Answer::Adopted(other)) if own <= *other);
-            if earlier.is_some_and(|(_, it)| it.is_done) || answers.iter().any(|(_, answer)| is_done(answer))
+            let is_needed = self.records.is_needed(owner);
+            if is_needed == Some(false)
+                || earlier.is_some_and(|(_, it)| it.is_done)
+                || answers.iter().any(|(_, answer)| is_done(answer))
             {
                 self.replicas.discard(owner);
                 return false;
@@ -225,7 +230,15 @@ impl Adopter {
             let is_growing = before != Some(own);
             // An adopter that has finished has a shorter log, so the rest of this replica must still be merged.
             let is_outdone = answers.iter().any(|(_, answer)| matches!(answer, Some(Answer::Adopted(_))));
-            let is_chosen = !is_busy && !is_awaited && !is_growing && !answers.iter().any(is_obstacle);
+            // A node that has restarted reads its disk before it says whether it needs the replica.
+            let is_loading = has_disk
+                && is_needed.is_none()
+                && self
+                    .membership
+                    .with_peers(|peers| peers.get(owner.0).is_some_and(|it| owner.1 < it.incarnation))
+                && now() < *restarted_at.get_or_insert_with(now) + settings.session_timeout;
+            let is_chosen =
+                !is_busy && !is_awaited && !is_growing && !is_loading && !answers.iter().any(is_obstacle);
             if is_chosen && (is_outdone || self.is_appointed(owner)) {
                 return true;
             }

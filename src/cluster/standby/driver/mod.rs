@@ -180,6 +180,12 @@ impl StandbyDriver {
         self.records.await_verdict(covered_from).await
     }
 
+    /// Tells the standbys not to adopt this node's incarnations up to this one; 0 for none. Call before
+    /// [`crate::cluster::Cluster::start`].
+    pub async fn settle(&self, life: u64) {
+        self.records.settle(life).await;
+    }
+
     /// Whether this node had learnt of that adoption before it stopped.
     #[must_use]
     pub fn knows_own_adoption(&self, covered_from: LogPosition) -> bool {

@@ -38,12 +38,24 @@ pub(super) struct Records {
     own: Mutex<Option<Adopted>>,
     /// Whether gossip has a value, which must be overwritten from then on.
     is_advertised: Mutex<bool>,
+    /// This node's last incarnation whose replicas are obsolete; `None` unless it has restarted after having standbys.
+    settled: Mutex<Option<u64>>,
+    /// The same of the incarnations in gossip.
+    settled_by: Mutex<BTreeMap<Life, u64>>,
 }
 
 impl Records {
     pub(super) fn new(context: &Arc<Context>, gossip: Arc<dyn Membership>) -> Arc<Self> {
-        let (board, is_advertised) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { context: Arc::clone(context), gossip, board, own: Mutex::default(), is_advertised })
+        let (board, own, is_advertised, settled, settled_by) = Default::default();
+        Arc::new(Self {
+            context: Arc::clone(context),
+            gossip,
+            board,
+            own,
+            is_advertised,
+            settled,
+            settled_by,
+        })
     }
 
     /// Restores the board, without this node's own record. A node that starts alone must keep its sessions: no running
@@ -80,9 +92,27 @@ impl Records {
     }
 
     pub(super) fn on_members(&self, members: &[Member]) {
-        for bytes in members.iter().filter_map(|member| member.advertised.adoptions.as_ref()) {
+        let mut settled_by = BTreeMap::new();
+        for member in members {
+            let Some(bytes) = &member.advertised.adoptions else { continue };
             self.change(|board| board.merge(&Board::decode(bytes)));
+            settled_by.extend(Board::decode_settled(bytes).map(|it| ((member.id, member.incarnation), it)));
         }
+        *self.settled_by.lock() = settled_by;
+    }
+
+    /// Whether a later incarnation of the owner needs its replica to be adopted; `None` if none has said so.
+    pub(super) fn is_needed(&self, (owner, life): Life) -> Option<bool> {
+        let settled_by = self.settled_by.lock();
+        let later = settled_by.range((owner, life)..=(owner, u64::MAX)).filter(|((_, by), _)| life < *by);
+        later.map(|(_, settled)| life > *settled).min()
+    }
+
+    /// Tells the standbys that the replicas of this node's incarnations up to this one are obsolete.
+    pub(super) async fn settle(&self, life: u64) {
+        *self.settled.lock() = Some(life);
+        let adoptions = self.advertised(Vec::new());
+        self.gossip.advertise(Advertised { adoptions, ..Advertised::default() }).await;
     }
 
     fn change(&self, is_changed: impl FnOnce(&mut Board) -> bool) {
@@ -95,8 +125,9 @@ impl Records {
     /// The value for gossip; `None` as long as there has been nothing to say.
     pub(super) fn advertised(&self, pending: Vec<Life>) -> Option<Vec<u8>> {
         let (board, mut is_advertised) = (self.board.lock(), self.is_advertised.lock());
-        *is_advertised |= !pending.is_empty() || !board.is_empty();
-        is_advertised.then(|| board.encode(pending))
+        let settled = *self.settled.lock();
+        *is_advertised |= !pending.is_empty() || !board.is_empty() || settled.is_some();
+        is_advertised.then(|| board.encode_settled(pending, settled))
     }
 
     /// Asks gossip whether a replica of this node with at least this position has been adopted. Waits while a running
@@ -104,9 +135,7 @@ impl Records {
     pub(super) async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
         let (settings, me, began) = (&self.context.settings, self.context.me(), now());
         let least = settings.join_grace.max(ROUNDS_MIN * settings.gossip_interval);
-        self.gossip
-            .advertise(Advertised { adoptions: self.advertised(Vec::new()), ..Advertised::default() })
-            .await;
+        self.settle(0).await;
         let (mut heartbeats, mut heard) = (BTreeMap::new(), BTreeMap::new());
         loop {
             let (members, now) = (self.gossip.members().await, now());

@@ -364,6 +364,7 @@ impl Relay {
             let stamp = spooled.stamp.map(|it| Stamp { time: it.time, node: NodeId::new(it.node) });
             burst.on_spooled(origin, spooled.place, spooled.share.is_none());
             match (&spooled.share, stamp.filter(|stamp| self.context.observe(origin, *stamp))) {
+                (Some(_), _) if incoming.has_shared(spooled.place) => {}
                 (Some(share), _) => burst.on_spooled_for_group(now, id, share, &publication),
                 (None, Some(stamp)) => burst.on_retain(now, origin, id, Arrival::Live, stamp, &publication),
                 (None, None) => burst.on_publish(now, origin, id, &publication),

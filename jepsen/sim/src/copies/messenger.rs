@@ -24,6 +24,8 @@ use crate::stream::Stream;
 
 /// Half of `cluster.session_timeout`: a move waits no longer for messages on their way to the old node.
 const LATE_AFTER: Duration = Duration::from_secs(1);
+/// The time for which a stream that has lost a segment stays silent, until one end gives up.
+pub const SILENCE: Duration = Duration::from_secs(3);
 /// Most unacknowledged messages of one messenger.
 const WINDOW: usize = 3;
 /// The chances, in each millisecond, of a message and of a voluntary disconnect.
@@ -315,10 +317,15 @@ impl Messenger {
         debug!(at = ?now, messenger = self.number, node = self.node, has_session, "accepted");
         self.is_accepted = true;
         let connected_at = self.away_until;
-        if let Some((node, silent_until)) = self.returned.filter(|(_, until)| connected_at < *until)
-            && (self.served_by == Some(node) || connected_at + LATE_AFTER <= now)
-        {
-            self.late_until = now.max(silent_until) + LATE_AFTER;
+        if let Some((node, silent_until)) = self.returned {
+            // An idle stream that has lost a segment fails only when it is used, which delays the move.
+            if connected_at + LATE_AFTER <= now {
+                self.late_until =
+                    self.late_until.max(connected_at + SILENCE + LATE_AFTER).max(now + LATE_AFTER);
+            }
+            if connected_at < silent_until && self.served_by == Some(node) {
+                self.late_until = self.late_until.max(now.max(silent_until) + LATE_AFTER);
+            }
         }
         if self.served_by.replace(self.node) != Some(self.node) && self.is_disturbed {
             let first = self.pending.keys().next().copied().unwrap_or(self.published);

@@ -13,7 +13,7 @@ use tracing::debug;
 
 use super::contenders::Contenders;
 use super::machine::Machine;
-use super::messenger::{Manner, Messenger};
+use super::messenger::{Manner, Messenger, SILENCE};
 use super::{FAULT_MS_MAX, LOOK_PAUSE, MESSENGERS, World};
 use crate::entropy;
 use crate::history::NodeAt;
@@ -258,12 +258,11 @@ impl World {
         set(self, true);
         self.pass_up_to(FAULT_MS_MAX * 3 / 2)?;
         set(self, false);
-        // A stream that has lost a segment stays silent until one end gives up.
-        let (now, silence) = (self.sim.elapsed(), Duration::from_secs(3));
+        let now = self.sim.elapsed();
         if let Some(node) = left {
-            self.messengers.iter_mut().for_each(|messenger| messenger.on_return_of(node, now + silence));
+            self.messengers.iter_mut().for_each(|messenger| messenger.on_return_of(node, now + SILENCE));
         }
-        self.pass(silence)
+        self.pass(SILENCE)
     }
 
     fn set_cut_between(&mut self, one: &[NodeAt], other: &[NodeAt], is_cut: bool) {

@@ -420,12 +420,13 @@ impl ClientState {
     }
 
     /// Starts a move and returns the snapshot. Repeated calls for one move return the same snapshot; messages
-    /// queued since it began follow as the tail. `elsewhere_since` is set if the session will be merged into
-    /// one whose client connected at that time.
+    /// queued since it began follow as the tail. `elsewhere_since` is the time at which the client of a session
+    /// connected, into which this one will be merged.
     pub(in crate::broker) fn leave(
         &mut self,
         now: Instant,
         id: MoveId,
+        may_be_merged: bool,
         elsewhere_since: Option<Instant>,
     ) -> Snapshot {
         let since = match self.moving.as_deref() {
@@ -433,9 +434,9 @@ impl ClientState {
             _ => 0,
         };
         self.session.collect();
-        let mut snapshot = match elsewhere_since {
-            Some(elsewhere_since) => self.session.snapshot_to_join(elsewhere_since),
-            None => self.session.snapshot(),
+        let mut snapshot = match may_be_merged {
+            true => self.session.snapshot_to_join(elsewhere_since),
+            false => self.session.snapshot(),
         };
         let left = |at: Instant| at.saturating_duration_since(now);
         snapshot.will = self.pending_will.as_ref().and_then(|it| Some((it.will.clone(), left(it.at?))));

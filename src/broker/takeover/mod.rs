@@ -85,6 +85,8 @@ impl Sessions for Takeover {
         let _last_publishes = self.clients.last_publishes(&client);
         let _transaction = self.context.transaction();
         let must_widen = self.dedup_window.must_widen(now);
+        // After a partition, a claim may also find a newer session.
+        let may_be_merged = request.joins || self.dedup_window.expects_merges(now);
         let mut burst = Burst::default();
         let from = client.with_state(|state| state.address());
         let was_kept = self.clients.is_kept(&client);
@@ -111,7 +113,7 @@ impl Sessions for Takeover {
                 state.session.widen_dedup_window();
             }
             let elsewhere_since = request.joins.then(|| self.began(now, request.epoch)).flatten();
-            let mut snapshot = Box::new(state.leave(now, request.id, elsewhere_since));
+            let mut snapshot = Box::new(state.leave(now, request.id, may_be_merged, elsewhere_since));
             if request.joins {
                 self.inheritance.trim(&request.client, state.epoch, &mut snapshot);
             }

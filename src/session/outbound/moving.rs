@@ -31,9 +31,17 @@ impl Outbound {
 
     /// Returns, for each in-flight entry, whether the client cannot have it: it has never left this node, or first did
     /// so at or after `since`.
-    pub(in crate::session) fn unseen(&self, since: Instant) -> Vec<bool> {
-        let is_unseen = |entry: &Inflight| entry.writes == 0 || entry.sent_at >= Some(since);
-        self.inflight.iter().map(|entry| entry.pending().is_some() && is_unseen(entry)).collect()
+    pub(in crate::session) fn unseen(&self, since: Option<Instant>) -> Vec<bool> {
+        let mut is_behind_unwritten = false;
+        let is_unseen = |entry: &Inflight| {
+            is_behind_unwritten |= entry.writes == 0;
+            let is_late = since.is_some() && since <= entry.sent_at;
+            // Writes are not counted at QoS 1, but none has overtaken an earlier one.
+            let is_unwritten =
+                |it: &Pending| entry.writes == 0 || is_behind_unwritten && it.qos == Qos::AtLeastOnce;
+            entry.pending().is_some_and(|it| is_late || is_unwritten(it))
+        };
+        self.inflight.iter().map(is_unseen).collect()
     }
 
     /// Records that the last `count` QoS 2 messages for the present connection have not been written.

@@ -498,10 +498,10 @@ impl Session {
         }
     }
 
-    /// Returns a snapshot for merging into a session whose client has been connected elsewhere `since`.
-    /// Messages sent from here after that time count as unsent, and so do those that were never written.
+    /// Returns a snapshot for merging into another session. Messages that were never written count as unsent, and so do
+    /// those sent `since` the client has been connected elsewhere.
     #[must_use]
-    pub fn snapshot_to_join(&self, since: Instant) -> Snapshot {
+    pub fn snapshot_to_join(&self, since: Option<Instant>) -> Snapshot {
         let mut snapshot = self.snapshot();
         snapshot.take_back(&self.outbound.unseen(since));
         snapshot

@@ -274,7 +274,7 @@ fn check(steps: &[Step], before: usize, reads_on: bool, disks: [bool; 2]) {
     }
     // Messages sent to both sessions have reached the newer one or are still in transit.
     let earlier: BTreeSet<Of> = newer.sent.drain(..).collect();
-    let snapshot = older.peer.session.snapshot_to_join(began_at);
+    let snapshot = older.peer.session.snapshot_to_join(Some(began_at));
     let snapshot = carried(snapshot, older.disk.as_ref(), newer.peer.now);
     let joined = newer.peer.session.join(snapshot, 0, Place::Before, &mut newer.peer.out);
     newer.peer.session.on_drained(newer.peer.now, &mut newer.peer.out);
@@ -365,7 +365,7 @@ fn merge_sends_the_qos_2_messages_that_the_older_session_has_never_written() {
         session.on_connected(*now, &negotiated, true, out);
     }
     session.discard_output(out);
-    let snapshot = session.snapshot_to_join(*now + Duration::from_secs(1));
+    let snapshot = session.snapshot_to_join(None);
     let joined = newer.peer.session.join(snapshot, 0, Place::Before, &mut newer.peer.out);
     newer.take_everything();
     assert_eq!((joined.left_out, newer.sent), (1, vec![(0, 2), (0, 3), (0, 4)]));

@@ -244,10 +244,11 @@ fn unconfirmed_message_reaches_a_session_that_was_adopted_without_it() {
     let (standby, origin) = if is_first { (1, 2) } else { (2, 1) };
     let mut publisher = client(&flock, origin, "publisher");
     network.cut(Traffic::All, &[standby], &[0, origin]);
+    let commits = || total(&flock, &[0], "flockmq_storage_commits_total");
+    let before = commits();
     publisher.send(b"\x32\x0c\x00\x06post/0\x00\x07\x007");
     wait_total(&flock, &[0], "flockmq_messages_from_peers_total", 1.0);
-    // No metric shows the commit at once.
-    std::thread::sleep(Duration::from_millis(300));
+    wait_until("the owner has stored the message", PATIENCE, commits, |now| before < *now);
     flock.nodes[origin].pause();
     flock.nodes[0].kill();
     wait_total(&flock, &[standby], "flockmq_adopted_sessions_total", 1.0);

@@ -22,7 +22,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tracing::debug;
 
 use self::machine::Machine;
-use self::messenger::{Manner, Messenger};
+use self::messenger::{Manner, Messenger, SILENCE};
 use self::visits::{DELAY_MAX, Visits};
 use crate::entropy;
 use crate::history::NodeAt;
@@ -283,12 +283,11 @@ impl World {
     /// Turns a fault on and off that ends no process.
     fn interrupt(&mut self, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
         let time = Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX));
-        self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + time + Duration::from_secs(3));
+        self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + time + SILENCE);
         set(self, true);
         self.pass(time)?;
         set(self, false);
-        // A stream that has lost a segment stays silent until one end gives up.
-        self.pass(Duration::from_secs(3))?;
+        self.pass(SILENCE)?;
         let counts: Vec<usize> = self.messengers.iter().map(Messenger::published).collect();
         let has_arrived = |world: &Self| {
             let has_all = |receiver: &Messenger| {

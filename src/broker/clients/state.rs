@@ -420,8 +420,8 @@ impl ClientState {
     }
 
     /// Starts a move and returns the snapshot. Repeated calls for one move return the same snapshot; messages
-    /// queued since it began follow as the tail. `elsewhere_since` is the time at which the client of a session
-    /// connected, into which this one will be merged.
+    /// queued since it began follow as the tail. `may_be_merged` if the client may have another session, and
+    /// `elsewhere_since` is the time at which it connected to that one, if known.
     pub(in crate::broker) fn leave(
         &mut self,
         now: Instant,

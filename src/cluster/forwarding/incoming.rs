@@ -44,7 +44,7 @@ impl Incoming {
         self.positions.lock().shared_through = taken;
     }
 
-    /// Whether a message for a shared subscription has gone to a member before. Another would not know it.
+    /// Whether a member of its shared subscription has had this message. A second member could not detect the repetition.
     pub(in crate::cluster) fn has_shared(&self, position: LogPosition) -> bool {
         position <= self.positions.lock().shared_through
     }

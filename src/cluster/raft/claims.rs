@@ -110,7 +110,7 @@ impl Claims {
         self.displaced.entry(client).and_modify(|it| it.own.get_or_insert((epoch, epoch)).1 = epoch);
     }
 
-    /// Notes that all claims before this one of this node have ended.
+    /// Notes that this node's claim is exclusive: all earlier claims for the client have ended.
     pub(super) fn on_exclusive(&mut self, client: ClientKey, epoch: u64) {
         self.displaced.entry(client).and_modify(|it| it.own = it.own.filter(|(_, last)| epoch < *last));
     }

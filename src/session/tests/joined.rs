@@ -347,7 +347,6 @@ proptest! {
     }
 }
 
-/// The session moved, its client acknowledged a message, and both nodes restart with the session on their disks.
 #[test]
 fn merge_sends_the_qos_2_messages_that_the_older_session_has_never_written() {
     let (mut older, mut newer) = (Side::new(false), Side::new(false));
@@ -371,6 +370,7 @@ fn merge_sends_the_qos_2_messages_that_the_older_session_has_never_written() {
     assert_eq!((joined.left_out, newer.sent), (1, vec![(0, 2), (0, 3), (0, 4)]));
 }
 
+/// The session moved, its client acknowledged a message, and both nodes restart with the session on their disks.
 #[test]
 fn stored_session_knows_messages_that_were_acknowledged_after_its_head_was_written() {
     let [mut old, mut new] = [Side::new(false), Side::new(false)];

@@ -40,7 +40,7 @@ pub(super) struct Records {
     is_advertised: Mutex<bool>,
     /// This node's last incarnation whose replicas are obsolete; `None` unless it has restarted after having standbys.
     settled: Mutex<Option<u64>>,
-    /// The same of the incarnations in gossip.
+    /// The settled incarnation that each restarted peer advertises.
     settled_by: Mutex<BTreeMap<Life, u64>>,
 }
 

@@ -163,6 +163,8 @@ fn several(cells: &[Cell], options: &Options, tag: &str) -> Result<bool> {
     if !notes.is_empty() {
         skipped(&format!("{} OF {count} CELLS, which are named above", notes.len()));
     }
+    // Repeated at the end, where a shortened log still shows them.
+    done.summaries.iter().filter(|it| it.outcome == Outcome::Red).for_each(tell);
     finish(&format!("{tag}, seed {}", options.seed), &done.summaries, &notes, options)?;
     // CI must not fail because the machine is slow. The total reports the invalid runs.
     Ok(if tag == "ci" { done.none_red() } else { done.all_green() })

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::facts::{Arrival, Facts, Holder, Published, Subscription};
+use super::facts::{Arrival, Facts, Holder, NEVER, Published, Subscription};
 use super::outage::Outage;
 use super::{Verdict, at, moves};
 use crate::history::{Message, Nanos, Node, SECOND, What};
@@ -53,7 +53,27 @@ pub(super) fn missing<'a>(facts: &'a Facts<'_>) -> (Vec<Missing<'a>>, u64) {
         }
     }
     missing.sort_by_key(|it| (it.acked, it.subscription.holder));
+    mark_counted_by_merges(facts, &mut missing);
     (missing, checked)
+}
+
+/// Marks the older QoS 2 messages that a merge has left out. They are exempt only if the nodes have counted as many as
+/// `session_ended` since the second session began.
+fn mark_counted_by_merges(facts: &Facts<'_>, missing: &mut [Missing<'_>]) {
+    let mut by_merge: BTreeMap<Nanos, Vec<&mut Missing<'_>>> = BTreeMap::new();
+    for it in missing.iter_mut().filter(|it| !it.is_left_out && it.outage.is_none()) {
+        if let Some(began) = moves::left_out_at(facts, it.published, it.subscription) {
+            by_merge.entry(began).or_default().push(it);
+        }
+    }
+    let ended_until = |time| counted_until(facts, &["session_ended"], time).values().sum::<u64>();
+    let mut marked = 0;
+    for (began, left_out) in by_merge.into_iter().rev() {
+        if marked + left_out.len() as u64 <= ended_until(NEVER).saturating_sub(ended_until(began)) {
+            marked += left_out.len() as u64;
+            left_out.into_iter().for_each(|it| it.is_left_out = true);
+        }
+    }
 }
 
 /// Whether the subscription was there before the message was sent, and long enough afterwards.
@@ -63,7 +83,7 @@ fn is_expected(facts: &Facts<'_>, published: &Published, acked: Nanos, subscript
     if published.invoked < subscription.since + wait {
         return false;
     }
-    let lasts = subscription.until == super::facts::NEVER;
+    let lasts = subscription.until == NEVER;
     let settled = acked.saturating_add(facts.terms.settle());
     let had_time = settled <= subscription.until;
     // A message delayed by a fault may not have arrived before the subscriber left.
@@ -152,8 +172,12 @@ pub(super) fn accounted(facts: &Facts<'_>) -> Verdict {
 
 /// Copies that each node has counted as dropped for one of these reasons, over all its incarnations.
 pub(super) fn counted(facts: &Facts<'_>, reasons: &[&str]) -> BTreeMap<Node, u64> {
+    counted_until(facts, reasons, NEVER)
+}
+
+fn counted_until(facts: &Facts<'_>, reasons: &[&str], time: Nanos) -> BTreeMap<Node, u64> {
     let (mut before, mut now) = (BTreeMap::<Node, u64>::new(), BTreeMap::<Node, u64>::new());
-    for event in &facts.log.events {
+    for event in facts.log.events.iter().take_while(|event| event.at <= time) {
         match &event.what {
             What::Dropped { node, counts } => {
                 let sum = reasons.iter().filter_map(|reason| counts.get(*reason)).sum();

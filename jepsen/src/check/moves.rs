@@ -32,10 +32,37 @@ pub(super) fn is_left_out(
     acked: Nanos,
     subscription: &Subscription,
 ) -> bool {
-    let is_exact = published.qos.min(subscription.qos) == 2 && subscription.holder.connection.is_none();
     let was_under_way = published.invoked.saturating_sub(UNDER_WAY)..=acked + UNDER_WAY;
-    is_exact
-        && with_session(facts, subscription.holder.client)
-            .filter(|met| met.connected.is_some() && !met.present && subscription.since < met.asked)
-            .any(|met| was_under_way.contains(&met.asked))
+    is_exact(published, subscription)
+        && second_sessions(facts, subscription).any(|met| was_under_way.contains(&met.asked))
+}
+
+/// The CONNECT time of the first second session at which a QoS 2 message may still have been in flight. A message can
+/// wait in a queue for seconds before it is written, and the client can need seconds to connect again.
+pub(super) fn left_out_at(
+    facts: &Facts<'_>,
+    published: &Published,
+    subscription: &Subscription,
+) -> Option<Nanos> {
+    let may_be_written = |second: &&Met| {
+        let accepted = with_session(facts, second.client).filter(|met| met.connected.is_some());
+        let last = accepted.filter(|met| met.asked < second.asked).max_by_key(|met| met.asked);
+        last.is_some_and(|last| published.invoked <= last.closed.min(second.asked) + UNDER_WAY)
+    };
+    let times = second_sessions(facts, subscription).filter(may_be_written).map(|met| met.asked);
+    times.min().filter(|_| is_exact(published, subscription))
+}
+
+/// Whether the message goes to a persistent session at QoS 2.
+fn is_exact(published: &Published, subscription: &Subscription) -> bool {
+    published.qos.min(subscription.qos) == 2 && subscription.holder.connection.is_none()
+}
+
+/// The connections at which the subscriber got a new session although it had one.
+fn second_sessions<'a>(
+    facts: &'a Facts<'_>,
+    subscription: &'a Subscription,
+) -> impl Iterator<Item = &'a Met> {
+    with_session(facts, subscription.holder.client)
+        .filter(|met| met.connected.is_some() && !met.present && subscription.since < met.asked)
 }

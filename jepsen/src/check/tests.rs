@@ -187,6 +187,35 @@ fn c1_allows_a_session_merge_to_drop_qos_2_in_flight() {
 }
 
 #[test]
+fn c1_allows_a_merge_to_drop_older_qos_2_only_if_it_may_be_written_and_is_counted() {
+    // The time of the publish, the time and number of the count, and the violations.
+    let cases = [(4_000, 16_000, 1, 0), (4_000, 16_000, 0, 1), (4_000, 5_000, 1, 1), (10_000, 16_000, 1, 1)];
+    for (published_at, counted_at, counted, violations) in cases {
+        let (mut told, publisher, _) = two();
+        let first = told.connect(100, 7, 0, false);
+        told.subscribe(200, first, "t/#", 2);
+        for at in (1_000..=16_000).step_by(1_000) {
+            if at == published_at {
+                told.publish(at, publisher, 1, 2);
+            } else if at == counted_at {
+                told.note(
+                    at,
+                    What::Dropped { node: 1, counts: [("session_ended".to_owned(), counted)].into() },
+                );
+            } else if at == 7_000 {
+                told.close(at, first);
+            } else if at == 15_000 {
+                told.connect(at, 7, 1, false);
+            }
+        }
+        told.drained(30_000);
+        let verdict = told.judge_with("C1", Terms::default());
+        let of_client = verdict.told.iter().filter(|it| it.contains("client 7")).count();
+        assert_eq!(of_client, violations, "{published_at} {counted_at} {counted}: {verdict:#?}");
+    }
+}
+
+#[test]
 fn c2_losses_before_a_peer_is_declared_down_are_counted() {
     let lost = |counted| {
         let (mut told, publisher, _) = two();

@@ -766,6 +766,7 @@ impl Takeover {
             } else if claim.waiting.contains(&from) {
                 let is_newer = claim.epoch < epoch && !claim.arrivals.contains_key(&from);
                 if is_newer && claim.may_be_elsewhere(now) {
+                    claim.winner = Some(from);
                     claim.turn_away(request, out);
                     self.on_answered(now, from, request, out);
                 } else if is_newer && claim.waiter.is_some() {
@@ -773,6 +774,7 @@ impl Takeover {
                     claim.epoch = Stamp { time: epoch.time + 1, node: claim.epoch.node };
                     claim.ask(request, from, out);
                 } else if is_newer {
+                    claim.winner = Some(from);
                     self.on_answered(now, from, request, out);
                 }
             } else if !claim.waiting.contains(&from) && !claim.arrivals.contains_key(&from) {

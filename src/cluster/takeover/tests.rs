@@ -605,6 +605,26 @@ fn stale_connect_causes_no_takeover_of_a_later_connection() {
     }
 }
 
+/// The client connects again while the claim of its stale CONNECT still waits for another peer.
+#[test]
+fn connect_after_a_stale_one_takes_the_session_over() {
+    for (owner, step) in [2, 3].into_iter().flat_map(|owner| (0..8).map(move |step| (owner, step))) {
+        let mut world = World::new(3);
+        world.hold(owner);
+        let epoch = Some(Stamp { time: 1_000, node: node(owner) });
+        let held = world.site(owner).held.as_mut().unwrap();
+        (held.epoch, held.is_connected) = (epoch, true);
+        world.connect(1, false);
+        let (now, ticket) = (world.now, world.site(1).tickets[0]);
+        world.site(1).takeover.note_claimant(now, ticket, true, Some(now - OLD_MIN));
+        (0..step).for_each(|_| _ = world.step());
+        world.connect(1, false);
+        world.run();
+        assert_eq!(world.site(1).told, [Claimed::Lost, Claimed::Settled], "{owner} after {step} steps");
+        assert_eq!(world.holders(), [(1, vec!["one", "two"])], "{owner} after {step} steps");
+    }
+}
+
 /// [MQTT5-3.1.4-3] for clients that are still waiting for their session.
 #[test]
 fn takeover_replaces_a_waiting_client_with_the_same_identifier() {

@@ -12,6 +12,15 @@ const KNOWN_AFTER: Nanos = 3 * SECOND;
 /// Time that a node may need for the last packets of a client that has gone.
 const HANDLED_AFTER: Nanos = SECOND;
 
+/// A CONNECT that takes this long shows that its node may have paused. A node notices a pause from 300 ms on.
+const SLOW_CONNECT: Nanos = SECOND / 4;
+
+/// Time after a pause in which a node cannot tell old CONNECTs from new ones.
+const STALE_AFTER_PAUSE: Nanos = SECOND;
+
+/// Time for which a node holds the last replies of a client that has sent DISCONNECT.
+const LINGER: Nanos = SECOND / 2;
+
 /// Connections that clients with a Will have left, and the times.
 fn left(facts: &Facts<'_>) -> HashMap<Connection, Nanos> {
     let leaves = facts.log.events.iter().filter_map(|event| match event.what {
@@ -34,10 +43,16 @@ fn wills(facts: &Facts<'_>) -> HashSet<Message> {
 pub(super) fn heard(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C18");
     let (left, wills) = (left(facts), wills(facts));
+    let is_slow = |met: &&Met| met.connected.is_some_and(|at| met.asked + SLOW_CONNECT <= at);
+    let slow: Vec<&Met> = facts.connections.values().filter(is_slow).collect();
     for (connection, leaves) in &left {
         let Some(met) = facts.connections.get(connection) else { continue };
         verdict.checked += 1;
         if met.connected.is_none() && !is_displaced(facts, *connection, met) && is_calm(facts, met, *leaves) {
+            if met.asked + LINGER <= met.closed && is_at_slow_node(&slow, met) {
+                *verdict.figures.entry("at_a_slow_node".to_owned()).or_default() += 1.0;
+                continue;
+            }
             verdict.violation(|| {
                 format!(
                     "client {} was not answered at n{}, asked at {}",
@@ -56,11 +71,8 @@ pub(super) fn heard(facts: &Facts<'_>) -> Verdict {
     let said = facts.published.iter().filter(|(message, _)| !wills.contains(message));
     for (message, published) in said {
         let Some(leaves) = left.get(&published.connection).copied() else { continue };
-        let is_accepted =
-            facts.connections.get(&published.connection).is_some_and(|met| met.connected.is_some());
-        if !is_accepted {
-            continue;
-        }
+        let Some(met) = facts.connections.get(&published.connection) else { continue };
+        let Some(connected) = met.connected else { continue };
         for subscription in facts.matching(published.topic) {
             let wait = if subscription.reached { 0 } else { KNOWN_AFTER };
             let is_expected = subscription.since + wait < published.invoked && subscription.until == NEVER;
@@ -75,6 +87,10 @@ pub(super) fn heard(facts: &Facts<'_>) -> Verdict {
                     || facts.outages.died(from, published.invoked, end)
             };
             if !arrived.contains(&(subscription.holder, *message)) && !is_excused() {
+                if leaves <= connected && published.acked.is_none() && is_at_slow_node(&slow, met) {
+                    *verdict.figures.entry("at_a_slow_node".to_owned()).or_default() += 1.0;
+                    continue;
+                }
                 verdict.violation(|| {
                     format!(
                         "{message:?} was said at n{} at {} and never came to client {} at n{}",
@@ -88,6 +104,15 @@ pub(super) fn heard(facts: &Facts<'_>) -> Verdict {
         }
     }
     verdict
+}
+
+/// Whether one of the `slow` connections shows that the machine has held up the node of `met` at the time of its CONNECT.
+fn is_at_slow_node(slow: &[&Met], met: &Met) -> bool {
+    let overlaps = |other: &&Met| {
+        other.asked <= met.connected.unwrap_or(met.closed)
+            && other.connected.is_some_and(|at| met.asked <= at + STALE_AFTER_PAUSE)
+    };
+    slow.iter().filter(|other| other.node == met.node && other.client != met.client).any(overlaps)
 }
 
 /// Whether the client has connected again before this connection was over: only the newest one counts.

@@ -607,6 +607,28 @@ fn c18_a_connect_is_answered_though_its_client_is_gone() {
 }
 
 #[test]
+fn c18_exempts_a_stale_or_unanswered_connect_only_at_a_node_that_was_slow() {
+    // The node, start and duration of another client's CONNECT, and the violations.
+    let cases = [(0, 8_200, 300, 0), (0, 8_200, 100, 1), (2, 8_200, 300, 1), (0, 7_000, 300, 1)];
+    for ((node, at, took_ms, violations), is_answered) in
+        cases.into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let (mut told, ..) = two();
+        told.connect_slowly(at, took_ms, 8, node, false);
+        let device = Who { client: 7, connection: 9 };
+        told.note(9_000, What::Connecting { client: 7, connection: 9, node: 0, clean: true });
+        told.invoke(9_000, device, 1, 1);
+        told.note(9_000, What::Leaves { connection: 9, politely: true });
+        if is_answered {
+            told.note(9_100, What::Connected { client: 7, connection: 9, present: false });
+        }
+        told.close(9_600, device);
+        told.drained(40_000);
+        told.check("C18", violations);
+    }
+}
+
+#[test]
 fn c19_messages_and_wills_keep_their_order_across_connections() {
     let came = |places: &[usize], fault: bool| {
         let (mut told, subscriber, numbers) = device(&[9_000, 9_100], false);

@@ -199,6 +199,11 @@ impl Claim {
         self.left.is_some_and(|left| left + OLD_MIN <= now)
     }
 
+    /// Whether the claim fetches an older session of a client whose session is here.
+    fn is_merge(&self) -> bool {
+        self.joins && !self.is_offered
+    }
+
     fn has_open_arrivals(&self) -> bool {
         self.arrivals.values().any(|arrival| arrival.stage != Stage::Closed)
     }
@@ -406,7 +411,9 @@ impl Takeover {
             let (client, epoch) = (claim.client.clone(), arrival.epoch);
             out.push(Action::Send { to: *peer, frame: SessionFrame::Done { request, client, epoch } });
         }
+        let deferred = if claim.is_merge() { std::mem::take(&mut claim.blocked) } else { Vec::new() };
         self.settle_if_closed(now, request, out);
+        self.unblock(now, deferred, out);
     }
 
     /// Fetches and merges the sessions of `at` for which the broker has a higher epoch.

@@ -132,7 +132,7 @@ impl Takeover {
         if matches!(known, Some(State::Withdrawing(_) | State::Tail(..))) {
             return; // The new owner has the session: this is a stale duplicate of its request.
         }
-        if self.meet_claim(&takeover_request, out) {
+        if self.meet_claim(&takeover_request, out) || self.defer_behind_merge(&takeover_request) {
             return;
         }
         let leaving = self.leaving.get(&takeover_request.client).copied();

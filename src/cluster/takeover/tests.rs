@@ -674,6 +674,28 @@ fn takeover_during_a_session_merge_keeps_one_session() {
     }
 }
 
+/// The older session has been merged, but its node does not know yet. Its copy must not become the client's session,
+/// because only the newer one has the Packet Identifiers of the messages in flight.
+#[test]
+fn takeover_by_the_node_of_a_merged_session_waits_until_that_copy_is_withdrawn() {
+    let mut world = World::new(2);
+    world.hold(1);
+    world.hold(2);
+    world.site(2).installing = Some(Vec::new());
+    world.cut(1, 2);
+    world.run();
+    world.connect(1, false);
+    world.run();
+    assert_eq!(world.site(1).told, []);
+    for request in world.site(2).installing.take().unwrap() {
+        world.act(node(2), |takeover, now, out| takeover.on_installed(now, request, false, out));
+    }
+    world.run();
+    assert_eq!(world.site(1).told, [Claimed::Settled]);
+    assert_eq!(world.holders(), [(1, vec!["one", "two", "one", "two"])]);
+    world.settle();
+}
+
 /// [MQTT5-3.1.2-4]: what was there before a Clean Start does not come back after a partition.
 #[test]
 fn session_ended_by_clean_start_is_not_merged() {

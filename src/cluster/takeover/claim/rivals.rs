@@ -1,6 +1,6 @@
 //! Concurrent claims for the same Client Identifier.
 
-use super::Claim;
+use super::{Claim, Phase};
 use crate::cluster::takeover::frame::{Applicant, SessionFrame};
 use crate::cluster::takeover::{Action, MoveId, Takeover, TakeoverRequest};
 use crate::session::ClientId;
@@ -39,6 +39,28 @@ impl Takeover {
         for rival in [displaced, request] {
             self.claims.entry(rival).and_modify(|claim| claim.has_met_another_user = true);
         }
+    }
+
+    /// Defers the claim of a peer whose older session has just been merged here, until the peer has been told to
+    /// withdraw it. The peer would otherwise continue that copy, and send again what the client has got from here.
+    pub(in crate::cluster::takeover) fn defer_behind_merge(
+        &mut self,
+        takeover_request: &TakeoverRequest,
+    ) -> bool {
+        let (client, peer) = (&takeover_request.client, takeover_request.id.to);
+        if takeover_request.joins || !self.fetching.contains(&(client.clone(), peer)) {
+            return false;
+        }
+        let is_merge = |claim: &&mut Claim| {
+            claim.is_merge()
+                && claim.phase == Phase::Installing
+                && claim.fetched_from == Some(peer)
+                && claim.client == *client
+        };
+        let Some(claim) = self.claims.values_mut().find(is_merge) else { return false };
+        claim.blocked.retain(|known| !known.is_replaced_by(takeover_request));
+        claim.blocked.push(takeover_request.clone());
+        true
     }
 
     /// Handles a peer's request for a session that this node is claiming. Returns true if the request was

@@ -54,6 +54,8 @@ pub(in crate::cluster) struct Site {
     pub(in crate::cluster) tickets: Vec<Ticket>,
     /// Whether the node's clients send packets right after their CONNECT.
     pub(in crate::cluster) is_hasty: bool,
+    /// Set on a node that is slow to install sessions, to the claims that wait for it.
+    pub(in crate::cluster) installing: Option<Vec<u64>>,
     pub(in crate::cluster) failures: Vec<Failure>,
     /// Messages that nobody wanted.
     pub(in crate::cluster) given_up: Vec<String>,
@@ -116,6 +118,7 @@ impl World {
             told: Vec::new(),
             tickets: Vec::new(),
             is_hasty: false,
+            installing: None,
             failures: Vec::new(),
             given_up: Vec::new(),
         };
@@ -345,10 +348,13 @@ impl World {
                     }
                     is_higher
                 });
+                let is_slow = site.installing.as_mut().map(|claims| claims.push(request)).is_some();
                 if is_new || is_renewed {
                     self.direct(at, |registry, _, out| registry.note(&client(), epoch, out));
                 }
-                self.act(at, |takeover, now, out| takeover.on_installed(now, request, false, out));
+                if !is_slow {
+                    self.act(at, |takeover, now, out| takeover.on_installed(now, request, false, out));
+                }
             }
             Action::HearPeers { from, request } => {
                 self.act(at, |takeover, now, out| takeover.on_heard(now, from, request, out));

@@ -103,13 +103,13 @@ fn show(Status { mode, term, leader, reason, alarm, applied, claims, nodes }: St
         let lag = lag.map(|lag| lag.to_string()).unwrap_or_default();
         vec![name, id.chars().take(ID_CHARS).collect(), role, state, link, lag]
     };
-    let voters = nodes.iter().filter(|node| node.role == "voter").count();
+    let voters = || nodes.iter().filter(|node| node.role == "voter");
+    let spare = voters().filter(|node| node.is_linked).count().saturating_sub(voters().count() / 2 + 1);
     if !nodes.is_empty() {
         say_table(&["node", "id", "role", "state", "link", "lag"], nodes.into_iter().map(row))?;
     }
     say(visible(&format!(
-        "mode {mode}, term {term}, index {applied}, {claims} claims; voters that may fail: {}",
-        voters.saturating_sub(1) / 2
+        "mode {mode}, term {term}, index {applied}, {claims} claims; voters that may fail: {spare}"
     )))?;
     [("no lease", reason), ("alarm", alarm)]
         .into_iter()

@@ -216,6 +216,7 @@ fn raft_recover_works_on_a_follower_whose_leader_has_no_quorum() {
     succeed(&flock.nodes[0], &["transfer", "node1"]);
     flock.nodes[2..].iter_mut().for_each(Node::kill);
     wait_unready(&flock.nodes[1], "these voters are missing: node3, node4, node5");
+    assert!(succeed(&flock.nodes[1], &["status"]).contains("voters that may fail: 0"));
     succeed(&flock.nodes[1], &["recover"]);
     wait_group(&flock, 0..2, 1);
 }
@@ -317,6 +318,10 @@ fn raft_commands_move_votes_and_the_leadership() {
     let is_done = |it: &Value| with_role(it, "voter") == ["node2", "node3", "node4"];
     wait_until("other voters", PATIENCE, || status(&flock.nodes[0]), is_done);
     wait_until("another leader", PATIENCE, || flock.nodes[0].metric("flockmq_raft_leader"), |it| *it == 0.0);
+    // The removed node is the only learner, and the leader does not make it a voter again.
+    let refusal = || String::from_utf8(command(&flock.nodes[0], &["remove", "node2"]).stderr).unwrap();
+    wait_until("a refusal", PATIENCE, refusal, |it| it.contains("no learner"));
+    assert!(is_done(&status(&flock.nodes[0])));
 }
 
 #[test]

@@ -38,6 +38,11 @@ pub(super) fn voter_count(nodes: usize, listed: &[String]) -> usize {
     most.saturating_sub(1 - most % 2)
 }
 
+/// Whether the operator allows a node to vote: by a command, or else by `cluster.raft.voters`.
+pub(super) fn is_wanted(preference: Option<bool>, name: &str, listed: &[String]) -> bool {
+    preference.unwrap_or(listed.is_empty() || listed.iter().any(|it| it == name))
+}
+
 /// Returns the next change, if one is due. `listed` are the names of `cluster.raft.voters`.
 pub(super) fn next_change(members: &[Candidate], listed: &[String]) -> Option<Change> {
     // A node that has lost its log or its disk comes under a new Raft id.
@@ -49,9 +54,8 @@ pub(super) fn next_change(members: &[Candidate], listed: &[String]) -> Option<Ch
         !old.is_present && (old.state == Some(NodeState::Forgotten) || members.iter().any(is_successor))
     };
     let is_eligible = |it: &&Candidate| {
-        let is_listed = listed.is_empty() || listed.contains(&it.member.name);
         it.member.has_disk
-            && it.preference.unwrap_or(is_listed)
+            && is_wanted(it.preference, &it.member.name, listed)
             && (it.is_present || it.is_voter && !is_replaced(it))
     };
     let mut chosen: Vec<&Candidate> = members.iter().filter(is_eligible).collect();

@@ -11,6 +11,7 @@ use super::{Order, RaftDriver, TICK};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::raft::command::{Command, GroupId};
 use crate::cluster::raft::frame::Question;
+use crate::cluster::raft::roles::is_wanted;
 use crate::cluster::raft::table::{Mode, NodeRecord, NodeState};
 
 /// The group as one node sees it.
@@ -214,13 +215,17 @@ impl RaftOperator<'_> {
             return refused(format!("the lease of {name} is still running: try again in a few seconds"));
         }
         let may_vote = |it: &RaftNode| {
-            let has_disk =
-                member.replicated.with_head(|head| head.nodes.get(&it.id).is_some_and(|it| it.has_disk));
-            it.role == "learner" && it.is_linked && has_disk
+            let listed = &self.0.parts.settings().voters;
+            let is_eligible =
+                |record: &NodeRecord| record.has_disk && is_wanted(record.preference, &it.name, listed);
+            it.role == "learner"
+                && it.is_linked
+                && member.replicated.with_head(|head| head.nodes.get(&it.id).is_some_and(is_eligible))
         };
         if !is_gone && role == "voter" && !nodes(&member).iter().any(may_vote) {
             return refused(format!(
-                "no learner with a data_dir can take the vote of {name}: start one, or stop {name} first"
+                "no learner can take the vote of {name}: start one with a data_dir, name one with flockmq cluster raft \
+                 add, or stop {name} first"
             ));
         }
         member.replicated.propose(if is_gone {

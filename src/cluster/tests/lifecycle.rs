@@ -226,7 +226,7 @@ async fn the_routes_of_a_node_that_leaves_are_dropped_at_once() {
     let id = leaver.id;
     leaver.cluster.takeover.start_leaving(true);
     until("it has left", || nodes[0].state_of(id) == Some(PeerState::Left)).await;
-    assert!(nodes[0].cluster.route_inspector().routes().is_empty());
+    until("its routes are gone", || nodes[0].cluster.route_inspector().routes().is_empty()).await;
     // A node that has left shows no lag, regardless of its last digest.
     let lag = format!("flockmq_cluster_route_lag{{peer=\"{}\"}} 0\n", id.short());
     until("no lag is shown", || nodes[0].metrics.encode().unwrap().contains(&lag)).await;

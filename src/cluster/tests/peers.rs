@@ -17,9 +17,11 @@ async fn killed_node_is_down_and_its_next_incarnation_is_live() {
     for _ in 0..3 {
         nodes[0].publish("old/life", b"lost");
     }
+    // The features hear of the new state after it has become visible.
+    until("the messages are given up", || nodes[0].dropped_as(DropReason::PeerDown) != 0).await;
     for node in &nodes {
         until("it is down", || node.state_of(id) == Some(PeerState::Down)).await;
-        assert_eq!(node.publish("old/life", b"x"), 0, "its routes are masked");
+        until("its routes are masked", || node.publish("old/life", b"x") == 0).await;
     }
     assert_eq!(nodes[0].dropped_as(DropReason::PeerDown), 3);
     assert_eq!(nodes[0].state_of(nodes[1].id), Some(PeerState::Live), "the others are not concerned");
@@ -67,6 +69,7 @@ async fn a_node_that_leaves_says_so_and_everything_it_sent_arrives() {
     leaver.leave().await;
     until("it has left", || nodes[0].state_of(id) == Some(PeerState::Left)).await;
     until("all has arrived", || nodes[0].inbound.count() == 1_000).await;
+    until("its routes are gone", || nodes[0].cluster.route_inspector().routes().is_empty()).await;
     assert_eq!(nodes[0].publish("mine", b"x"), 0);
     assert_eq!(nodes[0].dropped(), 0);
 
@@ -88,6 +91,6 @@ async fn a_node_set_up_anew_at_the_address_of_a_dead_one_replaces_it() {
     nodes.push(Node::start(7, &setup).await);
     until("the dead one is forgotten", || nodes[0].state_of(id).is_none()).await;
     Node::converged(&nodes).await;
-    assert!(nodes[0].cluster.route_inspector().routes().is_empty());
+    until("its routes are gone", || nodes[0].cluster.route_inspector().routes().is_empty()).await;
     Node::kill_all(nodes);
 }

@@ -69,7 +69,7 @@ async fn a_node_that_leaves_says_so_and_everything_it_sent_arrives() {
     leaver.leave().await;
     until("it has left", || nodes[0].state_of(id) == Some(PeerState::Left)).await;
     until("all has arrived", || nodes[0].inbound.count() == 1_000).await;
-    until("its routes are gone", || nodes[0].cluster.route_inspector().routes().is_empty()).await;
+    until("only the own route is left", || nodes[0].cluster.route_inspector().routes().len() == 1).await;
     assert_eq!(nodes[0].publish("mine", b"x"), 0);
     assert_eq!(nodes[0].dropped(), 0);
 

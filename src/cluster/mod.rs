@@ -74,7 +74,7 @@ use crate::net::mesh::TcpListener;
 use crate::seeded_bugs::{self, Bug};
 
 pub use self::admin::explain::{Hop, HopRoute};
-pub use self::admin::remote_query::{Answer, QueryHandler, RemoteQuery};
+pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 pub use self::admin::route_listing::{RouteCursor, RouteListing};
 pub use self::admin::route_views::{OwnedRoute, RoutePage, RouteView, RouteViews};
 pub use self::admin::status::{Concern, FORGOTTEN_ADVICE, NodeStatus, Status};

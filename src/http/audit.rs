@@ -9,7 +9,8 @@ use tracing::info;
 use super::logins::Caller;
 
 /// The fields of a request's body that name the object of a change. Payloads and properties are not among them.
-const SUBJECTS: &[&str] = &["who", "seconds", "topic", "retain", "node", "force", "address"];
+const SUBJECTS: &[&str] =
+    &["who", "seconds", "topic", "retain", "node", "force", "address", "client", "level", "module"];
 /// Most characters of a request's path, and of its subject, in a line.
 const CHARS_MAX: usize = 1_000;
 
@@ -37,9 +38,9 @@ impl Entry {
     }
 
     /// Logs a change that this node has made for a peer. The peer's line names the user.
-    pub(super) fn log_for_peer(method: &Method, path: &str, status: StatusCode) {
+    pub(super) fn log_for_peer(method: &Method, path: &str, body: &[u8], status: StatusCode) {
         let (user, request) = ("(peer)".to_owned(), shortened(&format!("{method} {path}")));
-        drop(Self { user, role: None, from: None, request, subject: None, status: Some(status) });
+        drop(Self { user, role: None, from: None, request, subject: subject(body), status: Some(status) });
     }
 
     pub(super) fn on_body(&mut self, body: &[u8]) {

@@ -8,7 +8,7 @@ use std::future::{Future, poll_fn};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -19,14 +19,15 @@ use serde_json::{Value, json};
 use super::State;
 use super::changes::Refusal;
 use super::query::Query;
-use crate::cluster::{Cluster, NodeId, NodeStatus, RemoteQuery};
+use crate::cluster::{Cluster, NodeId, NodeStatus, QueryMethod, RemoteQuery};
 use crate::net::ask::{Answer, AskError, Method, ask};
+use crate::net::clock;
 
 /// Query parameters that select the nodes to ask.
 pub(super) const SCOPE: &str = "scope";
 pub(super) const NODE: &str = "node";
 /// Response field set by a node that understands the request but has no such object.
-const UNKNOWN: &str = "unknown";
+pub(super) const UNKNOWN: &str = "unknown";
 /// Response field with a client's latest incident on each node.
 const TROUBLES: &str = "troubles";
 /// Timeout for a peer's answer; shorter than the timeout of this node's caller.
@@ -117,24 +118,46 @@ impl Audience {
 
     /// Queries all peers concurrently, each for its own data. `path` may include a query string.
     pub(super) async fn ask(&self, method: &Method, path: &str) -> (Vec<Reply>, Vec<Unreachable>) {
+        let method = if method == Method::DELETE { QueryMethod::Delete } else { QueryMethod::Get };
+        without_times(self.ask_timed(&method, path).await)
+    }
+
+    /// Like [`Audience::ask`], with the method POST and this body.
+    pub(super) async fn post(&self, path: &str, body: &Value) -> (Vec<Reply>, Vec<Unreachable>) {
+        without_times(self.ask_timed(&QueryMethod::Post(body.to_string().into_bytes()), path).await)
+    }
+
+    /// Like [`Audience::ask`], with the time at which each reply arrived.
+    pub(super) async fn ask_timed(
+        &self,
+        method: &QueryMethod,
+        path: &str,
+    ) -> (Vec<(Reply, Instant)>, Vec<Unreachable>) {
         let separator = if path.contains('?') { '&' } else { '?' };
         let questions = self.peers.iter().map(|peer| {
             let path = format!("{path}{separator}{SCOPE}=node&{NODE}={}", peer.id);
-            ask_one(&self.state, peer, method.clone(), path)
+            let asked = ask_one(&self.state, peer, method.clone(), path);
+            async move { (asked.await, clock::now()) }
         });
         let answers = all(questions.collect()).await;
         let mut unreachable = self.absent.clone();
         let mut replies = Vec::with_capacity(answers.len());
-        for (peer, answer) in self.peers.iter().zip(answers) {
+        for (peer, (answer, at)) in self.peers.iter().zip(answers) {
             match answer {
                 Ok((status, value)) => {
-                    replies.push(Reply { id: peer.id, name: peer.name.clone(), status, value });
+                    replies.push((Reply { id: peer.id, name: peer.name.clone(), status, value }, at));
                 }
                 Err(reason) => unreachable.push(Unreachable::new(peer, &reason)),
             }
         }
         (replies, unreachable)
     }
+}
+
+fn without_times(
+    (replies, unreachable): (Vec<(Reply, Instant)>, Vec<Unreachable>),
+) -> (Vec<Reply>, Vec<Unreachable>) {
+    (replies.into_iter().map(|(reply, _)| reply).collect(), unreachable)
 }
 
 /// The combined result of looking up an object that few nodes have.
@@ -201,6 +224,17 @@ impl Unreachable {
         Self { id: node.id, name: node.name.clone(), reason: reason.to_owned(), is_mirrored }
     }
 
+    /// Converts a peer's error reply, where 404 means that its release lacks the route and so cannot `act`.
+    pub(super) fn lacking(reply: &Reply, act: &str) -> Self {
+        match reply.status == StatusCode::NOT_FOUND && reply.value[UNKNOWN] != true {
+            true => Self {
+                reason: format!("it runs an earlier release, which cannot {act}"),
+                ..Self::refused(reply)
+            },
+            false => Self::refused(reply),
+        }
+    }
+
     /// Converts a peer's error reply.
     pub(super) fn refused(reply: &Reply) -> Self {
         let reason = reply.value["error"].as_str().map_or_else(|| reply.status.to_string(), str::to_owned);
@@ -221,13 +255,17 @@ fn can_ask(state: &State, peer: NodeId) -> bool {
 pub(super) async fn ask_one(
     state: &State,
     peer: &NodeStatus,
-    method: Method,
+    method: QueryMethod,
     path: String,
 ) -> Result<(StatusCode, Value), String> {
     match &state.cluster {
         Some(cluster) if cluster.queries().can_ask(peer.id) => {
-            let (removes, may_change) = (method == Method::DELETE, state.changes.allowed);
-            ask_linked(cluster, peer, RemoteQuery { removes, may_change, path }).await
+            if matches!(method, QueryMethod::Post(_)) && !cluster.queries().can_post(peer.id) {
+                return Err("it runs an earlier release, which takes no changes from other nodes".to_owned());
+            }
+            let query = RemoteQuery { method, may_change: state.changes.allowed, path };
+            query.check().map_err(|part| format!("the request has {part} to be passed on"))?;
+            ask_linked(cluster, peer, query).await
         }
         _ => ask_over_http(peer, method, path).await,
     }
@@ -252,10 +290,12 @@ async fn ask_linked(
 
 async fn ask_over_http(
     peer: &NodeStatus,
-    method: Method,
+    method: QueryMethod,
     path: String,
 ) -> Result<(StatusCode, Value), String> {
-    let asked = ask(&peer.http, method, &path, String::new(), PEER_ANSWER_BYTES_MAX);
+    let (method, body) = parts(method);
+    let asked =
+        ask(&peer.http, method, &path, String::from_utf8_lossy(&body).into_owned(), PEER_ANSWER_BYTES_MAX);
     let Ok(answer) = tokio::time::timeout(PEER_TIME_MAX, asked).await else {
         return Err(why(peer, &format!("no answer within {} s", PEER_TIME_MAX.as_secs())));
     };
@@ -268,6 +308,15 @@ async fn ask_over_http(
     }
     let value = serde_json::from_slice(&body);
     Ok((status, value.map_err(|_| why(peer, "does not answer like a node"))?))
+}
+
+/// The HTTP method and the body of a query.
+pub(super) fn parts(method: QueryMethod) -> (Method, Vec<u8>) {
+    match method {
+        QueryMethod::Get => (Method::GET, Vec::new()),
+        QueryMethod::Delete => (Method::DELETE, Vec::new()),
+        QueryMethod::Post(body) => (Method::POST, body),
+    }
 }
 
 /// Describes a failure, adding the most common cause where it applies.

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::State as Shared;
-use axum::http::{HeaderMap, Method, Request, StatusCode, Uri};
+use axum::http::{HeaderMap, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use hyper::service::Service;
@@ -16,9 +16,9 @@ use super::State;
 use super::answer::router;
 use super::audit::Entry;
 use super::changes::{Changes, Refusal, allow};
-use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one};
+use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
-use crate::cluster::{Answer, QueryHandler, RemoteQuery};
+use crate::cluster::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 use crate::tasks::Tasks;
 
 /// Path prefix of requests proxied to another node, followed by its id.
@@ -69,14 +69,17 @@ impl QueryHandler for HttpQueryHandler {
 }
 
 async fn look_up(answers: TowerToHyperService<Router>, query: RemoteQuery) -> Answer {
-    let method = if query.removes { Method::DELETE } else { Method::GET };
-    let Ok(request) = Request::builder().method(&method).uri(&query.path).body(Body::empty()) else {
+    let (method, body) = parts(query.method);
+    let body = Bytes::from(body);
+    let request = Request::builder().method(&method).uri(&query.path);
+    let Ok(request) = request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body.clone()))
+    else {
         return refusal(StatusCode::BAD_REQUEST, "that is no path");
     };
     let Ok(response) = answers.call(request).await;
     let status = response.status();
-    if query.removes && status.is_success() {
-        Entry::log_for_peer(&method, &query.path, status);
+    if method != Method::GET && status.is_success() {
+        Entry::log_for_peer(&method, &query.path, &body, status);
     }
     match to_bytes(response.into_body(), PEER_ANSWER_BYTES_MAX).await {
         Ok(body) => Answer { status: status.as_u16(), body: body.into() },
@@ -112,7 +115,7 @@ pub(super) async fn elsewhere(
             format!("no other node of the id {node:?} is known"),
         ));
     };
-    let answered = ask_one(&state, peer, Method::GET, format!("/api/v1/{path}")).await;
+    let answered = ask_one(&state, peer, QueryMethod::Get, format!("/api/v1/{path}")).await;
     let (status, value) = answered.map_err(|reason| Refusal::new(StatusCode::BAD_GATEWAY, reason))?;
     Ok((status, Json(value)).into_response())
 }

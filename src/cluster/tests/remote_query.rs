@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use super::node::{Node, Setup, until};
-use crate::cluster::{Answer, QueryHandler, RemoteQuery};
+use crate::cluster::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 
-/// Answers with the query's path, repeated this many times.
+/// Answers with the query's body, or else with its path repeated this many times.
 struct Echo(usize);
 
 impl QueryHandler for Echo {
     fn answer(&self, question: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>) {
-        reply(Answer { status: 200, body: question.path.repeat(self.0).into_bytes() });
+        let body = match question.method {
+            QueryMethod::Post(body) => body,
+            QueryMethod::Get | QueryMethod::Delete => question.path.repeat(self.0).into_bytes(),
+        };
+        reply(Answer { status: 200, body });
     }
 }
 
@@ -23,9 +27,13 @@ async fn remote_query_is_answered_while_the_link_is_up() {
         asking.cluster.queries().can_ask(asked.id) && asked.cluster.queries().can_ask(asking.id)
     })
     .await;
-    let question = RemoteQuery { removes: false, may_change: false, path: "/path".to_owned() };
+    let question = RemoteQuery { method: QueryMethod::Get, may_change: false, path: "/path".to_owned() };
     let answer = asking.cluster.queries().ask(asked.id, question.clone()).await.unwrap();
     assert_eq!((answer.status, answer.body), (200, b"/path".repeat(100_000)));
+    let post = |bytes| RemoteQuery { method: QueryMethod::Post(vec![b'7'; bytes]), ..question.clone() };
+    assert_eq!(asking.cluster.queries().ask(asked.id, post((64 << 10) + 1)).await, None, "too long to send");
+    let answer = asking.cluster.queries().ask(asked.id, post(64 << 10)).await.unwrap();
+    assert_eq!(answer.body, vec![b'7'; 64 << 10]);
     let answer = asked.cluster.queries().ask(asking.id, question.clone()).await.unwrap();
     assert_eq!(answer.status, 503, "nobody answers there");
     let id = asked.id;

@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use super::frame::QueryFrame;
-use super::{Answer, OpenQueries, QueryHandler, RemoteQuery};
+use super::frame::{FEATURE_POST, QueryFrame};
+use super::{Answer, OpenQueries, QueryHandler, QueryMethod, RemoteQuery};
 use crate::cluster::context::Context;
 use crate::cluster::feature::Feature;
 use crate::cluster::frame::{ControlFrame, Kinds};
@@ -42,10 +42,21 @@ impl QueryDriver {
         self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open())
     }
 
+    /// Whether a peer's release takes queries with the method POST.
+    #[must_use]
+    pub fn can_post(&self, peer: NodeId) -> bool {
+        self.context.links.get(peer).is_some_and(|link| link.has(FEATURE_POST))
+    }
+
     /// Sends a remote query to a peer. The caller must apply a timeout. Returns `None` if no answer can
     /// arrive.
     pub async fn ask(&self, to: NodeId, query: RemoteQuery) -> Option<Answer> {
         let link = self.context.links.get(to)?;
+        // A frame that cannot be encoded, or that the peer does not know, would end the link.
+        query.check().ok()?;
+        if matches!(query.method, QueryMethod::Post(_)) && !link.has(FEATURE_POST) {
+            return None;
+        }
         let (number, answer) = self.queries.lock().open(to)?;
         let _waiting = Waiting { driver: self, number };
         if !link.session_sender.send(QueryFrame::Ask { number, query }) {

@@ -1,19 +1,28 @@
 //! Remote query frames: an HTTP API request sent over the link, and its answer in chunks.
 
-use super::{Answer, RemoteQuery};
+use super::{Answer, QueryMethod, RemoteQuery};
 use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
 use crate::cluster::frame::{
-    CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append, get, write,
+    CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append, get, put, write,
 };
 
 /// The kinds of these frames.
-pub(super) const KINDS: &[Kinds] = &[Kinds::control(ASK..=ANSWER, "question").needing(FEATURE_SESSIONS)];
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(ASK..=ANSWER, "question").needing(FEATURE_SESSIONS),
+    Kinds::control(POST..=POST, "question").needing(FEATURE_SESSIONS).announced_by(FEATURE_POST),
+];
+
+/// Feature bit: remote queries with a body (frame kind 0x3f).
+pub(super) const FEATURE_POST: u64 = 1 << 22;
 
 /// Maximum length of a query's path, equal to the limit for an HTTP request line.
-const PATH_BYTES_MAX: usize = 16 << 10;
+pub(super) const PATH_BYTES_MAX: usize = 16 << 10;
+/// Maximum length of a query's body, equal to the limit for an HTTP request.
+pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 
 const ASK: u8 = 0x3c;
 const ANSWER: u8 = 0x3d;
+const POST: u8 = 0x3f;
 
 /// A frame of a remote query, which a node makes on behalf of an API user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,12 +51,16 @@ impl ControlFrame for QueryFrame {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         match self {
             Self::Ask { number, query } => {
-                let RemoteQuery { removes, may_change, path } = query;
-                if PATH_BYTES_MAX < path.len() {
-                    return Err(FrameError::Body("too long a path"));
-                }
-                append(out, ASK, CONTROL_FRAME_LEN_MAX, |out| {
-                    write(out, &(number, removes, may_change, path.as_str()))
+                query.check().map_err(FrameError::Body)?;
+                let RemoteQuery { method, may_change, path } = query;
+                let QueryMethod::Post(body) = method else {
+                    let removes = *method == QueryMethod::Delete;
+                    return put(out, ASK, &(number, removes, may_change, path.as_str()));
+                };
+                append(out, POST, CONTROL_FRAME_LEN_MAX, |out| {
+                    write(out, &(number, may_change, path.as_str()))?;
+                    out.extend_from_slice(body);
+                    Ok(())
                 })
             }
             Self::Answer { number, status, is_last, bytes } => {
@@ -64,10 +77,14 @@ impl ControlFrame for QueryFrame {
         match kind {
             ASK => {
                 let (number, removes, may_change, path) = get::<(u64, bool, bool, &str)>(body)?;
-                if PATH_BYTES_MAX < path.len() {
-                    return Err(FrameError::Body("too long a path"));
-                }
-                Ok(Self::Ask { number, query: RemoteQuery { removes, may_change, path: path.to_owned() } })
+                let method = if removes { QueryMethod::Delete } else { QueryMethod::Get };
+                Self::checked(number, RemoteQuery { method, may_change, path: path.to_owned() })
+            }
+            POST => {
+                let ((number, may_change, path), body) = postcard::take_from_bytes::<(u64, bool, &str)>(body)
+                    .map_err(|_| FrameError::Body("malformed for its kind"))?;
+                let method = QueryMethod::Post(body.to_vec());
+                Self::checked(number, RemoteQuery { method, may_change, path: path.to_owned() })
             }
             ANSWER => {
                 let ((number, status, is_last), bytes) = postcard::take_from_bytes(body)
@@ -83,6 +100,11 @@ impl ControlFrame for QueryFrame {
 }
 
 impl QueryFrame {
+    fn checked(number: u64, query: RemoteQuery) -> Result<Self, FrameError> {
+        query.check().map_err(FrameError::Body)?;
+        Ok(Self::Ask { number, query })
+    }
+
     /// Splits an answer into one or more frames of bounded length.
     pub fn pieces(number: u64, answer: Answer) -> impl Iterator<Item = Self> {
         let Answer { status, body } = answer;

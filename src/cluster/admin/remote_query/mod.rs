@@ -18,12 +18,37 @@ const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// A remote query, equivalent to an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteQuery {
-    /// DELETE, not GET.
-    pub removes: bool,
+    /// The method, with the body of a POST.
+    pub method: QueryMethod,
     /// Whether the relaying node allows the user to make changes and see payloads.
     pub may_change: bool,
     /// The path, with its query.
     pub path: String,
+}
+
+/// The HTTP method of a remote query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueryMethod {
+    /// GET.
+    Get,
+    /// DELETE.
+    Delete,
+    /// POST, with its body in JSON.
+    Post(Vec<u8>),
+}
+
+impl RemoteQuery {
+    /// Checks that the query fits into a frame.
+    ///
+    /// # Errors
+    /// The part that is too long.
+    pub fn check(&self) -> Result<(), &'static str> {
+        match &self.method {
+            _ if frame::PATH_BYTES_MAX < self.path.len() => Err("too long a path"),
+            QueryMethod::Post(body) if frame::BODY_BYTES_MAX < body.len() => Err("too long a body"),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The answer to a remote query.

@@ -3,6 +3,7 @@
 //! docs/internals/architecture.md is the map of the modules below and of what each may import.
 
 pub mod auth;
+pub mod black_box;
 pub mod broker;
 pub mod cli;
 pub mod cluster;

@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 
 // Re-exported for modules that may not import the codec, such as the cluster.
+use crate::black_box::Summary;
+pub use crate::black_box::{Step, Steps, Tag};
 pub use crate::codec::Qos;
 use crate::topic::{TopicName, TopicRef};
 pub use durability_wait::{DurabilityWait, Keep};
@@ -33,6 +35,14 @@ pub struct MessageId {
     pub incarnation: u64,
     /// Its number among the publications of that incarnation.
     pub seq: u64,
+}
+
+impl MessageId {
+    /// The message's name in the black box.
+    #[must_use]
+    pub fn tag(self) -> Tag {
+        Tag::of(self.node, self.incarnation, self.seq)
+    }
 }
 
 /// The Message Expiry Interval has passed [MQTT5-3.3.2-5].
@@ -58,9 +68,27 @@ pub struct Publication<'a> {
     pub expires_at: Option<Instant>,
     /// Client Identifier of the publisher, for No Local; none for messages of the node itself.
     pub publisher: Option<&'a str>,
+    /// The name in this node's black box; [`Tag::NONE`] if the message is not recorded.
+    pub tag: Tag,
 }
 
-impl Publication<'_> {
+impl<'a> Publication<'a> {
+    /// The facts for the black box.
+    #[inline]
+    #[must_use]
+    pub fn summary(&self) -> Summary<'a> {
+        let &Self { topic, payload, qos, retain, publisher, .. } = self;
+        // No payload is longer than an MQTT packet.
+        Summary {
+            topic: topic.as_str(),
+            publisher,
+            qos: qos.into(),
+            retain,
+            size: payload.len() as u32,
+            payload,
+        }
+    }
+
     /// An owned copy, to be shared by all that must keep the message.
     #[must_use]
     pub fn to_message(&self) -> Arc<Message> {
@@ -70,7 +98,8 @@ impl Publication<'_> {
         Arc::new(Message {
             topic: self.topic.into(),
             publisher: self.publisher.map(Box::from),
-            properties_len: self.properties.len(),
+            properties_len: self.properties.len() as u32,
+            tag: AtomicU64::new(self.tag.bits()),
             body: body.into_boxed_slice(),
             expires_at: self.expires_at,
             qos: self.qos,
@@ -128,7 +157,9 @@ pub struct Message {
     publisher: Option<Box<str>>,
     /// The properties and behind them the payload, in one allocation.
     body: Box<[u8]>,
-    properties_len: usize,
+    properties_len: u32,
+    /// The bits of the tag, which the disk and the links do not keep: see [`Message::restore_tag`].
+    tag: AtomicU64,
     expires_at: Option<Instant>,
     qos: Qos,
     retain: bool,
@@ -140,7 +171,7 @@ impl Message {
     /// Borrows the message as a publication.
     #[must_use]
     pub fn publication(&self) -> Publication<'_> {
-        let (properties, payload) = self.body.split_at(self.properties_len);
+        let (properties, payload) = self.body.split_at(self.properties_len as usize);
         Publication {
             topic: self.topic.as_ref(),
             payload,
@@ -149,7 +180,25 @@ impl Message {
             properties,
             expires_at: self.expires_at,
             publisher: self.publisher.as_deref(),
+            tag: self.tag(),
         }
+    }
+
+    /// The name in this node's black box.
+    #[must_use]
+    pub fn tag(&self) -> Tag {
+        Tag::from_bits(self.tag.load(Ordering::Relaxed))
+    }
+
+    /// Whether two messages are equal, apart from their tags.
+    #[must_use]
+    pub fn has_contents_of(&self, other: &Self) -> bool {
+        Publication { tag: other.tag(), ..self.publication() } == other.publication()
+    }
+
+    /// Gives a message that came from the disk or from another node its tag again.
+    pub fn restore_tag(&self, tag: Tag) {
+        _ = self.tag.compare_exchange(0, tag.bits(), Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// The Topic Name.
@@ -161,7 +210,7 @@ impl Message {
     /// The Application Message; opaque.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        &self.body[self.properties_len..]
+        &self.body[self.properties_len as usize..]
     }
 
     /// The QoS of the publisher.
@@ -232,6 +281,7 @@ mod tests {
             properties: &[0x01, 0x01],
             expires_at,
             publisher: Some("client-1"),
+            tag: Tag::NONE,
         }
     }
 

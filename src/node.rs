@@ -106,6 +106,8 @@ impl Node {
         let tasks = Tasks::new();
         let metrics = Arc::new(Metrics::new());
         metrics.incidents.tell_connections(config.log.connections);
+        metrics.black_box.set_identity(id.as_u128(), identity.incarnation);
+        metrics.black_box.configure(&config.black_box);
 
         let (listeners, session) = offered(config.server, config.session, config.cluster.is_none());
         let away_limits = widest_queue(&listeners, &session);

@@ -1,9 +1,11 @@
 //! The handles that every feature of the broker needs: metrics, cluster and store. Knows no feature.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::cluster::{self, Cluster, NodeId, RaftDriver, Stamp};
-use crate::metrics::Metrics;
+use crate::message::{MessageId, Publication, Step, Tag};
+use crate::metrics::{DropReason, Metrics};
 use crate::storage::{self, Store, Ticket, Turn};
 
 /// The node's metrics, cluster and store. Each feature has a clone.
@@ -57,6 +59,38 @@ impl Context {
 
     pub(super) fn stamp(&self) -> Option<Stamp> {
         self.cluster.as_ref().map(|cluster| cluster.context().stamp())
+    }
+
+    /// Records a step of a message in the black box, and returns the message with its tag. A message without an id
+    /// keeps its tag or gets a new one.
+    #[inline]
+    pub(super) fn record<'a>(
+        &self,
+        now: Instant,
+        id: Option<MessageId>,
+        step: Step,
+        publication: &Publication<'a>,
+    ) -> Publication<'a> {
+        if !self.metrics.black_box.is_on() {
+            return Publication { tag: Tag::NONE, ..*publication };
+        }
+        let tag = id.map_or(publication.tag, MessageId::tag);
+        Publication {
+            tag: self.metrics.black_box.record(now, tag, step, &publication.summary()),
+            ..*publication
+        }
+    }
+
+    /// Counts and records copies that are dropped outside a session. `receiver` is a client or a shared subscription.
+    pub(super) fn drop_copies(
+        &self,
+        receiver: &str,
+        tags: impl IntoIterator<Item = Tag>,
+        reason: DropReason,
+    ) {
+        let (counter, step) = (self.metrics.dropped(reason), reason.step());
+        let steps = tags.into_iter().inspect(|_| _ = counter.inc()).map(|tag| (tag, step)).collect();
+        self.metrics.black_box.record_for_client(receiver, &steps);
     }
 
     /// Counts messages published by clients or over HTTP.

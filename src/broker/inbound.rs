@@ -13,7 +13,7 @@ use crate::cluster::{
 };
 use crate::codec::PublishProperties;
 use crate::log_position::LogPosition;
-use crate::message::{MessageId, Publication, Receipt, Room};
+use crate::message::{MessageId, Publication, Receipt, Room, Step};
 use crate::metrics::DropReason;
 use crate::storage::{Ticket, Write};
 use crate::topic::{SubscriptionFilter, TopicRef};
@@ -117,6 +117,11 @@ impl PeerBurst<'_> {
         is_sound
     }
 
+    /// Records the arrival, and returns the message with its tag.
+    fn receive<'m>(&self, now: Instant, id: MessageId, publication: &Publication<'m>) -> Publication<'m> {
+        self.broker.context.record(now, Some(id), Step::Received, publication)
+    }
+
     fn publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
         self.broker.late_messages.collect_for_moved(from, id, publication, &mut self.late_queues);
         if std::mem::take(&mut self.is_late) {
@@ -139,7 +144,7 @@ impl InboundBurst for PeerBurst<'_> {
         let _transaction = self.broker.context.transaction();
         self.keep_progress();
         if self.is_sound(publication) && !self.broker.delayed.take_from_peer(now, publication) {
-            self.publish(now, from, id, publication);
+            self.publish(now, from, id, &self.receive(now, id, publication));
         }
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
     }
@@ -162,6 +167,7 @@ impl InboundBurst for PeerBurst<'_> {
         let _transaction = self.broker.context.transaction();
         self.keep_progress();
         if self.is_sound(publication) {
+            let publication = &self.receive(now, id, publication);
             self.broker.dispatcher.take_spooled_delivery(now, id, share, publication, &mut self.burst);
         }
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
@@ -178,6 +184,7 @@ impl InboundBurst for PeerBurst<'_> {
     ) {
         let _transaction = self.broker.context.transaction();
         if self.is_sound(publication) {
+            let publication = &self.receive(now, id, publication);
             let ask = Ask { least, receipt: Some(&receipt) };
             self.broker.dispatcher.take_delivery(now, id, share, ask, publication, &mut self.burst);
             // Dropping the receipt lets the sender forget the message, so wait for the commit.
@@ -198,6 +205,8 @@ impl InboundBurst for PeerBurst<'_> {
         self.keep_progress();
         // `$` topics are local to each node.
         if self.is_sound(publication) && !publication.topic.is_dollar() {
+            let is_live = arrival == cluster::Arrival::Live;
+            let publication = &if is_live { self.receive(now, id, publication) } else { *publication };
             // Retain before delivering, as on the publishing node.
             match arrival {
                 cluster::Arrival::Fetched(fetch) if !publication.payload.is_empty() => {
@@ -205,7 +214,7 @@ impl InboundBurst for PeerBurst<'_> {
                 }
                 _ => self.broker.retained.retain_from_peer(now, from, publication, stamp, arrival),
             }
-            if arrival == cluster::Arrival::Live {
+            if is_live {
                 self.publish(now, from, id, publication);
             }
         }

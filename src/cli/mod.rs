@@ -35,6 +35,7 @@ mod subscribe;
 mod subscriptions;
 mod table;
 mod verify;
+mod why;
 
 use std::process::ExitCode;
 
@@ -97,6 +98,8 @@ enum Command {
     Bans(bans::Arguments),
     /// Show which clients would receive a message on a topic, and why the others would not
     Explain(explain::Arguments),
+    /// Show for each subscriber whether a past message was delivered, waits or was dropped, and why
+    Why(why::Arguments),
     /// Account for every message copy on a node, and report any that are missing
     Ledger(ledger::Arguments),
     /// Check, export or import the data directory of a stopped node
@@ -146,6 +149,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Retained(arguments) => retained::run(&arguments),
         Command::Bans(arguments) => bans::run(&arguments),
         Command::Explain(arguments) => explain::run(&arguments),
+        Command::Why(arguments) => why::run(&arguments),
         Command::Ledger(arguments) => ledger::run(&arguments),
         Command::Store(arguments) => store::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),

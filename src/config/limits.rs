@@ -46,15 +46,16 @@ pub(super) struct Defaults {
     pub(super) session: SessionSettings,
     pub(super) broker: BrokerSettings,
     pub(super) cluster: ClusterSettings,
+    pub(super) black_box: crate::black_box::Settings,
 }
 
 /// Derives the limits from the machine. If its memory is unknown, they suit 4 GiB.
 ///
-/// All in-memory data must fit at once: the shares below add up to two thirds of memory, including
+/// All in-memory data must fit at once: the shares below add up to three quarters of memory, including
 /// per-message and per-session overhead.
 pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
     let mut defaults = Defaults::default();
-    let Defaults { session, broker, cluster } = &mut defaults;
+    let Defaults { session, broker, cluster, black_box } = &mut defaults;
     if let Some(memory) = machine.memory {
         let memory = memory.saturating_sub(NODE_BYTES).max(memory / 4);
         let percent = |percent: u64| (memory / 100 * percent) / MIB * MIB;
@@ -70,6 +71,7 @@ pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
         broker.retained.messages_max = count(4_000, 10_000);
         broker.retained.memory_max = size(percent(13));
         broker.delayed.bytes_max = size(percent(7));
+        black_box.bytes_max = black_box.bytes_max.min(size(percent(6).max(MIB)));
         cluster.held_will_bytes_max = size(percent(2));
         cluster.spool_bytes_max = size(percent(4));
         let disk = machine.disk.filter(|_| needs.has_data_dir);

@@ -3,6 +3,7 @@
 //! It fills the `Settings` that each module owns and checks what they must agree on. Nothing else reads the
 //! file or the environment. `config/flockmq.toml` describes every key.
 
+mod black_box;
 mod cluster;
 mod effective;
 mod environment;
@@ -72,6 +73,8 @@ pub struct Config {
     pub http: crate::http::Settings,
     /// Logging.
     pub log: log::Settings,
+    /// The records of the last messages.
+    pub black_box: crate::black_box::Settings,
     /// Source locations of the paths and addresses.
     pub places: Places,
     /// Everything that the sources set.
@@ -305,6 +308,7 @@ struct Draft {
     auth: listener::AuthDraft,
     http: http::Draft,
     log: log::Settings,
+    black_box: crate::black_box::Settings,
     chosen_limits: Vec<String>,
 }
 
@@ -333,6 +337,7 @@ impl Draft {
         let http = http::read(reader)?;
         http::read_cli(reader)?;
         let log = log::read(reader)?;
+        let black_box = black_box::read(reader, defaults.black_box)?;
         let is_in_force = |limit: &&String| cluster.is_some() || !limit.starts_with("cluster.");
         let chosen_limits = reader.left_to_node().iter().filter(is_in_force).cloned().collect();
         Ok(Self {
@@ -346,6 +351,7 @@ impl Draft {
             auth,
             http,
             log,
+            black_box,
             chosen_limits,
         })
     }
@@ -408,6 +414,7 @@ impl Draft {
             auth,
             http,
             log: self.log,
+            black_box: self.black_box,
             places,
             values,
             warnings,

@@ -7,6 +7,7 @@ use super::Config;
 const RELOADABLE: &[&str] = &[
     "auth.",
     "auto_subscribe.",
+    "black_box.",
     "delayed.",
     "flapping.",
     "http.token_file",
@@ -78,6 +79,7 @@ impl Config {
         }
         self.log.level.clone_from(&new.log.level);
         self.log.connections = new.log.connections;
+        self.black_box.clone_from(&new.black_box);
         adopt_broker(&mut self.broker, &new.broker);
         Changed { applied, needs_restart }
     }

@@ -116,6 +116,12 @@ impl Audience {
         Ok(audience)
     }
 
+    /// Stops asking these nodes. Later queries list them as unreachable for the same reasons.
+    pub(super) fn leave_out(&mut self, unreachable: &[Unreachable]) {
+        self.peers.retain(|peer| unreachable.iter().all(|it| it.id != peer.id));
+        self.absent = unreachable.to_vec();
+    }
+
     /// Queries all peers concurrently, each for its own data. `path` may include a query string.
     pub(super) async fn ask(&self, method: &Method, path: &str) -> (Vec<Reply>, Vec<Unreachable>) {
         let method = if method == Method::DELETE { QueryMethod::Delete } else { QueryMethod::Get };

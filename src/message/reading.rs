@@ -120,7 +120,7 @@ impl ReadAhead {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Publication, Qos};
+    use crate::message::{Publication, Qos, Tag};
     use crate::topic::TopicRef;
 
     fn message(topic: &str) -> Arc<Message> {
@@ -132,6 +132,7 @@ mod tests {
             properties: &[],
             expires_at: None,
             publisher: None,
+            tag: Tag::NONE,
         };
         publication.to_message()
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::database::{self, Database, Delivery, MessageKey, Stage};
 use super::lines::ImportError;
 use crate::codec::{PacketId, PublishProperties, Qos, RetainHandling, SubscribeOptions};
-use crate::message::{Message, Publication};
+use crate::message::{Message, Publication, Tag};
 use crate::net::clock;
 use crate::session::{Change, ClientId, Expiry, Queued, Snapshot, Subscription};
 use crate::storage::{self, Away, Head, Moment, Stamp, Write};
@@ -138,7 +138,8 @@ impl<'a> Builder<'a> {
             return self.tally.invalid += 1;
         };
         let publisher = name(message.publisher);
-        let publication = Publication { topic, payload, qos, retain, properties, expires_at, publisher };
+        let publication =
+            Publication { topic, payload, qos, retain, properties, expires_at, publisher, tag: Tag::NONE };
         self.messages.insert(key, publication.to_message());
     }
 

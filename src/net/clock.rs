@@ -45,12 +45,19 @@ pub fn since_boot() -> Duration {
 /// Reads both clocks at nearly the same instant; the wall clock as in [`unix_ms`].
 #[must_use]
 pub fn both() -> (Instant, u64) {
+    let (now, unix_us) = both_us();
+    (now, unix_us / 1_000)
+}
+
+/// Like [`both`], with the wall clock in microseconds.
+#[must_use]
+pub fn both_us() -> (Instant, u64) {
     /// Largest accepted gap between the readings, since the thread may be preempted between them.
     const APART_MAX: Duration = Duration::from_millis(5);
     const LOOKS_MAX: usize = 10;
     let look = || {
-        let (before, unix_ms) = (now(), unix_ms());
-        (now().saturating_duration_since(before), before, unix_ms)
+        let (before, unix_us) = (now(), unix_us());
+        (now().saturating_duration_since(before), before, unix_us)
     };
     let mut closest = look();
     for _ in 1..LOOKS_MAX {
@@ -59,8 +66,8 @@ pub fn both() -> (Instant, u64) {
         }
         closest = closest.min(look());
     }
-    let (_, now, unix_ms) = closest;
-    (now, unix_ms)
+    let (_, now, unix_us) = closest;
+    (now, unix_us)
 }
 
 /// Wall-clock time in Unix milliseconds; 0 if the clock is set before 1970.
@@ -68,13 +75,20 @@ pub fn both() -> (Instant, u64) {
 /// This clock can jump, so use it only for incarnations, timestamps and display.
 #[must_use]
 pub fn unix_ms() -> u64 {
+    unix_us() / 1_000
+}
+
+/// Like [`unix_ms`], in microseconds.
+#[must_use]
+pub fn unix_us() -> u64 {
     #[cfg(feature = "simulation")]
     if let Some(elapsed) = turmoil::sim_elapsed() {
         // Deterministic across runs.
         let skipped = SKIPPED_MS.load(std::sync::atomic::Ordering::Relaxed);
-        return SIMULATED_START_MS + skipped + u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        return (SIMULATED_START_MS + skipped) * 1_000
+            + u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
     }
     #[expect(clippy::disallowed_methods, reason = "the one reader of the wall clock")]
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }

@@ -98,6 +98,7 @@ impl Parts {
 
         self.process.set_log_level(&config.log.level);
         self.metrics.incidents.tell_connections(config.log.connections);
+        self.metrics.black_box.configure(&config.black_box);
         self.broker.renew(config.broker.clone());
         let changed_users =
             self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());

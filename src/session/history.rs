@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::message::MessageId;
+use crate::message::{MessageId, Tag};
 
 /// Maximum number of node incarnations tracked at once.
 const ORIGINS_MAX: usize = 64;
@@ -23,11 +23,17 @@ const SEQ_BITS: u32 = 56;
 const _: () = assert!(ORIGINS_MAX < 1 << (u64::BITS - SEQ_BITS));
 
 /// A compact message id, valid within one session: the origin's index (from 1) in the top byte, the sequence
-/// number below. Ids of one origin sort in message order. 0 means no id.
+/// number below. Ids of one origin sort in message order. Without an origin there is no id, and the bits below
+/// are the message's tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(u64);
 
 impl Name {
+    /// Returns this name or, if it has no id, one that keeps the tag while the message is only on disk.
+    pub(super) fn or_tag(self, tag: Tag) -> Self {
+        if self == Self::default() { Self(tag.bits()) } else { self }
+    }
+
     /// Returns the origin's index; `None` for a message without an id.
     pub(super) fn origin(self) -> Option<usize> {
         usize::try_from(self.0 >> SEQ_BITS).unwrap_or_default().checked_sub(1)
@@ -109,6 +115,14 @@ impl History {
     pub(super) fn id(&self, name: Name) -> Option<MessageId> {
         let origin = self.0.as_ref()?.origins.get(name.origin()?)?;
         Some(MessageId { node: origin.node, incarnation: origin.incarnation, seq: name.seq() })
+    }
+
+    /// The tag that a name stands for.
+    pub(super) fn tag(&self, name: Name) -> Tag {
+        match name.origin() {
+            Some(_) => self.id(name).map_or(Tag::NONE, MessageId::tag),
+            None => Tag::from_bits(name.0),
+        }
     }
 
     /// The client has acknowledged the message. The oldest are forgotten when there are too many.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::settings::Settings;
 use crate::codec::{PacketId, PayloadFormat, ProtocolVersion, Publish, Qos, ReasonCode};
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::topic::{TopicName, TopicRef};
 
 /// A message from the client that is to be published now.
@@ -47,6 +47,7 @@ impl Incoming<'_> {
             properties: &self.properties,
             expires_at: self.expires_at,
             publisher: Some(publisher),
+            tag: Tag::NONE,
         }
     }
 }

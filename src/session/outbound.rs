@@ -3,6 +3,7 @@
 mod joining;
 mod lazy;
 mod moving;
+mod pending;
 mod prospects;
 mod spilled;
 mod spilling;
@@ -16,16 +17,17 @@ use std::time::{Duration, Instant};
 pub(super) use self::window::{Window, fits};
 use super::aliases::Aliases;
 use super::changes::{Change, Journal};
-use super::copies::{Address, Copies, encode_message, is_expired, message_len};
+use super::copies::{Address, Copies, is_expired};
 use super::history::{History, Name};
 use super::outbox::{Outbox, QueueRoom};
 use super::settings::Settings;
 use super::shared::Returned;
 use crate::codec::{Packet, PacketId, PubRel, Qos, ReasonCode, UserProperties};
-use crate::message::{Message, MessageId, Receipt};
+use crate::message::{Message, MessageId, Receipt, Step, Steps};
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::SubscriptionFilter;
 pub(super) use lazy::LazyOutbound;
+use pending::Pending;
 use spilled::Rest;
 pub(super) use spilled::Spilled;
 
@@ -43,23 +45,6 @@ pub struct Delivery<'a> {
     /// Held until the copy is acknowledged, sent at QoS 0 or 2, or owned by the persistent session of an
     /// offline client.
     pub receipt: Option<&'a Arc<Receipt>>,
-}
-
-/// A queued or in-flight message.
-#[derive(Debug)]
-struct Pending {
-    message: Arc<Message>,
-    qos: Qos,
-    retain: bool,
-    subscription_ids: Option<Box<[u32]>>,
-    /// The shared subscription whose other members may get the message instead.
-    share: Option<Arc<SubscriptionFilter>>,
-    /// The sending node keeps the message while this receipt exists.
-    receipt: Option<Arc<Receipt>>,
-    /// The compact message id from the session's history.
-    name: Name,
-    /// Position in the session's journal; 0 if the session is not persisted.
-    place: u64,
 }
 
 /// The stage of a QoS 1 or 2 delivery.
@@ -116,6 +101,8 @@ pub(super) struct Outbound {
     keeps_names: bool,
     history: History,
     pub(super) journal: Journal,
+    /// The steps that the black box does not have yet.
+    pub(super) steps: Steps,
 }
 
 impl Outbound {
@@ -140,10 +127,14 @@ impl Outbound {
 
     pub(super) fn take_shared(&mut self) -> Vec<Returned> {
         let mut taken = Vec::new();
-        let journal = &mut self.journal;
+        let Self { journal, history, steps, .. } = self;
         self.inflight.retain_mut(|entry| {
             let Stage::Published(pending) = &mut entry.stage else { return true };
-            let returned = if pending.qos == Qos::AtLeastOnce { pending.give_back(|_| true) } else { None };
+            let returned = if pending.qos == Qos::AtLeastOnce {
+                pending.give_back(|_| true, history, steps)
+            } else {
+                None
+            };
             let is_kept = returned.is_none();
             if !is_kept {
                 journal.note(|| pending.gone());
@@ -162,7 +153,7 @@ impl Outbound {
         while taken.len() < max
             && let Some(mut pending) = self.queue.pop_front()
         {
-            let Some(returned) = pending.give_back(&wanted) else {
+            let Some(returned) = pending.give_back(&wanted, &self.history, &mut self.steps) else {
                 passed.push(pending);
                 continue;
             };
@@ -208,9 +199,11 @@ impl Outbound {
         if let Some(dropped) = dropped {
             self.queue_bytes -= dropped.bytes();
             self.journal.note(|| dropped.gone());
+            self.steps.note(dropped.tag(&self.history), Step::QueueFull);
         } else {
             let dropped = if is_oldest { self.spilled.pop_front() } else { self.spilled.pop_back() };
-            let Some(Spilled { place, .. }) = dropped else { return false };
+            let Some(Spilled { place, name, .. }) = dropped else { return false };
+            self.steps.note(self.history.tag(name), Step::QueueFull);
             self.journal.note(|| Change::Forgotten { place });
         }
         out.tally.queue_full += 1;
@@ -240,7 +233,7 @@ impl Outbound {
         };
         if is_expired(copies.publication(), now) {
             out.tally.expired += 1;
-            return;
+            return self.steps.note(copies.publication().tag, Step::Expired);
         }
         let id = self.next_id();
         if !self.send_copy(copies, qos, delivery, Some(id), window, out) {
@@ -284,15 +277,15 @@ impl Outbound {
     ) {
         let Some(window) = window else {
             out.tally.offline += 1;
-            return;
+            return self.steps.note(copies.publication().tag, Step::Offline);
         };
         if !out.has_room(settings.outbox_bytes_max) {
             out.tally.outbox_full += 1;
-            return;
+            return self.steps.note(copies.publication().tag, Step::OutboxFull);
         }
         if is_expired(copies.publication(), now) {
             out.tally.expired += 1;
-            return;
+            return self.steps.note(copies.publication().tag, Step::Expired);
         }
         let is_sent = self.send_copy(copies, Qos::AtMostOnce, delivery, None, window, out);
         out.traffic.done += u32::from(is_sent);
@@ -308,9 +301,10 @@ impl Outbound {
         window: &Window,
         out: &mut Outbox,
     ) -> bool {
-        let topic = copies.publication().topic;
+        let (topic, tag) = (copies.publication().topic, copies.publication().tag);
         let Some(hidden_len) = window.hidden_len(topic.as_str()) else {
             out.tally.withheld += 1;
+            self.steps.note(tag, Step::NotAuthorized);
             return false;
         };
         let mut address = Address {
@@ -324,12 +318,14 @@ impl Outbound {
         };
         if !window.takes(&mut address, |address| copies.encoded_len(address)) {
             out.tally.too_large += 1;
+            self.steps.note(tag, Step::PacketTooLarge);
             return false;
         }
         copies.encode(&address, out);
         out.on_publish(qos, copies.publication().payload.len());
         self.aliases.on_sent(topic.as_str(), address.alias);
         out.tally.delivered += 1;
+        self.steps.note(tag, if packet_id.is_some() { Step::Sent } else { Step::SentAtMostOnce });
         true
     }
 
@@ -350,7 +346,9 @@ impl Outbound {
         out.traffic.replayed += 1;
         let pending = Pending::new(Arc::clone(message), qos, delivery, Name::default());
         if qos == Qos::AtMostOnce {
-            let is_sent = u32::from(pending.send(now, window, None, false, &mut self.aliases, out));
+            let step = pending.send(now, window, None, false, &mut self.aliases, out);
+            self.steps.note(message.tag(), step);
+            let is_sent = u32::from(!step.is_drop());
             out.tally.delivered += is_sent;
             out.traffic.done += is_sent;
             return true;
@@ -403,7 +401,9 @@ impl Outbound {
     /// Sends a QoS 1 or 2 message for the first time.
     fn start(&mut self, now: Instant, window: &Window, mut pending: Pending, out: &mut Outbox) {
         let id = self.next_id();
-        if !pending.send(now, window, Some(id), false, &mut self.aliases, out) {
+        let step = pending.send(now, window, Some(id), false, &mut self.aliases, out);
+        self.steps.note(pending.tag(&self.history), step);
+        if step.is_drop() {
             self.forget(&pending);
             return;
         }
@@ -471,7 +471,9 @@ impl Outbound {
                     if pending.qos == Qos::ExactlyOnce {
                         self.journal.bind(); // As when it was sent for the first time.
                     }
-                    pending.send(now, window, Some(entry.id), true, &mut self.aliases, out)
+                    let step = pending.send(now, window, Some(entry.id), true, &mut self.aliases, out);
+                    self.steps.note(pending.tag(&self.history), step);
+                    !step.is_drop()
                 }
                 Stage::Released => {
                     self.journal.bind();
@@ -514,6 +516,7 @@ impl Outbound {
         match &entry.stage {
             Stage::Published(pending) if pending.qos == Qos::ExactlyOnce => {
                 self.history.note(pending.name);
+                self.steps.note(pending.tag(&self.history), Step::Acknowledged);
                 self.weight = self.weight.saturating_sub(entry.weight());
                 let (place, message) = (entry.place, &pending.message);
                 self.journal.note(|| Change::Released { place, id, message: Some(Arc::clone(message)) });
@@ -544,7 +547,10 @@ impl Outbound {
             self.weight = self.weight.saturating_sub(entry.weight());
             self.sent -= usize::from(entry.sent);
             match &entry.stage {
-                Stage::Published(pending) => self.history.note(pending.name),
+                Stage::Published(pending) => {
+                    self.history.note(pending.name);
+                    self.steps.note(pending.tag(&self.history), Step::Acknowledged);
+                }
                 Stage::Released => self.released -= 1,
             }
         }
@@ -569,13 +575,22 @@ impl Outbound {
         while may_make_room && !self.queue_takes(bytes, &max) && self.drop_one(true, out) {}
         if !self.queue_takes(bytes, &max) {
             out.tally.queue_full += 1;
-            return;
+            return self.steps.note(copies.publication().tag, Step::QueueFull);
         }
         self.enqueued += 1;
+        self.steps.note(copies.publication().tag, Step::Queued);
         let name = self.name(copies.id());
         let mut pending = Pending::new(message, qos, delivery, name);
         self.keep(&mut pending, None);
         self.push_back(pending);
+    }
+
+    /// Notes a step for all in-flight messages, and for the oldest `queued` messages of the queue.
+    fn note_all(&mut self, queued: usize, step: Step) {
+        let sent = self.inflight.iter().filter_map(Inflight::pending).map(|it| it.tag(&self.history));
+        let here = self.queue.iter().map(|pending| pending.tag(&self.history));
+        let spilled = self.spilled.iter().map(|spilled| self.history.tag(spilled.name));
+        sent.chain(here.chain(spilled).take(queued)).for_each(|tag| self.steps.note(tag, step));
     }
 
     /// Whether a new QoS 1 or 2 message is sent at once.
@@ -684,82 +699,6 @@ impl Inflight {
             Stage::Published(pending) => Some(pending),
             Stage::Released => None,
         }
-    }
-}
-
-impl Pending {
-    fn bytes(&self) -> usize {
-        queued_bytes(&self.message, self.subscription_ids.as_deref().unwrap_or_default())
-    }
-
-    fn new(message: Arc<Message>, qos: Qos, delivery: &Delivery<'_>, name: Name) -> Self {
-        let ids = delivery.subscription_ids;
-        let subscription_ids = (!ids.is_empty()).then(|| ids.into());
-        Self {
-            message,
-            qos,
-            retain: delivery.retain,
-            subscription_ids,
-            share: delivery.share.cloned(),
-            receipt: delivery.receipt.cloned(),
-            name,
-            place: 0,
-        }
-    }
-
-    fn gone(&self) -> Change {
-        Change::Gone { place: self.place, message: Some(Arc::clone(&self.message)) }
-    }
-
-    /// Takes the message for redispatch if it came through a `wanted` shared subscription.
-    fn give_back(&mut self, wanted: impl Fn(&SubscriptionFilter) -> bool) -> Option<Returned> {
-        let share = self.share.take_if(|share| wanted(share))?;
-        Some(Returned { share, message: Arc::clone(&self.message), receipt: self.receipt.take() })
-    }
-
-    /// Releases the receipt at QoS 2: once sent, the message never goes to another member [MQTT5-4.8.2-5].
-    fn on_sent(&mut self) {
-        if self.qos == Qos::ExactlyOnce {
-            self.receipt = None;
-        }
-    }
-
-    /// Appends the PUBLISH. False, and counted, when the message cannot be sent any more.
-    fn send(
-        &self,
-        now: Instant,
-        window: &Window,
-        id: Option<PacketId>,
-        dup: bool,
-        aliases: &mut Aliases,
-        out: &mut Outbox,
-    ) -> bool {
-        let topic = self.message.topic().as_str();
-        let Some(hidden_len) = window.hidden_len(topic) else {
-            out.tally.withheld += 1;
-            return false;
-        };
-        let mut address = Address {
-            version: window.version,
-            qos: self.qos,
-            retain: self.retain,
-            packet_id: id,
-            subscription_ids: self.subscription_ids.as_deref().unwrap_or_default(),
-            alias: aliases.get(topic),
-            hidden_len,
-        };
-        if !window.takes(&mut address, |address| message_len(&self.message, now, address)) {
-            out.tally.too_large += 1;
-            return false;
-        }
-        let sent = encode_message(&self.message, now, &address, dup, out);
-        if sent {
-            out.on_publish(self.qos, self.message.payload().len());
-            aliases.on_sent(topic, address.alias);
-        } else {
-            out.tally.expired += 1;
-        }
-        sent
     }
 }
 

@@ -9,7 +9,7 @@ use super::outbound::{Delivery, fits, queued_bytes};
 use super::outbox::Outbox;
 use super::{Session, open};
 use crate::codec::Qos;
-use crate::message::{Message, Receipt, Room};
+use crate::message::{Message, Receipt, Room, Steps};
 use crate::topic::SubscriptionFilter;
 
 /// A message that another member is to get.
@@ -81,5 +81,10 @@ impl Session {
     /// ones and unacknowledged QoS 1. In-flight QoS 2 messages stay and end with the session [MQTT5-4.8.2-5].
     pub fn take_shared(&mut self) -> Vec<Returned> {
         self.outbound.take_shared()
+    }
+
+    /// Takes the steps of the session's copies since the last call, for the black box.
+    pub fn take_steps(&mut self) -> Steps {
+        self.outbound.if_used().map(|outbound| std::mem::take(&mut outbound.steps)).unwrap_or_default()
     }
 }

@@ -7,7 +7,7 @@ use super::*;
 use crate::codec::{
     Connect, ConnectProperties, PubRel, Publish, PublishProperties, RetainHandling, SubscribeFilter, peek,
 };
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::topic::TopicRef;
 
 mod joined;
@@ -39,7 +39,16 @@ struct Peer {
 
 fn publication<'a>(topic: &'a str, qos: Qos, payload: &'a [u8]) -> Publication<'a> {
     let topic = TopicRef::parse(topic).unwrap();
-    Publication { topic, payload, qos, retain: false, properties: &[], expires_at: None, publisher: None }
+    Publication {
+        topic,
+        payload,
+        qos,
+        retain: false,
+        properties: &[],
+        expires_at: None,
+        publisher: None,
+        tag: Tag::NONE,
+    }
 }
 
 impl Peer {
@@ -557,6 +566,7 @@ fn a_shared_encoding_carries_each_clients_own_identifier() {
         properties: &[0x01, 0x01],
         expires_at: None,
         publisher: None,
+        tag: Tag::NONE,
     };
     let mut copies = Copies::new(publication, now, 6);
     let mut lines = Vec::new();
@@ -774,6 +784,7 @@ fn a_large_payload_is_copied_once_for_all_and_a_small_one_for_each() {
             properties: &[],
             expires_at: None,
             publisher: None,
+            tag: Tag::NONE,
         };
         let mut copies = Copies::new(publication, peers[0].now, peers.len());
         let delivery = Delivery {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::inbound::{check_payload_format, check_response_topic};
 use super::settings::Settings;
 use crate::codec::{self, ReasonCode};
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::topic::{TopicName, TopicRef};
 
 /// A Will as the session keeps it [MQTT5-3.1.2.5].
@@ -124,6 +124,7 @@ impl Will {
             properties: &self.properties,
             expires_at: self.message_expiry.and_then(|expiry| now.checked_add(expiry)),
             publisher: Some(publisher),
+            tag: Tag::NONE,
         }
     }
 }

@@ -246,7 +246,7 @@ impl Encoder {
         let next = self.messages.len();
         let index = *self.messages.entry(Arc::as_ptr(message).addr()).or_insert(next);
         if index == next {
-            let Publication { topic, payload, qos, retain, properties, expires_at, publisher } =
+            let Publication { topic, payload, qos, retain, properties, expires_at, publisher, tag: _ } =
                 message.publication();
             let (topic, qos, left_ms) = (topic.as_str(), qos.into(), expires_at.map(|at| self.left_ms(at)));
             self.put(&Record::Message { topic, publisher, qos, retain, left_ms, properties, payload });

@@ -8,7 +8,7 @@ use super::entry::{Later, Spooled, Stamp};
 use super::record::{CopyRecord, Record};
 use crate::codec::{PublishProperties, Qos};
 use crate::log_position::LogPosition;
-use crate::message::{Message, MessageId, Publication};
+use crate::message::{Message, MessageId, Publication, Tag};
 use crate::session::{ClientId, History, Queued, Snapshot};
 use crate::topic::{SubscriptionFilter, TopicRef};
 
@@ -161,8 +161,17 @@ impl Replica {
                 let topic = TopicRef::parse(topic).map_err(|_| MalformedBatch("topic"))?;
                 PublishProperties::from_forwarded(properties).map_err(|_| MalformedBatch("properties"))?;
                 let (qos, expires_at) = (qos_of(qos)?, left_ms.and_then(at));
-                let message = Publication { topic, payload, qos, retain, properties, expires_at, publisher }
-                    .to_message();
+                let message = Publication {
+                    topic,
+                    payload,
+                    qos,
+                    retain,
+                    properties,
+                    expires_at,
+                    publisher,
+                    tag: Tag::NONE,
+                }
+                .to_message();
                 self.memory.0 += message.bytes();
                 messages.push(message);
             }

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::codec::{PacketId, Qos};
 use crate::log_position::LogPosition;
-use crate::message::{Message, MessageId, Publication};
+use crate::message::{Message, MessageId, Publication, Tag};
 use crate::net::clock::now;
 use crate::session::{Change, ClientId, Expiry, Queued, Snapshot};
 use crate::topic::TopicRef;
@@ -21,8 +21,17 @@ const SESSIONS: u64 = 3;
 
 fn message(payload: &[u8]) -> Arc<Message> {
     let (topic, qos) = (TopicRef::parse("a").unwrap(), Qos::ExactlyOnce);
-    Publication { topic, payload, qos, retain: false, properties: &[], expires_at: None, publisher: None }
-        .to_message()
+    Publication {
+        topic,
+        payload,
+        qos,
+        retain: false,
+        properties: &[],
+        expires_at: None,
+        publisher: None,
+        tag: Tag::NONE,
+    }
+    .to_message()
 }
 
 /// A copy whose id has this number.

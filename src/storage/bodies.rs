@@ -39,7 +39,7 @@ impl Bodies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Publication, Qos};
+    use crate::message::{Publication, Qos, Tag};
     use crate::topic::TopicRef;
 
     #[test]
@@ -53,6 +53,7 @@ mod tests {
                 properties: &[],
                 expires_at: None,
                 publisher: None,
+                tag: Tag::NONE,
             };
             publication.to_message()
         };

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use super::engine::EngineError;
 use super::{Ban, Moment, Spooled, Stamp};
 use crate::log_position::LogPosition;
-use crate::message::{Message, MessageId, Publication, Qos};
+use crate::message::{Message, MessageId, Publication, Qos, Tag};
 use crate::session::Queued;
 use crate::topic::{SubscriptionFilter, TopicRef};
 
@@ -327,7 +327,7 @@ pub(super) fn decode_copy(bytes: &[u8]) -> Result<(CopyRecord<'_>, Option<Messag
 
 impl<'a> MessageRecord<'a> {
     pub(super) fn of(message: &'a Message, moment: Moment) -> Self {
-        let Publication { topic, payload, qos, retain, properties, expires_at, publisher } =
+        let Publication { topic, payload, qos, retain, properties, expires_at, publisher, tag: _ } =
             message.publication();
         Self {
             topic: topic.as_str(),
@@ -353,6 +353,7 @@ impl<'a> MessageRecord<'a> {
             properties: self.properties,
             expires_at: self.expires_ms.and_then(|at| moment.instant_of(at)),
             publisher: self.publisher,
+            tag: Tag::NONE,
         })
     }
 }

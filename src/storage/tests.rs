@@ -10,7 +10,7 @@ use super::engine::{Engine, Memory};
 use super::scribe::Scribe;
 use super::{Ban, Moment, Stamp, Write, recovery};
 use crate::log_position::LogPosition;
-use crate::message::{Publication, Qos};
+use crate::message::{Publication, Qos, Tag};
 use crate::net::clock;
 use crate::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
 
@@ -126,6 +126,7 @@ fn longest_mqtt_strings_fit_in_keys() {
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: Tag::NONE,
     };
     let filter = TopicFilter::parse(&long).unwrap();
     let place = LogPosition { incarnation: 1, seq: 1 };

@@ -177,13 +177,18 @@ pub(crate) const TABLE: &[Row] = &[
         false,
     ),
     row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),
-    row("message", &[all("topic"), all("codec")], false),
+    row(
+        "message",
+        &[all("topic"), all("codec"), only("black_box", &["Step", "Steps", "Summary", "Tag"])],
+        false,
+    ),
     row("log_position", &[], false),
     row("topic", &[all("hashing")], false),
     row("codec", &[], false),
     row("tls", &[all("net")], true),
+    row("metrics", &[all("black_box"), all("incidents")], false),
+    row("black_box", &[all("net")], false),
     row("net", &[all("simulated")], false),
-    row("metrics", &[all("incidents")], false),
     row("incidents", &[], false),
     row("visible", &[], false),
     row("hashing", &[], false),
@@ -197,7 +202,7 @@ pub(crate) const TABLE: &[Row] = &[
 pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER, crate::cluster::CLUSTER];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
-pub(crate) const LEAVES: &[&str] = &["hashing", "incidents", "metrics", "tasks", "visible"];
+pub(crate) const LEAVES: &[&str] = &["black_box", "hashing", "incidents", "metrics", "tasks", "visible"];
 
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] = &["net", "incidents", "metrics", "tasks", "visible"];

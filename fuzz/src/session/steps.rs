@@ -7,7 +7,7 @@ use arbitrary::{Result, Unstructured};
 use flockmq::codec::{
     Packet, PacketId, PubAck, PubComp, PubRec, PublishProperties, Qos, ReasonCode, UserProperties, decode,
 };
-use flockmq::message::Publication;
+use flockmq::message::{Publication, Tag};
 use flockmq::session::{Closing, Copies, Delivery, Incoming, Request, Room, Subscription};
 use flockmq::topic::{SubscriptionFilter, TopicRef};
 
@@ -136,6 +136,7 @@ impl World {
             properties: choices.choose(properties)?,
             expires_at: expiry.map(|time| self.now + Duration::from_millis(time)),
             publisher: *choices.choose(&[None, Some("client")])?,
+            tag: Tag::NONE,
         })
     }
 

@@ -10,7 +10,7 @@ use crate::broker::publish::{DelayedMessages, FanOut, PublishHandler, Reached};
 use crate::broker::retained::Retained;
 use crate::broker::topics::{Destination, TopicRules};
 use crate::codec::{PayloadFormat, PublishProperties, Qos, ReasonCode, UserProperties};
-use crate::message::{DurabilityWait, Publication};
+use crate::message::{DurabilityWait, Publication, Tag};
 use crate::metrics::DropReason;
 use crate::topic::{NameError, TopicName, TopicRef};
 
@@ -213,6 +213,7 @@ impl AdminPublisher {
             properties: &announcement.properties,
             expires_at: expiry.and_then(|expiry| now.checked_add(expiry)),
             publisher: None,
+            tag: Tag::NONE,
         };
         let is_delayed = matches!(destination, Destination::Later(_));
         self.check_disk(&publication, is_delayed)?;

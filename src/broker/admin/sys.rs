@@ -14,7 +14,7 @@ use crate::broker::context::Context;
 use crate::broker::publish::{DelayedMessages, FanOut};
 use crate::broker::retained::Retained;
 use crate::codec::Qos;
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::metrics::Metrics;
 use crate::topic::TopicRef;
 
@@ -126,6 +126,7 @@ impl SysTopics {
             properties: &[],
             expires_at: None,
             publisher: None,
+            tag: Tag::NONE,
         };
         if !self.retained.changes(&publication) {
             return;

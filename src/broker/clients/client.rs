@@ -14,6 +14,7 @@ use super::state::{ClientState, Output, is_withheld};
 use crate::auth::Rights;
 use crate::cluster::Stamp;
 use crate::codec::Qos;
+use crate::message::{Step, Steps};
 use crate::metrics::Metrics;
 use crate::metrics::{Arrival as Came, DropReason};
 use crate::session::{
@@ -275,12 +276,18 @@ impl Client {
         if state.takes_expected(now, copies.id()) || state.has_gone() {
             return false;
         }
+        let record = |state: &ClientState, step| {
+            let steps = Steps::from_iter([(copies.publication().tag, step)]);
+            state.queue_metrics.black_box().record_for_client(self.id.as_str(), &steps);
+        };
         if delivery.share.is_none() && is_withheld(state.rights.as_deref(), copies.publication().topic) {
+            record(&state, Step::NotAuthorized);
             return false;
         }
         if state.ended {
             state.queue_metrics.account().add(Came::Published, 1);
             state.queue_metrics.on_dropped(DropReason::SessionEnded, 1);
+            record(&state, Step::SessionEnded);
             return false;
         }
         state.look_at_room();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::black_box::BlackBox;
 use crate::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
 use crate::session::{ClientId, QueueRoom, Session, Tally, Traffic};
 
@@ -30,6 +31,10 @@ impl QueueMetrics {
     /// Returns the ledger account, for copies that the broker adds or removes outside the session.
     pub(in crate::broker) fn account(&mut self) -> &mut Account {
         &mut self.account
+    }
+
+    pub(super) fn black_box(&self) -> &BlackBox {
+        &self.account.metrics().black_box
     }
 
     /// Updates the gauges from the session; `None` once it has ended. Cheap if nothing has changed.

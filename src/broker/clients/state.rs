@@ -232,6 +232,8 @@ impl ClientState {
 
     /// Counts the copies delivered and dropped since the last call.
     pub(in crate::broker) fn count(&mut self) {
+        let steps = self.session.take_steps();
+        self.queue_metrics.black_box().record_for_client(self.session.client_id().as_str(), &steps);
         let (tally, traffic) = (self.outbox.take_tally(), self.outbox.take_traffic());
         if tally == Default::default() && traffic == Default::default() {
             return;

@@ -28,7 +28,7 @@ use crate::broker::context::Context;
 use crate::broker::topics::{Destination, TopicRules};
 use crate::cluster::NodeId;
 use crate::codec::{Publish, Qos};
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::metrics::{Metrics, ReasonLabel};
 use crate::topic::TopicName;
 
@@ -194,6 +194,7 @@ impl Backpressure {
                 properties: &[],
                 expires_at: None,
                 publisher: Some(client.id().as_str()),
+                tag: Tag::NONE,
             };
             if self.publish.needs_disk(Some(client), &publication, is_delayed) {
                 return Some(Bottleneck::Store);

@@ -19,7 +19,7 @@ use crate::broker::persistence::WallClock;
 use crate::broker::settings::DelayedSettings;
 use crate::broker::topics::Delay;
 use crate::codec::ReasonCode;
-use crate::message::{DurabilityWait, Publication};
+use crate::message::{DurabilityWait, Publication, Step};
 use crate::metrics::{self, Account, Arrival, Departure, DropReason};
 use crate::session_log::{Entry, Log as _};
 use crate::storage::{Later, Store, Write};
@@ -193,8 +193,13 @@ impl DelayedMessages {
         publication: &Publication<'_>,
         author: Option<Arc<str>>,
     ) -> ReasonCode {
-        let message = Publication { topic: delay.topic, ..*publication }.to_message();
-        let later = Later { message, author };
+        let publication = self.context.record(
+            now,
+            None,
+            Step::Delayed,
+            &Publication { topic: delay.topic, ..*publication },
+        );
+        let later = Later { message: publication.to_message(), author };
         let kept = self.with_delayed(|delayed, account| {
             let kept = delayed.keep(now, delay.after, later.clone(), &self.settings.load());
             account.add(Arrival::Published, usize::from(kept.is_ok()));
@@ -208,14 +213,19 @@ impl DelayedMessages {
         match kept {
             Ok(_) => ReasonCode::Success,
             Err(NotKept::Expired) => {
-                self.context.metrics.dropped(DropReason::Expired).inc();
+                self.drop_message(now, &publication, DropReason::Expired);
                 ReasonCode::Success // As for a message that expires in a queue.
             }
             Err(NotKept::Full) => {
-                self.context.metrics.dropped(DropReason::DelayedFull).inc();
+                self.drop_message(now, &publication, DropReason::DelayedFull);
                 ReasonCode::QuotaExceeded
             }
         }
+    }
+
+    fn drop_message(&self, now: Instant, publication: &Publication<'_>, reason: DropReason) {
+        self.context.metrics.dropped(reason).inc();
+        self.context.record(now, None, reason.step(), publication);
     }
 
     /// Accepts a delayed message from a draining peer; the topic's prefix holds the remaining delay. Returns
@@ -254,6 +264,7 @@ impl DelayedMessages {
                 });
                 break;
             }
+            self.context.record(now, None, Step::Moved, &publication);
             self.forget_delayed(place);
         }
     }
@@ -275,7 +286,7 @@ impl DelayedMessages {
             });
             let Some((place, later, obstacle)) = due else { return false };
             if let Some(obstacle) = obstacle {
-                self.context.metrics.dropped(obstacle).inc();
+                self.drop_message(now, &later.message.publication(), obstacle);
                 self.forget_delayed(place);
                 continue;
             }
@@ -511,6 +522,7 @@ mod tests {
                 properties: &[],
                 expires_at: expiry.map(|seconds| now + Duration::from_secs(seconds)),
                 publisher: Some("fin"),
+                tag: crate::message::Tag::NONE,
             };
             let after = Duration::from_secs(seconds);
             let later = Later { message: publication.to_message(), author: None };

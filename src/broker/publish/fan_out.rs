@@ -10,7 +10,7 @@ use crate::broker::shared::{DispatchState, Dispatcher};
 use crate::broker::subscriptions::{Sharing, Subscriptions, Targets};
 use crate::cluster::Stamp;
 use crate::codec::Qos;
-use crate::message::{MessageId, Publication};
+use crate::message::{MessageId, Publication, Step};
 use crate::session::Copies;
 use crate::topic::SubscriptionFilter;
 
@@ -66,9 +66,10 @@ impl FanOut {
         publication: &Publication<'_>,
         burst: &mut Burst,
     ) -> Reached {
+        let (id, publication) = &self.accept(now, publication);
         // Retain before delivering: a replay must not send an older message after this one.
         let stamp = if publication.retain { self.retained.retain(now, publication) } else { None };
-        self.spread(now, publication, stamp, burst)
+        self.send(now, *id, publication, stamp, burst)
     }
 
     /// Sends a message to everybody who wants it. `stamp` is the one with which it was retained, if it was.
@@ -79,10 +80,37 @@ impl FanOut {
         stamp: Option<Stamp>,
         burst: &mut Burst,
     ) -> Reached {
-        let Some(cluster) = &self.context.cluster else {
+        let (id, publication) = self.accept(now, publication);
+        self.send(now, id, &publication, stamp, burst)
+    }
+
+    /// Gives a message its id in the cluster, if there is one, and its tag.
+    #[inline]
+    fn accept<'a>(
+        &self,
+        now: Instant,
+        publication: &Publication<'a>,
+    ) -> (Option<MessageId>, Publication<'a>) {
+        let id = self.context.cluster.as_ref().map(|cluster| cluster.context().name_message());
+        let accepted = self.context.record(now, id, Step::Accepted, publication);
+        if id.is_some() {
+            // Only a delayed message has a tag already.
+            self.context.metrics.black_box.record_renaming(now, publication.tag, accepted.tag);
+        }
+        (id, accepted)
+    }
+
+    fn send(
+        &self,
+        now: Instant,
+        id: Option<MessageId>,
+        publication: &Publication<'_>,
+        stamp: Option<Stamp>,
+        burst: &mut Burst,
+    ) -> Reached {
+        let Some((cluster, id)) = self.context.cluster.as_ref().zip(id) else {
             return Reached { here: self.publish_here(now, publication, burst), peers: 0 };
         };
-        let id = cluster.context().name_message();
         // Deliver locally before looking up routes. A moving session collects here until every peer has its
         // new route; in the opposite order a message could miss the session on both nodes.
         let mut fan_out = self.copy_locally(now, Some(id), publication, Sharing::Named, burst);

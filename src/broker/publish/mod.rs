@@ -16,7 +16,7 @@ use super::topics::{Destination, TopicRules};
 use crate::auth::Rights;
 use crate::codec::{ProtocolVersion, ReasonCode};
 use crate::incidents::Kind;
-use crate::message::{Publication, Qos};
+use crate::message::{Publication, Qos, Step};
 use crate::metrics::DropReason;
 use crate::session::Incoming;
 pub use backpressure::Backpressure;
@@ -92,6 +92,7 @@ impl PublishHandler {
         let lacks_disk = destination.is_ok() && self.lacks_disk(Some(client), &publication, is_delayed);
         if lacks_disk {
             self.context.metrics.dropped(DropReason::StorageFailing).inc();
+            self.context.record(now, None, Step::StorageFailing, &publication);
             let version = client.with_connection(generation, |session, _| session.version());
             // Before MQTT 5, any acknowledgement means success.
             if version.flatten() != Some(ProtocolVersion::V5) {
@@ -103,6 +104,7 @@ impl PublishHandler {
         let reason = match destination {
             Ok(_) if lacks_disk => ReasonCode::QuotaExceeded,
             Ok(Destination::Now) if self.refuses_to_retain(now, client, generation, &publication) => {
+                self.context.record(now, None, Step::RetainedFull, &publication);
                 ReasonCode::QuotaExceeded
             }
             Ok(destination) => {
@@ -113,7 +115,15 @@ impl PublishHandler {
                 self.clients.note_publish(client, burst);
                 reason
             }
-            Err(reason) => reason,
+            Err(reason) => {
+                let step = match self.topics.look_up_destination(publication.topic) {
+                    _ if rewritten.is_err() => Step::RewriteRefused,
+                    Err(_) => Step::TopicRefused,
+                    Ok(_) => Step::NotAuthorized,
+                };
+                self.context.record(now, None, step, &publication);
+                reason
+            }
         };
         if reason.is_error() {
             let is_nodes_own =

@@ -150,6 +150,7 @@ impl Recovery {
                 state.queue_metrics.account().add(Arrival::Recovered, pending);
                 state.queue_metrics.on_dropped(DropReason::SessionEnded, pending);
                 state.ended = true;
+                drop(state.session.take_steps());
             });
             return;
         }

@@ -139,7 +139,11 @@ impl Dispatcher {
             match placed {
                 Some(Placed::Done) => {}
                 Some(Placed::Away { .. }) => _ = self.call_members(&returned.share),
-                None => _ = self.context.metrics.dropped(DropReason::SessionEnded).inc(), // The last member is gone.
+                None => {
+                    // The last member is gone.
+                    let (share, tag) = (returned.share.to_string(), returned.message.tag());
+                    self.context.drop_copies(&share, [tag], DropReason::SessionEnded);
+                }
             }
         }
     }

@@ -100,7 +100,7 @@ impl Dispatcher {
             // The group has members, but none could be reached.
             None => DropReason::LinkFull,
         };
-        self.context.metrics.dropped(reason).inc();
+        self.context.drop_copies(&share.to_string(), [copies.publication().tag], reason);
     }
 
     /// Accepts or rejects a peer's shared delivery for one of this node's members.
@@ -150,7 +150,7 @@ impl Dispatcher {
             Some(_) => DropReason::SpoolFull,
             None => DropReason::SessionEnded,
         };
-        self.context.metrics.dropped(reason).inc();
+        self.context.drop_copies(&share.to_string(), [copies.publication().tag], reason);
     }
 
     /// Redispatches a message that a member did not receive because it left or its session ended.

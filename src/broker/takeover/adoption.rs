@@ -7,6 +7,7 @@ use std::time::Instant;
 use super::{Inheritance, Takeover};
 use crate::broker::clients::{Burst, Client, ClientState};
 use crate::cluster::{Sessions as _, Stamp};
+use crate::message::{MessageId, Tag};
 use crate::metrics::DropReason;
 use crate::session::{ClientId, Place, Snapshot};
 
@@ -69,7 +70,8 @@ impl Takeover {
     ) -> Option<Snapshot> {
         self.inheritance.trim(client, epoch, &mut late);
         if self.has_ended_before(client, epoch) {
-            self.context.metrics.dropped(DropReason::SessionEnded).inc_by(late.queue.len() as u64);
+            let tags = late.queue.iter().map(|queued| queued.id.map_or(Tag::NONE, MessageId::tag));
+            self.context.drop_copies(client.as_str(), tags, DropReason::SessionEnded);
             return None;
         }
         self.add_tail(now, client, late)
@@ -90,7 +92,7 @@ impl Takeover {
             } else if let Some((older, snapshot)) = self.dissolve(now, &known, is_older) {
                 match adopted.with_state(|state| self.continues(state, older, &snapshot)) {
                     true => self.join(now, adopted, snapshot, Place::Before),
-                    false => self.count_ended(&snapshot),
+                    false => self.count_ended(id, &snapshot),
                 }
             } else {
                 if let Some((_, snapshot)) = self.dissolve(now, adopted, |_| true) {
@@ -119,13 +121,14 @@ impl Takeover {
         let is_merged = !self.has_ended_before(id, epoch)
             && self.install_session(now, id, epoch, vec![(epoch, snapshot.clone())]).is_ok();
         if !is_merged {
-            self.count_ended(&snapshot);
+            self.count_ended(id, &snapshot);
         }
         self.clients.holds().on_merged(now, id);
     }
 
-    fn count_ended(&self, snapshot: &Snapshot) {
-        self.context.metrics.dropped(DropReason::SessionEnded).inc_by(snapshot.message_ids().count() as u64);
+    fn count_ended(&self, client: &ClientId, snapshot: &Snapshot) {
+        let tags = snapshot.message_ids().map(MessageId::tag);
+        self.context.drop_copies(client.as_str(), tags, DropReason::SessionEnded);
     }
 
     /// Ends a session without a connection if `is_meant`, and returns its epoch and contents.

@@ -8,7 +8,7 @@ use crate::broker::subscriptions::Sharing;
 use crate::cluster::Applicant;
 use crate::cluster::{MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
 use crate::codec::Qos;
-use crate::message::{MessageId, Publication};
+use crate::message::{MessageId, Publication, Tag};
 use crate::metrics::DropReason;
 use crate::session::ClientId;
 use crate::topic::TopicRef;
@@ -26,6 +26,7 @@ fn arrive(node: &Node, seq: u64) {
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: Tag::NONE,
     };
     let mut burst = Burst::default();
     node.broker.fan_out.copy_locally(node.clock.now(), Some(id), &publication, Sharing::Nobody, &mut burst);

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::broker::{Outcome, Question};
 use crate::codec::{Qos, SubscribeOptions};
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::metrics::DROP_REASONS;
 use crate::session::Settings as Sessions;
 use crate::topic::TopicRef;
@@ -91,6 +91,7 @@ fn publication<'a>(
         properties: &[],
         expires_at: None,
         publisher,
+        tag: Tag::NONE,
     }
 }
 

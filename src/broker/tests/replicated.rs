@@ -13,7 +13,7 @@ use crate::broker::retained::{Retained, Taken};
 use crate::cluster::retained::{Fetch, Room};
 use crate::cluster::{Arrival, NodeId, RetainedStore as _, Stamp};
 use crate::codec::Qos;
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::metrics::Metrics;
 use crate::net::clock;
 use crate::topic::{TopicFilter, TopicName, TopicRef};
@@ -49,6 +49,7 @@ impl Bench {
             properties: &[],
             expires_at: expiry.map(|seconds| self.now + secs(seconds)),
             publisher: None,
+            tag: Tag::NONE,
         }
     }
 

@@ -347,6 +347,7 @@ fn member_load_matches_the_client_state_after_each_step() {
             properties: &[],
             expires_at: None,
             publisher: None,
+            tag: crate::message::Tag::NONE,
         };
         node.broker.fan_out.publish_now(node.clock.now(), &publication, burst);
     };

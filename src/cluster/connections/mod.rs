@@ -83,6 +83,7 @@ impl Connections {
         link.queue.received.reach(last);
         link.queue.wake();
         let Some(dropped) = dropped else { return };
+        self.context.metrics.black_box.record_link_loss(now(), link.peer.as_u128());
         self.features.iter().for_each(|feature| feature.on_data_lost(link));
         if 0 < dropped {
             warn!(peer = %link.peer.short(), messages = dropped, "unacknowledged messages given up");

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{DATA_FRAME_LEN_MAX, FRAME_VERSION, FrameError, HEADER_LEN, LENGTH_LEN};
 use crate::log_position::LogPosition;
-use crate::message::{Expired, Publication, Qos};
+use crate::message::{Expired, Publication, Qos, Tag};
 use crate::topic::{ShareName, TopicFilter, TopicRef};
 
 /// The kind of the frame.
@@ -60,7 +60,7 @@ impl<'a> Publish<'a> {
         let &Self { qos, retain, publisher, topic, properties, payload, .. } = self;
         // An expiry time that overflows the clock means no expiry.
         let expires_at = self.expiry.and_then(|left| now.checked_add(Duration::from_secs(left.into())));
-        Publication { topic, payload, qos, retain, properties, expires_at, publisher }
+        Publication { topic, payload, qos, retain, properties, expires_at, publisher, tag: Tag::NONE }
     }
 
     /// Bytes of the frame.

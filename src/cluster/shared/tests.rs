@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use smallvec::SmallVec;
 
 use super::*;
-use crate::message::{DeliveryOutcome, Publication};
+use crate::message::{DeliveryOutcome, Publication, Tag};
 use crate::topic::TopicRef;
 
 fn node(number: u128) -> NodeId {
@@ -39,6 +39,7 @@ fn order(payload: &[u8], qos: Qos) -> SharedDelivery {
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: Tag::NONE,
     };
     let message = publication.to_message();
     SharedDelivery {

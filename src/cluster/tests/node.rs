@@ -16,7 +16,7 @@ use crate::cluster::{
     Arrival, Cluster, Entrance, Identity, Inbound, InboundBurst, Keyring, NodeId, PeerState, Reach,
     RetainedStore, RouteKey, Secret, Settings, Stamp, Touched,
 };
-use crate::message::{MessageId, Publication, Qos, Reading, Receipt, Room, StoredMessage, Wanted};
+use crate::message::{MessageId, Publication, Qos, Reading, Receipt, Room, StoredMessage, Tag, Wanted};
 use crate::metrics::{DROP_REASONS, DropReason, Metrics};
 use crate::net::mesh::TcpListener;
 use crate::tasks::Tasks;
@@ -308,6 +308,7 @@ pub(super) fn publish<'a>(topic: &'a str, payload: &'a [u8]) -> Publication<'a> 
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: Tag::NONE,
     }
 }
 

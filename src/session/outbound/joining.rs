@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Inflight, Outbound, Pending, Spilled};
 use crate::codec::Qos;
-use crate::message::MessageId;
+use crate::message::{MessageId, Step, Tag};
 use crate::session::changes::Change;
 use crate::session::history::Name;
 use crate::session::outbox::Outbox;
@@ -38,14 +38,20 @@ impl Outbound {
         let there: BTreeSet<MessageId> = history.acknowledged().collect();
         let here = self.ids(own.iter().map(Waiting::name));
         let is_here = |queued: &Queued| queued.id.is_some_and(|id| here.contains(&id));
-        let mut joined = Joined::default();
+        let (mut joined, mut lost) = (Joined::default(), Vec::<Tag>::new());
         let copies = inflight.into_iter().filter_map(|entry| entry.copy).filter(|copy| {
             let is_lost = copy.qos == Qos::ExactlyOnce && !is_here(copy);
             joined.left_out += usize::from(is_lost);
+            if is_lost {
+                lost.push(copy.id.map_or(copy.message.tag(), MessageId::tag));
+            }
             !is_lost
         });
         let theirs: Vec<Queued> = copies.chain(queue).collect();
         joined.came = theirs.len();
+        for tag in lost {
+            [Step::Arrived, Step::SessionEnded].into_iter().for_each(|step| self.steps.note(tag, step));
+        }
         let came: BTreeSet<MessageId> =
             direct.iter().filter_map(|waiting| self.history.id(waiting.name())).collect();
 
@@ -130,11 +136,12 @@ impl Outbound {
 
     /// Removes messages of which the client has, or gets, another copy.
     fn give_up(&mut self, queue: &mut VecDeque<Waiting>, doubled: &BTreeSet<MessageId>) {
-        let (history, journal) = (&self.history, &mut self.journal);
+        let Self { history, journal, steps, .. } = self;
         queue.retain(|waiting| {
             let is_kept = history.id(waiting.name()).is_none_or(|id| !doubled.contains(&id));
             if !is_kept {
                 journal.note(|| waiting.gone());
+                steps.note(history.tag(waiting.name()), Step::Doubled);
             }
             is_kept
         });
@@ -172,6 +179,7 @@ impl Outbound {
             (latest, *latest_of) = (latest.max(at), at);
             incoming.push((at, Pending::of(queued, name)));
         }
+        incoming.iter().for_each(|(_, pending)| self.steps.note(pending.tag(&self.history), Step::Arrived));
         let added = incoming.len();
         if added == 0 {
             return (queue, 0);

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use super::{Inflight, Outbound, Pending, Spilled, Stage};
 use crate::codec::Qos;
+use crate::message::Step;
 use crate::session::changes::Change;
 use crate::session::history::{History, Name};
 use crate::session::snapshot::{Queued, Snapshot, Unacknowledged};
@@ -94,6 +95,7 @@ impl Outbound {
             let pending: Vec<Name> = outbound.pending_names(Qos::AtMostOnce).collect();
             outbound.history.forget(pending.into_iter());
         }
+        outbound.note_all(usize::MAX, Step::Arrived);
         outbound
     }
 
@@ -157,6 +159,7 @@ impl Outbound {
     /// Forgets everything but the newest `count` messages of the queue. Returns how many messages that were.
     pub(in crate::session) fn hand_over(&mut self, count: usize) -> usize {
         let before = self.pending();
+        self.note_all(self.queued().0.saturating_sub(count), Step::Moved);
         self.inflight.clear();
         self.recount();
         self.released = 0;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::spilled::Spilled;
 use super::{Outbound, Pending};
-use crate::message::Message;
+use crate::message::{Message, Step};
 use crate::session::changes::Change;
 use crate::session::outbox::Outbox;
 use crate::session::shared::Returned;
@@ -120,6 +120,7 @@ impl Outbound {
             let Some(mut spilled) = self.spilled.take_first(place) else { continue };
             let Ok(copy) = copy else {
                 self.journal.note(|| Change::Forgotten { place });
+                self.steps.note(self.history.tag(spilled.name), Step::Unreadable);
                 out.tally.unreadable += 1;
                 continue;
             };
@@ -130,6 +131,7 @@ impl Outbound {
                 self.queue.push_back(pending);
             } else {
                 self.journal.note(|| pending.gone());
+                self.steps.note(pending.tag(&self.history), Step::NotAuthorized);
                 out.tally.withheld += 1;
             }
         }
@@ -140,13 +142,17 @@ impl Outbound {
         let mut taken = Vec::new();
         for (place, copy) in copies {
             let Some(mut spilled) = self.spilled.take_shared(place) else { continue };
+            let tag = self.history.tag(spilled.name);
             match (copy, spilled.share().cloned()) {
                 (Ok(Queued { message, .. }), Some(share)) => {
                     self.journal.note(|| Change::Gone { place, message: Some(Arc::clone(&message)) });
+                    message.restore_tag(tag);
+                    self.steps.note(tag, Step::Returned);
                     taken.push(Returned { share, message, receipt: spilled.take_receipt() });
                 }
                 _ => {
                     self.journal.note(|| Change::Forgotten { place });
+                    self.steps.note(tag, Step::Unreadable);
                     out.tally.unreadable += 1;
                 }
             }
@@ -156,6 +162,10 @@ impl Outbound {
 
     /// Clears an ended session except for its spilled shared subscription messages, and returns their number.
     pub(in crate::session) fn keep_shared_spilled(&mut self) -> usize {
+        self.note_all(self.queue.len(), Step::SessionEnded);
+        for spilled in self.spilled.iter().filter(|spilled| spilled.share().is_none()) {
+            self.steps.note(self.history.tag(spilled.name), Step::SessionEnded);
+        }
         self.inflight.clear();
         self.queue.clear();
         self.recount();
@@ -168,6 +178,7 @@ impl Pending {
     /// Converts a persisted message to its stub. `copy`, if given, stays in memory.
     fn into_spilled(self, copy: Option<Queued>) -> Spilled {
         let bytes = self.bytes();
-        Spilled::new(self.place, self.name, bytes, self.share).with(self.receipt, copy)
+        Spilled::new(self.place, self.name.or_tag(self.message.tag()), bytes, self.share)
+            .with(self.receipt, copy)
     }
 }

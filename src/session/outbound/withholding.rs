@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::{CLEAR_PAUSE, Outbound, Stage};
-use crate::message::Message;
+use crate::message::{Message, Step};
 use crate::topic::TopicRef;
 
 impl Outbound {
@@ -21,14 +21,14 @@ impl Outbound {
             return 0;
         }
         self.cleared_at = Some(Box::new(now));
-        self.retain_queue(|message| !matches!(message.remaining_expiry(now), Some(Err(_))))
+        self.retain_queue(Step::Expired, |message| !matches!(message.remaining_expiry(now), Some(Err(_))))
     }
 
     /// Drops the queued and in-flight messages that fail `is_allowed`, and returns their number.
     pub(in crate::session) fn withhold(&mut self, is_allowed: impl Fn(&Message) -> bool) -> usize {
         let before = self.load();
-        self.retain_queue(&is_allowed);
-        let journal = &mut self.journal;
+        self.retain_queue(Step::NotAuthorized, &is_allowed);
+        let Self { journal, history, steps, .. } = self;
         self.inflight.retain(|entry| {
             let is_kept = match &entry.stage {
                 Stage::Published(pending) => is_allowed(&pending.message),
@@ -36,6 +36,7 @@ impl Outbound {
             };
             if !is_kept {
                 journal.note(|| entry.gone());
+                entry.pending().inspect(|pending| steps.note(pending.tag(history), Step::NotAuthorized));
             }
             is_kept
         });
@@ -43,13 +44,14 @@ impl Outbound {
         before - self.load()
     }
 
-    fn retain_queue(&mut self, is_kept: impl Fn(&Message) -> bool) -> usize {
+    fn retain_queue(&mut self, reason: Step, is_kept: impl Fn(&Message) -> bool) -> usize {
         let before = self.queue.len();
-        let (journal, queue_bytes) = (&mut self.journal, &mut self.queue_bytes);
+        let Self { journal, queue_bytes, history, steps, .. } = self;
         self.queue.retain(|pending| {
             let is_kept = is_kept(&pending.message);
             if !is_kept {
                 journal.note(|| pending.gone());
+                steps.note(pending.tag(history), reason);
                 *queue_bytes -= pending.bytes();
             }
             is_kept

@@ -213,7 +213,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::message::{Publication, Qos};
+    use crate::message::{Publication, Qos, Tag};
     use crate::topic::TopicRef;
 
     fn payload(byte: u8, len: usize) -> Arc<Message> {
@@ -225,6 +225,7 @@ mod tests {
             properties: &[1, 1],
             expires_at: None,
             publisher: None,
+            tag: Tag::NONE,
         };
         publication.to_message()
     }

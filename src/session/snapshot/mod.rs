@@ -408,7 +408,7 @@ impl PartialEq for Queued {
         let parts = |queued: &Self| (queued.qos, queued.retain, queued.share.clone(), queued.id);
         parts(self) == parts(other)
             && self.subscription_ids == other.subscription_ids
-            && self.message.publication() == other.message.publication()
+            && self.message.has_contents_of(&other.message)
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{Outstanding, Queued, Snapshot, SnapshotError, Unacknowledged};
 use crate::codec::{PacketId, Qos, RetainHandling, SubscribeOptions};
-use crate::message::{MessageId, Publication};
+use crate::message::{MessageId, Publication, Tag};
 use crate::session::Subscription;
 use crate::session::connect::Expiry;
 use crate::session::history::History;
@@ -326,7 +326,7 @@ fn history_of(
 }
 
 fn wire_copy(queued: &Queued, now: Instant) -> WireCopy<'_> {
-    let Publication { topic, payload, qos, retain, properties, expires_at, publisher } =
+    let Publication { topic, payload, qos, retain, properties, expires_at, publisher, tag: _ } =
         queued.message.publication();
     WireCopy {
         message_id: queued.id.map(|id| (id.node, id.incarnation, id.seq)),
@@ -354,6 +354,7 @@ fn copy_of(wire: &WireCopy<'_>, now: Instant) -> Result<Queued, SnapshotError> {
         // An expiry that overflows the clock is never reached.
         expires_at: wire.left_ms.and_then(|left| now.checked_add(Duration::from_millis(left))),
         publisher: wire.publisher,
+        tag: Tag::NONE,
     };
     let share = wire.share.as_ref().map(|share| SubscriptionFilter::parse(share));
     let qos = qos_of(wire.qos)?;

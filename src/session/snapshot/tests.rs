@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::net::clock;
 use crate::topic::{TopicName, TopicRef};
 
@@ -33,8 +33,7 @@ prop_compose! {
             retain: flags.0,
             properties: if flags.2 { &[0x01, 0x01] } else { &[] },
             expires_at: left_ms.map(|left| now + Duration::from_millis(left)),
-            publisher: publisher.as_deref(),
-        };
+            publisher: publisher.as_deref(), tag: Tag::NONE };
         Queued {
             message: publication.to_message(),
             qos: Qos::from_u8(qos).unwrap(),

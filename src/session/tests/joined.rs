@@ -123,6 +123,7 @@ impl Side {
             properties: &[],
             expires_at: None,
             publisher: None,
+            tag: crate::message::Tag::NONE,
         };
         let id = MessageId { node: origin as u128, incarnation: 1, seq };
         let mut copies = Copies::new(publication, self.peer.now, 1).named(Some(id));

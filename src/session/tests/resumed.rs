@@ -21,6 +21,7 @@ fn bytes_of_one() -> usize {
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: crate::message::Tag::NONE,
     };
     Copies::new(publication, crate::net::clock::now(), 1).message().bytes()
 }

@@ -19,6 +19,7 @@ fn publication(topic: &str, qos: Qos) -> Publication<'_> {
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: crate::message::Tag::NONE,
     }
 }
 

@@ -16,7 +16,7 @@ use super::super::recovery;
 use super::super::scribe::{Scribe, read_copy};
 use super::super::{Away, DataDir, Findings, Head, Later, Moment, Stamp, Write, check, export, import};
 use super::torn;
-use crate::message::{Message, Publication, Qos};
+use crate::message::{Message, Publication, Qos, Tag};
 use crate::net::clock;
 use crate::session::{Change, ClientId, Queued};
 use crate::topic::{TopicName, TopicRef};
@@ -36,6 +36,7 @@ fn message(topic: &str, payload: &str) -> Arc<Message> {
         properties: &[],
         expires_at: None,
         publisher: Some("writer"),
+        tag: Tag::NONE,
     };
     publication.to_message()
 }

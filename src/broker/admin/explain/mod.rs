@@ -21,7 +21,7 @@ use crate::broker::subscriptions::{Found, Subscriptions};
 use crate::broker::topics::{Destination, SYS_PREFIX, TopicRules};
 use crate::cluster::{GroupState, Hop, NodeLoad};
 use crate::codec::Qos;
-use crate::message::Publication;
+use crate::message::{Publication, Tag};
 use crate::session::{Ahead, ClientId, Session};
 use crate::topic::{NameError, TopicName, TopicRef};
 use copies::predict;
@@ -166,6 +166,7 @@ impl Explainer {
             properties: &[],
             expires_at: None,
             publisher: question.publisher.as_deref(),
+            tag: Tag::NONE,
         };
         let asked = question.client.as_ref().map(|id| (id, self.clients.get(id.as_str())));
         // A topic refused to clients has recipients only if the node itself publishes to it.

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::page::{Listed, Page, Sheet};
 use crate::broker::retained::Retained;
-use crate::message::{Publication, StoredMessage};
+use crate::message::{Publication, StoredMessage, Tag};
 use crate::topic::{FilterError, NameError, Step, TopicFilter, TopicName};
 
 /// Maximum topics scanned per acquisition of the store's lock.
@@ -153,6 +153,7 @@ impl RetainedAdmin {
             properties: &[],
             expires_at: None,
             publisher: old.publisher(),
+            tag: Tag::NONE,
         };
         _ = self.retained.retain(now, &removal);
         Ok(!matches!(old.remaining_expiry(now), Some(Err(_))))

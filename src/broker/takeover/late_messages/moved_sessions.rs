@@ -218,6 +218,7 @@ mod tests {
             properties: &[],
             expires_at: None,
             publisher: None,
+            tag: crate::message::Tag::NONE,
         };
         let (id, mut found) = (MessageId { node: from.as_u128(), incarnation: 1, seq: 1 }, LateQueues::new());
         let left_out = moved.follow(from, id, &publication, &mut found);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use smallvec::SmallVec;
 
@@ -16,7 +17,7 @@ use crate::cluster::retained::frame::{Retain, RetainMoved};
 use crate::cluster::routing::table::NodeSet;
 use crate::cluster::shared::RemoteGroup;
 use crate::cluster::stamp::Stamp;
-use crate::message::{DurabilityWait, Keep, MessageId, Publication, Qos};
+use crate::message::{DurabilityWait, Keep, MessageId, Publication, Qos, Step, Steps, Tag};
 use crate::metrics::{DropReason, Metrics};
 use crate::net::clock::now;
 use crate::topic::TopicRef;
@@ -30,6 +31,8 @@ pub struct Touched {
     links: SmallVec<[Arc<Link>; 4]>,
     /// Number of copies forwarded since the last flush.
     copies: u64,
+    /// The steps since the last flush, by peer, each with a time that is not after the first.
+    steps: Vec<(NodeId, Instant, Steps)>,
     /// The remote groups that match the last forwarded message.
     groups: Vec<RemoteGroup>,
     nodes: NodeSet,
@@ -63,8 +66,24 @@ impl Touched {
         if 0 < self.copies {
             metrics.messages_forwarded.inc_by(std::mem::take(&mut self.copies));
         }
+        for (peer, since, steps) in self.steps.drain(..) {
+            metrics.black_box.record_for_peer(since, peer.as_u128(), &steps);
+        }
         for link in self.links.drain(..) {
             link.queue.wake();
+        }
+    }
+
+    /// Notes a step of the copy for a peer. Call before the copy enters the peer's queue, where its next step may be
+    /// recorded at any time.
+    #[inline]
+    pub(in crate::cluster) fn note(&mut self, peer: NodeId, tag: Tag, step: Step) {
+        if tag.is_none() {
+            return;
+        }
+        match self.steps.iter_mut().find(|(known, ..)| *known == peer) {
+            Some((.., steps)) => steps.note(tag, step),
+            None => self.steps.push((peer, now(), Steps::from_iter([(tag, step)]))),
         }
     }
 
@@ -109,7 +128,7 @@ impl Touched {
     /// Whether [`ForwardingDriver::flush`] has nothing to do.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.links.is_empty() && self.copies == 0
+        self.links.is_empty() && self.copies == 0 && self.steps.is_empty()
     }
 }
 
@@ -139,7 +158,9 @@ impl ForwardingDriver {
                 // link.
                 let _: Result<(), FrameError> = frame.encode(&mut touched.frame);
             }
+            touched.note(link.peer, publication.tag, Step::Forwarded);
             if touched.frame.is_empty() || link.queue.push(&touched.frame, touched.claim).is_err() {
+                touched.note(link.peer, publication.tag, Step::LinkFull);
                 link.queue.volatile_congestion.on_dropped();
                 dropped += 1;
                 continue;
@@ -208,6 +229,7 @@ impl ForwardingDriver {
             }
             let message = message.get_or_insert_with(|| publication.to_message());
             let claim = is_live.then_some(touched.claim);
+            touched.note(link.peer, publication.tag, Step::Spooled);
             if self.spool(link, id, purpose.clone(), message, claim, &mut touched.durability_wait) {
                 copies += 1;
                 wanted += usize::from(is_wanted || !is_live);
@@ -216,6 +238,7 @@ impl ForwardingDriver {
                 // The peer stores nothing, perhaps due to a disk fault. Its clients still get a volatile entry.
                 touched.nodes.insert(node);
             } else {
+                touched.note(link.peer, publication.tag, Step::SpoolFull);
                 link.queue.durable_congestion.on_dropped();
                 self.context.metrics.dropped(DropReason::SpoolFull).inc();
             }
@@ -227,9 +250,11 @@ impl ForwardingDriver {
                 continue;
             }
             let message = message.get_or_insert_with(|| publication.to_message());
+            touched.note(peer, publication.tag, Step::Spooled);
             if self.spool(&link, id, purpose.clone(), message, None, &mut touched.durability_wait) {
                 (copies, wanted) = (copies + 1, wanted + 1);
             } else {
+                touched.note(link.peer, publication.tag, Step::SpoolFull);
                 link.queue.durable_congestion.on_dropped();
                 self.context.metrics.dropped(DropReason::SpoolFull).inc();
             }
@@ -315,9 +340,13 @@ impl ForwardingDriver {
             if kept.is_empty() {
                 let _: Result<(), FrameError> = retain.encode(&mut kept);
             }
+            // A copy that is only to be retained is on no subscriber's way.
+            let tag = if is_wanted { publication.tag } else { Tag::NONE };
+            touched.note(link.peer, tag, Step::Forwarded);
             let pushed = (!kept.is_empty()).then(|| link.queue.push(&kept, touched.claim).ok()).flatten();
             let Some(number) = pushed else {
                 if is_wanted {
+                    touched.note(link.peer, tag, Step::LinkFull);
                     link.queue.volatile_congestion.on_dropped();
                     dropped += 1;
                 }

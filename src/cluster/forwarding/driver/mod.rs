@@ -141,8 +141,14 @@ impl ForwardingDriver {
     /// Runs an operation that may remove entries from a queue. Afterwards, without the lock, counts the losses,
     /// resumes publishers and ends the waits for both watermarks.
     pub(in crate::cluster) fn change<T>(&self, queue: &PeerQueue, act: impl FnOnce(&mut Queue) -> T) -> T {
-        let (result, gone, received, durable) = queue.with(|queue| {
-            (act(queue), queue.spool.take_gone(), queue.received(), queue.spool.gone_through())
+        let (result, gone, steps, received, durable) = queue.with(|queue| {
+            (
+                act(queue),
+                queue.spool.take_gone(),
+                std::mem::take(&mut queue.spool.steps),
+                queue.received(),
+                queue.spool.gone_through(),
+            )
         });
         for congestion in [&queue.volatile_congestion, &queue.durable_congestion] {
             if let Some(publishers_max) = congestion.relief()
@@ -150,6 +156,9 @@ impl ForwardingDriver {
             {
                 inbound.on_relief(now(), queue.peer, publishers_max);
             }
+        }
+        if !steps.is_empty() {
+            self.context.metrics.black_box.record_for_peer(now(), queue.peer.as_u128(), &steps);
         }
         self.on_gone(queue.peer, gone);
         queue.received.reach(received);

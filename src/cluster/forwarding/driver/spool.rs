@@ -138,7 +138,7 @@ impl ForwardingDriver {
 
     /// Drops all messages spooled for a peer.
     fn empty_queue(&self, queue: &PeerQueue, reason: DropReason) {
-        let dropped = self.change(queue, |queue| queue.spool.clear());
+        let dropped = self.change(queue, |queue| queue.spool.clear(reason.step()));
         if 0 < dropped {
             warn!(peer = %queue.peer.short(), messages = dropped, "messages spooled for a peer were dropped");
             self.context.metrics.dropped(reason).inc_by(dropped);

@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::retained::{Lookup, News, Replica};
 use crate::cluster::stamp::Stamp;
-use crate::message::{Message, Publication, Qos, StoredMessage};
+use crate::message::{Message, Publication, Qos, StoredMessage, Tag};
 use crate::topic::{TopicFilter, TopicName, TopicRef};
 
 /// Replica and messages, kept together.
@@ -85,5 +85,6 @@ pub(crate) fn retained<'a>(topic: &'a str, payload: &'a [u8]) -> Publication<'a>
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: Tag::NONE,
     }
 }

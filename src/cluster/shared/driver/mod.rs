@@ -27,8 +27,9 @@ use crate::cluster::link::handshake::Hello;
 use crate::cluster::link::{Link, LinkError};
 use crate::cluster::node_id::{NodeId, first_number};
 use crate::cluster::routing::driver::RoutingDriver;
-use crate::message::{DeliveryOutcome, Keep, Message, Publication, Qos, Receipt, Room};
+use crate::message::{DeliveryOutcome, Keep, Message, MessageId, Publication, Qos, Receipt, Room, Step, Tag};
 use crate::metrics::{Account, Arrival, Departure, DropReason, Place};
+use crate::net::clock;
 use crate::net::clock::{now, unix_ms};
 use crate::topic::SubscriptionFilter;
 
@@ -116,7 +117,9 @@ impl SharedDriver {
         order: SharedDelivery,
         touched: &mut Touched,
     ) -> Result<(), SharedDelivery> {
+        let tag = order.message.tag();
         if let Some(Err(_)) = order.message.remaining_expiry(now) {
+            touched.note(to, tag, Step::Expired);
             self.context.metrics.dropped(DropReason::Expired).inc();
             return Ok(());
         }
@@ -130,7 +133,7 @@ impl SharedDriver {
         let mut deliveries = self.deliveries.lock();
         let given = deliveries.give(to, least, order, |number, order| {
             let publication = order.message.publication();
-            let publish = Publish::new(self.context.next_message_seq(), &publication, || now).ok()?;
+            let publish = Publish::new(self.rename(now, tag).seq, &publication, || now).ok()?;
             let filter = order.share.filter.clone();
             let order = Order { number, least, share, filter, publish };
             let mut frame = Vec::with_capacity(order.encoded_len());
@@ -145,6 +148,7 @@ impl SharedDriver {
         self.groups.lock().on_given(&group, to);
         self.context.metrics.messages_forwarded.inc();
         self.context.metrics.group_orders.inc();
+        touched.note(to, tag, Step::Forwarded);
         touched.touch(&link);
         // Acknowledge once the peer has received the frame; from then on the message survives the loss of
         // either node.
@@ -166,7 +170,7 @@ impl SharedDriver {
         let links = group.nodes.iter().filter_map(|node| self.context.links.get(*node));
         let links: Vec<Arc<Link>> = links.filter(|link| link.is_greeted()).collect();
         let Some(share) = group.share.share() else { return false };
-        let Ok(publish) = Publish::new(self.context.next_message_seq(), publication, || now) else {
+        let Ok(publish) = Publish::new(self.rename(now, publication.tag).seq, publication, || now) else {
             self.context.metrics.dropped(DropReason::Expired).inc();
             return true;
         };
@@ -181,6 +185,7 @@ impl SharedDriver {
         drop(deliveries);
         if let Some(link) = taker {
             self.context.metrics.messages_forwarded.inc();
+            touched.note(link.peer, publication.tag, Step::Forwarded);
             touched.touch(link);
         }
         taker.is_some()
@@ -197,12 +202,22 @@ impl SharedDriver {
         let (link, purpose) = (self.context.links.get_or_create(node), Purpose::Share(Arc::clone(share)));
 
         let claim = self.routing.table().is_live(node).then_some(touched.claim);
-        let (id, durability_wait) = (self.context.name_message(), touched.durability_wait());
+        touched.note(node, message.tag(), Step::Spooled);
+        let (id, durability_wait) = (self.rename(clock::now(), message.tag()), touched.durability_wait());
         let is_kept = self.forwarding.spool(&link, id, purpose, message, claim, durability_wait);
         if is_kept {
             touched.touch(&link);
+        } else {
+            touched.note(node, message.tag(), Step::SpoolFull);
         }
         is_kept
+    }
+
+    /// Gives a delivery its own id, and tells the black box which message it belongs to.
+    fn rename(&self, now: Instant, tag: Tag) -> MessageId {
+        let id = self.context.name_message();
+        self.context.metrics.black_box.record_renaming(now, tag, id.tag());
+        id
     }
 
     /// Handles the loss or restart of a peer: redispatches the deliveries that its members had not

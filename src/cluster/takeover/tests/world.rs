@@ -15,7 +15,7 @@ use crate::cluster::takeover::{
     Ticket, session_registry,
 };
 use crate::cluster::{Applicant, Demand};
-use crate::message::{Message, Publication, Qos};
+use crate::message::{Message, Publication, Qos, Tag};
 use crate::net::clock;
 use crate::session::{ClientId, Snapshot};
 use crate::topic::TopicRef;
@@ -608,6 +608,7 @@ fn message(text: &str) -> Arc<Message> {
         properties: &[],
         expires_at: None,
         publisher: None,
+        tag: Tag::NONE,
     };
     publication.to_message()
 }

@@ -30,7 +30,7 @@ use crate::cluster::routing::table::{Change, Delta, Digest, RouteKey, Snapshot};
 use crate::cluster::stamp::Stamp;
 use crate::cluster::takeover::frame::{Applicant, SessionFrame};
 use crate::log_position::LogPosition;
-use crate::message::{Publication, Qos};
+use crate::message::{Publication, Qos, Tag};
 use crate::net::clock;
 use crate::session::ClientId;
 use crate::topic::{ShareName, TOPIC_BYTES_MAX, TopicFilter, TopicRef};
@@ -272,6 +272,7 @@ fn a_publication_keeps_its_expiry_across_the_link() {
         properties: &[1, 0],
         expires_at: Some(start + std::time::Duration::from_secs(9)),
         publisher: Some("p"),
+        tag: Tag::NONE,
     };
     let received = Publish::new(5, &sent, || start).unwrap().publication(start);
     assert_eq!(received, sent);

@@ -14,7 +14,7 @@ use crate::cluster::frame::publish::Publish;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::stamp::Stamp;
 use crate::log_position::LogPosition;
-use crate::message::{Message, Qos};
+use crate::message::{Message, Qos, Step, Steps};
 use crate::session_log::{self, Spooled};
 use crate::topic::SubscriptionFilter;
 
@@ -166,6 +166,8 @@ pub(in crate::cluster) struct Spool {
     is_open: bool,
     flow: SpoolFlow,
     gone: Gone,
+    /// The removals that the black box does not have yet.
+    pub(in crate::cluster) steps: Steps,
 }
 
 #[derive(Debug)]
@@ -198,6 +200,7 @@ impl Spool {
             is_open: false,
             flow: SpoolFlow::default(),
             gone: Gone::default(),
+            steps: Steps::default(),
         }
     }
 
@@ -287,7 +290,9 @@ impl Spool {
     pub(in crate::cluster) fn end_reservation(&mut self, through: Option<LogPosition>) -> usize {
         let before = self.entries.len();
         if let Some(through) = through {
-            self.retain(|entry| !entry.is_reserved || through < entry.message.position);
+            self.remove_all(|entry| {
+                (entry.is_reserved && entry.message.position <= through).then_some(Step::Returned)
+            });
         }
         self.entries.iter_mut().for_each(|entry| entry.is_reserved = false);
         self.flow.returned += before - self.entries.len();
@@ -318,7 +323,7 @@ impl Spool {
     /// Drops expired messages until the next one to send is valid.
     pub(super) fn skip_expired(&mut self, now: Instant) {
         while self.entries.get(self.sent).is_some_and(|entry| entry.is_expired(now)) {
-            self.remove(self.sent);
+            self.remove(self.sent, Step::Expired);
             self.gone.expired += 1;
             self.flow.dropped += 1;
         }
@@ -351,7 +356,7 @@ impl Spool {
 
     /// Drops the next message because it cannot be sent.
     pub(super) fn skip(&mut self) {
-        self.remove(self.sent);
+        self.remove(self.sent, Step::LinkFull);
         self.gone.too_large += 1;
         self.flow.dropped += 1;
     }
@@ -359,7 +364,7 @@ impl Spool {
     /// Removes the sent messages up to the peer's durable position.
     pub(super) fn on_kept(&mut self, kept: LogPosition) {
         while 0 < self.sent && self.entries.front().is_some_and(|entry| entry.message.position <= kept) {
-            self.remove(0);
+            self.remove(0, Step::Stored);
             self.flow.stored += 1;
         }
     }
@@ -395,7 +400,9 @@ impl Spool {
     /// Removes the messages of [`Spool::unshared`] up to this position, which the peer's adopter has stored.
     pub(in crate::cluster) fn on_adopter_stored(&mut self, through: LogPosition) {
         let before = self.entries.len();
-        self.retain(|entry| through < entry.message.position || entry.message.purpose.share().is_some());
+        self.remove_all(|Entry { message, .. }| {
+            (message.position <= through && message.purpose.share().is_none()).then_some(Step::Adopted)
+        });
         self.flow.stored += before - self.entries.len();
     }
 
@@ -415,30 +422,31 @@ impl Spool {
     /// Drops what is too old or has expired.
     pub(in crate::cluster) fn sweep(&mut self, now: Instant) {
         let (mut expired, mut too_old) = (0, 0);
-        self.retain(|entry| {
+        self.remove_all(|entry| {
             let is_expired = entry.is_expired(now);
             let is_too_old = !is_expired && entry.message.until <= now;
             expired += u64::from(is_expired);
             too_old += u64::from(is_too_old);
-            !is_expired && !is_too_old
+            is_expired.then_some(Step::Expired).or(is_too_old.then_some(Step::SpoolTooOld))
         });
         self.gone.expired += expired;
         self.gone.too_old += too_old;
         self.flow.dropped += (expired + too_old) as usize;
     }
 
-    /// Removes all entries that fail the predicate, in a single pass.
-    fn retain(&mut self, mut stays: impl FnMut(&Entry) -> bool) {
+    /// Removes all entries for which there is a step that ends them, in a single pass.
+    fn remove_all(&mut self, mut end: impl FnMut(&Entry) -> Option<Step>) {
         let (sent, stored) = (std::mem::take(&mut self.sent), std::mem::take(&mut self.stored));
         let mut at = 0;
         self.entries.retain(|entry| {
             let (was_sent, is_stored) = (at < sent, at < stored);
             at += 1;
-            if stays(entry) {
+            let Some(step) = end(entry) else {
                 self.sent += usize::from(was_sent);
                 self.stored += usize::from(is_stored);
                 return true;
-            }
+            };
+            self.steps.note(entry.message.message.tag(), step);
             self.bytes -= entry.message.cost();
             if entry.is_free() {
                 uncount(&mut self.shared, &entry.message);
@@ -449,21 +457,22 @@ impl Spool {
     }
 
     /// Drops all messages and returns their number.
-    pub(in crate::cluster) fn clear(&mut self) -> u64 {
+    pub(in crate::cluster) fn clear(&mut self, reason: Step) -> u64 {
         let dropped = self.entries.len() as u64;
         self.flow.dropped += self.entries.len();
         while !self.entries.is_empty() {
-            self.remove(0);
+            self.remove(0, reason);
         }
         dropped
     }
 
-    fn remove(&mut self, at: usize) {
+    fn remove(&mut self, at: usize, step: Step) {
         let Some(entry) = self.entries.remove(at) else { return };
         if entry.is_free() {
             uncount(&mut self.shared, &entry.message);
         }
         let Entry { message, .. } = entry;
+        self.steps.note(message.message.tag(), step);
         self.bytes -= message.cost();
         if at < self.stored {
             self.stored -= 1;

@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::message::{Publication, Qos};
+use crate::message::{Publication, Qos, Step, Tag};
 use crate::net::clock;
 use crate::topic::TopicRef;
 
@@ -27,6 +27,7 @@ pub(in crate::cluster::forwarding) fn message(
         properties: &[],
         expires_at: expiry.map(|expiry| now + expiry),
         publisher: None,
+        tag: Tag::NONE,
     };
     let position = LogPosition { incarnation: 1, seq: number };
     SpooledMessage {
@@ -192,7 +193,7 @@ fn spool_is_limited_in_bytes() {
     spool.append(now, 1, message(now, 2, None), LIVE).unwrap();
     assert_eq!(spool.append(now, 1, message(now, 3, None), LIVE), Err(Full));
     assert!(spool.is_full_for(1));
-    assert_eq!((spool.size(), spool.clear(), spool.size()), ((2, 2 * cost), 2, (0, 0)));
+    assert_eq!((spool.size(), spool.clear(Step::PeerDown), spool.size()), ((2, 2 * cost), 2, (0, 0)));
     spool.append(now, 1, message(now, 4, None), Some(Claim::Promised)).unwrap();
     spool.append(now, 1, message(now, 5, None), LIVE).unwrap();
     spool.append(now, 1, message(now, 6, None), Some(Claim::Promised)).unwrap();

@@ -1,0 +1,166 @@
+//! The bounded ring of chunks. Each thread writes to a chunk of its own; sealed chunks are read without a lock.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::chunk::{CHUNK_BYTES, Chunk, MESSAGE_BYTES_MIN};
+
+/// Further threads share these.
+const SHARDS: usize = 32;
+/// Messages kept beyond the limit. One chunk of each shard may begin before the horizon.
+const SPARE_MESSAGES: usize = SHARDS * CHUNK_BYTES / MESSAGE_BYTES_MIN;
+
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
+}
+
+/// The limits of a ring.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Limits {
+    pub(super) messages: usize,
+    pub(super) bytes: usize,
+}
+
+/// The lock of a shard is taken before that of the sealed chunks.
+#[derive(Debug, Default)]
+pub(super) struct Ring {
+    shards: [Padded; SHARDS],
+    sealed: Mutex<Sealed>,
+}
+
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Padded(Mutex<Shard>);
+
+/// The state of the threads that share one chunk.
+#[derive(Debug, Default)]
+pub(super) struct Shard {
+    pub(super) chunk: Chunk,
+    /// The number of messages that were tagged here.
+    tagged: u64,
+}
+
+#[derive(Debug, Default)]
+struct Sealed {
+    limits: Limits,
+    chunks: VecDeque<Arc<Chunk>>,
+    bytes: usize,
+    messages: usize,
+    /// The numbers of chunks that were ever begun, and ever evicted.
+    begun: u64,
+    evicted: u64,
+    /// The time after the last record of any evicted chunk. Earlier records are ignored, since their later steps may be gone.
+    horizon: u64,
+}
+
+/// The contents of a ring at one moment.
+pub(super) struct View {
+    /// The sealed chunks in the order of sealing, then copies of the open ones.
+    pub(super) chunks: Vec<Arc<Chunk>>,
+    /// The numbers of chunks that were ever sealed, and ever evicted.
+    pub(super) sealed: u64,
+    pub(super) evicted: u64,
+    pub(super) horizon: u64,
+}
+
+impl Shard {
+    /// A number that no other call on any shard returns.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.tagged += 1;
+        (SHARD.with(|shard| *shard) as u64) << 48 | self.tagged
+    }
+}
+
+impl Ring {
+    /// Locks this thread's shard, with room in its chunk for a record whose subject and words have this size.
+    #[inline]
+    pub(super) fn shard(&self, bytes: usize) -> MutexGuard<'_, Shard> {
+        let mut shard = self.shards[SHARD.with(|shard| *shard)].0.lock();
+        if !shard.chunk.fits(bytes) {
+            self.seal(&mut shard.chunk);
+        }
+        shard
+    }
+
+    #[cold]
+    fn seal(&self, open: &mut Chunk) {
+        let full = std::mem::take(open);
+        let mut sealed = self.sealed.lock();
+        if !full.bytes.is_empty() {
+            sealed.bytes += full.bytes.capacity();
+            sealed.messages += full.messages;
+            sealed.chunks.push_back(Arc::new(full));
+        }
+        let evicted = sealed.evict();
+        sealed.begun += 1;
+        let number = sealed.begun;
+        drop(sealed);
+        let used = evicted.and_then(Arc::into_inner).map(|chunk| chunk.bytes);
+        *open = Chunk::new(number, used.filter(|bytes| bytes.capacity() == CHUNK_BYTES).unwrap_or_default());
+    }
+
+    pub(super) fn set_limits(&self, limits: Limits) {
+        let mut sealed = self.sealed.lock();
+        sealed.limits = limits;
+        sealed.evict();
+    }
+
+    /// Forgets all records; `now` becomes the horizon.
+    pub(super) fn clear(&self, now: u64) {
+        self.shards.iter().for_each(|shard| shard.0.lock().chunk = Chunk::default());
+        let mut sealed = self.sealed.lock();
+        sealed.evicted += sealed.chunks.len() as u64;
+        (sealed.bytes, sealed.messages, sealed.horizon) = (0, 0, now);
+        let chunks = std::mem::take(&mut sealed.chunks);
+        drop(sealed);
+        drop(chunks);
+    }
+
+    /// The time since which no record is missing.
+    pub(super) fn horizon(&self) -> u64 {
+        self.sealed.lock().horizon
+    }
+
+    /// The memory of the sealed chunks.
+    pub(super) fn bytes(&self) -> usize {
+        self.sealed.lock().bytes
+    }
+
+    /// Takes the contents, without the first `skipped` chunks that were ever sealed.
+    pub(super) fn view(&self, skipped: u64) -> View {
+        // A chunk that is sealed between these two steps is seen twice. In the other order it would be missed.
+        let mut open: Vec<Chunk> = self.shards.iter().map(|shard| shard.0.lock().chunk.clone()).collect();
+        let sealed = self.sealed.lock();
+        let from = usize::try_from(skipped.saturating_sub(sealed.evicted)).unwrap_or(usize::MAX);
+        let mut chunks: Vec<Arc<Chunk>> = sealed.chunks.iter().skip(from).cloned().collect();
+        let (evicted, horizon) = (sealed.evicted, sealed.horizon);
+        let count = evicted + sealed.chunks.len() as u64;
+        drop(sealed);
+        open.retain(|open| !open.bytes.is_empty() && chunks.iter().all(|chunk| chunk.number != open.number));
+        chunks.extend(open.into_iter().map(Arc::new));
+        View { chunks, sealed: count, evicted, horizon }
+    }
+}
+
+impl Sealed {
+    /// Evicts the chunks beyond the limits, and returns the last of them.
+    fn evict(&mut self) -> Option<Arc<Chunk>> {
+        let mut last = None;
+        let messages_max = self.limits.messages.saturating_add(SPARE_MESSAGES);
+        while let Some(chunk) = self.chunks.pop_front_if(|oldest| {
+            self.limits.bytes < self.bytes || messages_max <= self.messages - oldest.messages
+        }) {
+            self.bytes -= chunk.bytes.capacity();
+            self.messages -= chunk.messages;
+            self.evicted += 1;
+            self.horizon = self.horizon.max(chunk.last + 1);
+            last = Some(chunk);
+        }
+        last
+    }
+}

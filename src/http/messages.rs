@@ -18,7 +18,7 @@ use super::query::Query;
 use crate::black_box::records::{FoundMessage, NodeRecords, Selection};
 use crate::black_box::verdict::{MessageVerdict, Trails};
 use crate::black_box::{Position, Sought, Summary, Tag};
-use crate::broker::{TopicFilter, TopicRef};
+use crate::topic::{TopicFilter, TopicRef};
 use crate::cluster::NodeId;
 use crate::net::ask::{Method, encode};
 

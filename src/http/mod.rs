@@ -17,7 +17,6 @@ mod ledger;
 mod listings;
 mod logins;
 mod merge;
-mod messages;
 mod publish;
 mod query;
 mod raft;

@@ -120,7 +120,7 @@ pub(crate) const TABLE: &[Row] = &[
     ),
     row(
         "http",
-        &[all("broker"), only("auth", &["http_users"]), all("cluster"), all("tls"), all("net")],
+        &[all("broker"), only("auth", &["http_users"]), all("cluster"), all("topic"), all("tls"), all("net")],
         true,
     ),
     row(

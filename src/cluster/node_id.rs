@@ -6,6 +6,8 @@ use std::str::FromStr;
 use serde::de::Deserializer;
 use serde::{Deserialize, Serialize, Serializer, de};
 use thiserror::Error;
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
 
 /// Hex digits of the text form.
 const DIGITS: usize = 32;
@@ -80,6 +82,16 @@ impl Serialize for NodeId {
         self.as_u128().to_be_bytes().serialize(serializer)
     }
 }
+
+impl PartialSchema for NodeId {
+    fn schema() -> RefOr<Schema> {
+        let text = ObjectBuilder::new().schema_type(Type::String);
+        let text = text.pattern(Some(format!("^[0-9a-fA-F]{{{DIGITS}}}$")));
+        text.description(Some("The permanent id of a node, in hex digits.")).into()
+    }
+}
+
+impl ToSchema for NodeId {}
 
 impl<'de> Deserialize<'de> for NodeId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -6,49 +6,48 @@ use axum::extract::DefaultBodyLimit;
 use axum::extract::State as Shared;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use serde::Serialize;
 use serde_json::json;
+use utoipa::ToSchema;
 
-use super::explain::explain;
+use super::State;
+use super::openapi::{Routes, serve};
 use super::settings::BODY_BYTES_MAX;
-use super::{
-    State, bans, changes, clients, configuration, ledger, listings, publish, raft, remote_query, retained,
-    route_views, routes,
-};
-use crate::cluster::{CopiesStatus, NodeStatus, Status};
+use crate::cluster::{Concern, CopiesStatus, NodeStatus, Status};
 
 /// The Prometheus text format, for scrapers that do not accept OpenMetrics.
 const PLAIN_METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The OpenMetrics format that prometheus-client writes.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// All routes of the API.
+pub(super) fn routes() -> Routes {
+    let mut routes = Routes::default();
+    register(&mut routes);
+    routes
+}
+
+fn register(routes: &mut Routes) {
+    serve!(routes, live, ready, metrics, cluster);
+    super::bans::register(routes);
+    super::changes::register(routes);
+    super::clients::register(routes);
+    super::configuration::register(routes);
+    super::explain::register(routes);
+    super::ledger::register(routes);
+    super::listings::register(routes);
+    super::openapi::register(routes);
+    super::publish::register(routes);
+    super::raft::register(routes);
+    super::remote_query::register(routes);
+    super::retained::register(routes);
+    super::route_views::register(routes);
+    super::routes::register(routes);
+}
+
 pub(super) fn router(state: State) -> Router {
-    Router::new()
-        .route("/health/live", get(live))
-        .route("/health/ready", get(ready))
-        .route("/metrics", get(metrics))
-        .route("/api/v1/cluster", get(cluster))
-        .route("/api/v1/cluster/routes", get(routes::routes))
-        .route("/api/v1/explain", get(explain))
-        .route("/api/v1/clients", get(listings::clients))
-        .route("/api/v1/clients/{id}", get(clients::find).delete(clients::kick))
-        .route("/api/v1/sessions", get(listings::sessions))
-        .route("/api/v1/subscriptions", get(listings::subscriptions))
-        .route("/api/v1/retained", get(listings::retained).delete(retained::remove))
-        .route("/api/v1/bans", get(bans::list).post(bans::add).delete(bans::lift))
-        .route("/api/v1/ledger", get(ledger::ledger))
-        .route("/api/v1/publish", post(publish::publish))
-        .route("/api/v1/cluster/beliefs", get(route_views::of_all))
-        .route("/api/v1/cluster/beliefs/{owner}", get(route_views::of_owner))
-        .route("/api/v1/cluster/forget", post(changes::forget))
-        .route("/api/v1/cluster/join", post(changes::join))
-        .route("/api/v1/cluster/raft", get(raft::status))
-        .route("/api/v1/cluster/raft/{command}", post(raft::command))
-        .route("/api/v1/config", get(configuration::show))
-        .route("/api/v1/reload", post(changes::reload))
-        .route("/api/v1/cluster/leave", post(changes::leave))
-        .route("/api/v1/cluster/drain", get(changes::drained).post(changes::drain))
-        .route("/api/v1/at/{node}/{*path}", get(remote_query::elsewhere))
+    routes()
+        .into_router()
         .fallback(unknown)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
@@ -60,28 +59,56 @@ pub(super) fn refuse(status: StatusCode, error: &str) -> Response {
     (status, Json(json!({ "error": error }))).into_response()
 }
 
-/// The process runs and answers.
+/// Check that the process runs and answers.
+#[utoipa::path(get, path = "/health/live",
+    responses((status = 200, description = "The word `live`.", content_type = "text/plain", body = String)))]
 async fn live() -> &'static str {
     "live"
 }
 
+/// The readiness of a node, and problems of the cluster, which do not affect it.
+#[derive(Serialize, ToSchema)]
+struct ReadinessReport {
+    /// Whether the node takes clients.
+    ready: bool,
+    /// The reasons why it does not, each a sentence.
+    reasons: Vec<String>,
+    /// Message copies that the ledger cannot account for; 0 unless there is a bug.
+    ledger_difference: i64,
+    /// Whether a node is missing that did not say goodbye.
+    partition_suspected: bool,
+    /// Whether this node's sessions have fewer copies than `sessions.copies`.
+    below_copies: bool,
+    /// The nodes that are missing or have an alarm.
+    peers: Vec<Concern>,
+}
+
+/// Check that the node takes clients.
+#[utoipa::path(get, path = "/health/ready", responses(
+    (status = 200, description = "The node is ready.", body = ReadinessReport),
+    (status = 503, description = "The node is not ready.", body = ReadinessReport)))]
 async fn ready(Shared(state): Shared<State>) -> Response {
     let obstacles = state.readiness.obstacles();
     let ready = obstacles.is_empty();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     // Cluster problems are reported but do not affect readiness: both sides of a partition keep serving.
     let flock = state.cluster.as_ref().map(|cluster| cluster.admin().status());
-    let body = json!({
-        "ready": ready,
-        "reasons": obstacles,
-        "ledger_difference": state.metrics.ledger.difference(),
-        "partition_suspected": flock.as_ref().is_some_and(|flock| flock.partition_suspected),
-        "below_copies": flock.as_ref().is_some_and(|flock| flock.copies.is_below()),
-        "peers": flock.map(|flock| flock.concerns()).unwrap_or_default(),
-    });
+    let body = ReadinessReport {
+        ready,
+        reasons: obstacles,
+        ledger_difference: state.metrics.ledger.difference(),
+        partition_suspected: flock.as_ref().is_some_and(|flock| flock.partition_suspected),
+        below_copies: flock.as_ref().is_some_and(|flock| flock.copies.is_below()),
+        peers: flock.map(|flock| flock.concerns()).unwrap_or_default(),
+    };
     (status, Json(body)).into_response()
 }
 
+/// Get this node's metrics.
+///
+/// The format is OpenMetrics, unless `Accept` prefers `text/plain`.
+#[utoipa::path(get, path = "/metrics", responses((status = 200, description = "The metrics.",
+    content((String = "application/openmetrics-text"), (String = "text/plain")))))]
 async fn metrics(Shared(state): Shared<State>, headers: HeaderMap) -> Response {
     let (encoded, kind) = match wants_plain_metrics(&headers) {
         true => (state.metrics.encode_plain(), PLAIN_METRICS_TYPE),
@@ -109,6 +136,9 @@ fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
     weights.fold(0.0, f32::max)
 }
 
+/// Get the cluster's status as this node sees it.
+#[utoipa::path(get, path = "/api/v1/cluster",
+    responses((status = 200, description = "The status. A standalone node is a cluster of one.", body = Status)))]
 async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
     let mut status = state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status());
     if let Some(own) = status.nodes.iter_mut().find(|node| node.is_self) {

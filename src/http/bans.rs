@@ -6,39 +6,76 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::State;
 use super::changes::{Body, Refusal, allow, permit};
+use super::openapi::{Routes, serve};
 use super::query::Query;
-use crate::broker::Banned;
-use crate::cluster::REASON_BYTES_MAX;
+use crate::broker::{BanListing, Banned};
+use crate::cluster::{NodeId, REASON_BYTES_MAX};
 use crate::net::clock;
 
-/// GET /api/v1/bans
-pub(super) async fn list(Shared(state): Shared<State>) -> Json<Value> {
-    let (id, name) = (state.identity.id, &state.identity.name);
-    Json(json!({ "id": id, "name": name, "bans": state.broker.bans().list(clock::now()) }))
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, list, add, lift);
 }
 
-#[derive(Deserialize)]
+/// The bans of the cluster.
+#[derive(Serialize, ToSchema)]
+struct BanList {
+    /// The id of the node that answers.
+    id: NodeId,
+    /// The name of the node that answers.
+    name: String,
+    /// The bans in force.
+    bans: Vec<BanListing>,
+}
+
+/// List the bans.
+#[utoipa::path(get, path = "/api/v1/bans", responses((status = 200, description = "All bans.", body = BanList)))]
+async fn list(Shared(state): Shared<State>) -> Json<BanList> {
+    let (id, name) = (state.identity.id, state.identity.name.clone());
+    Json(BanList { id, name, bans: state.broker.bans().list(clock::now()) })
+}
+
+/// A new ban.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Order {
+struct BanOrder {
+    /// The target: `client:ID`, `user:NAME`, `address:IP` or `address:NETWORK/BITS`, `client-of:USER:ID` or
+    /// `client-at:IP:ID`.
+    #[schema(example = "client:meter-7", pattern = "^(client|user|address|client-of|client-at):")]
     who: String,
+    /// The duration. Without it the ban is permanent.
     #[serde(default)]
+    #[schema(minimum = 1)]
     seconds: Option<u64>,
+    /// A note for operators, of at most 1,024 bytes.
     #[serde(default)]
+    #[schema(max_length = 1024)]
     reason: String,
 }
 
-/// POST /api/v1/bans
-pub(super) async fn add(
+/// A ban that is in force.
+#[derive(Serialize, ToSchema)]
+struct BanAdded {
+    /// The target, in its normal form.
+    banned: String,
+    /// The clients that this node has disconnected. Each other node disconnects its own.
+    disconnected: usize,
+}
+
+/// Ban a client, user or address on all nodes.
+#[utoipa::path(post, path = "/api/v1/bans", request_body = BanOrder, responses(
+    (status = 200, description = "The ban is in force.", body = BanAdded),
+    (status = 507, description = "The table of bans is full.")))]
+async fn add(
     Shared(state): Shared<State>,
     headers: HeaderMap,
-    body: Body<Order>,
-) -> Result<Json<Value>, Refusal> {
-    let Order { who, seconds, reason } = permit(&state, &headers, body)?;
+    body: Body<BanOrder>,
+) -> Result<Json<BanAdded>, Refusal> {
+    let BanOrder { who, seconds, reason } = permit(&state, &headers, body)?;
     let who = parse(&who)?;
     if seconds == Some(0) {
         return Err(Refusal::wrong("seconds: a ban lasts for one at least; without it, for ever"));
@@ -50,22 +87,34 @@ pub(super) async fn add(
     let banned = state.broker.bans().ban(clock::now(), who, seconds.map(Duration::from_secs), &reason);
     let disconnected =
         banned.map_err(|error| Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()))?;
-    Ok(Json(json!({ "banned": named, "disconnected": disconnected })))
+    Ok(Json(BanAdded { banned: named, disconnected }))
 }
 
-/// DELETE /api/v1/bans?who=W
-pub(super) async fn lift(
+/// A ban that has ended.
+#[derive(Serialize, ToSchema)]
+struct BanLifted {
+    /// The target, in its normal form.
+    lifted: String,
+}
+
+/// Lift a ban on all nodes.
+#[utoipa::path(delete, path = "/api/v1/bans",
+    params(("who" = String, Query, description = "The target of the ban.", example = "client:meter-7")),
+    responses(
+        (status = 200, description = "The ban is lifted.", body = BanLifted),
+        (status = 404, description = "There is no such ban.")))]
+async fn lift(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<BanLifted>, Refusal> {
     allow(&state, &headers)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &["who"]).map_err(Refusal::wrong)?;
     let who = parse(query.require("who").map_err(Refusal::wrong)?)?;
     if !state.broker.bans().lift(clock::now(), &who) {
         return Err(Refusal::new(StatusCode::NOT_FOUND, format!("{who} is not banned")));
     }
-    Ok(Json(json!({ "lifted": who.to_string() })))
+    Ok(Json(BanLifted { lifted: who.to_string() }))
 }
 
 fn parse(who: &str) -> Result<Banned, Refusal> {

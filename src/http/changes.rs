@@ -12,15 +12,16 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
+use utoipa::ToSchema;
 
 use super::State;
 use super::answer::refuse;
 use super::configuration::Configuration;
 use super::logins::Accounts;
-use crate::broker::DrainOrder;
-use crate::cluster::{Cluster, ForgetError, Identity, JoinError};
+use super::openapi::{Routes, serve};
+use crate::broker::{DrainOrder, DrainReport};
+use crate::cluster::{Cluster, ForgetError, Identity, JoinError, NodeId, NodeName};
 
 /// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +47,7 @@ pub trait Reload: fmt::Debug + Send + Sync + 'static {
 }
 
 /// The outcome of a configuration reload.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Reloaded {
     /// Users in the password file; `None` without one.
     pub users: Option<usize>,
@@ -119,16 +120,35 @@ fn cluster(state: &State) -> Result<&Cluster, Refusal> {
     state.cluster.as_deref().ok_or_else(alone)
 }
 
-#[derive(Deserialize)]
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, forget, join, reload, leave, drain, drained);
+}
+
+/// The node to forget.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Forget {
+#[schema(as = ForgetOrder)]
+struct Forget {
+    /// The node's name, id or short id.
     node: String,
+    /// Whether to forget the node although it is alive.
     #[serde(default)]
     force: bool,
 }
 
-/// POST /api/v1/cluster/forget
-pub(super) async fn forget(
+/// A node that the cluster has forgotten.
+#[derive(Serialize, ToSchema)]
+struct ForgottenNode {
+    /// The node.
+    forgotten: NodeName,
+}
+
+/// Forget a node that will not return.
+#[utoipa::path(post, path = "/api/v1/cluster/forget", request_body = Forget, responses(
+    (status = 200, description = "The node is forgotten.", body = ForgottenNode),
+    (status = 404, description = "The node is unknown."),
+    (status = 409, description = "The name is ambiguous, the node is alive or is this one, or this node stands alone.")))]
+async fn forget(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     body: Body<Forget>,
@@ -144,17 +164,31 @@ pub(super) async fn forget(
         };
         Refusal(status, error.to_string())
     })?;
-    Ok(Json(json!({ "forgotten": forgotten })).into_response())
+    Ok(Json(ForgottenNode { forgotten }).into_response())
 }
 
-#[derive(Deserialize)]
+/// The node to join.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Join {
+#[schema(as = JoinOrder)]
+struct Join {
+    /// `host:port` of that node's cluster port.
     address: String,
 }
 
-/// POST /api/v1/cluster/join
-pub(super) async fn join(
+/// A node whose cluster this node has joined.
+#[derive(Serialize, ToSchema)]
+struct JoinedNode {
+    /// The node.
+    joined: NodeName,
+}
+
+/// Join the cluster of another node.
+#[utoipa::path(post, path = "/api/v1/cluster/join", request_body = Join, responses(
+    (status = 200, description = "The nodes are in one cluster.", body = JoinedNode),
+    (status = 409, description = "This node stands alone, is forgotten, or has no room for another peer."),
+    (status = 502, description = "The other node cannot be reached, or refuses this one.")))]
+async fn join(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     body: Body<Join>,
@@ -167,11 +201,14 @@ pub(super) async fn join(
         };
         Refusal(status, error.to_string())
     })?;
-    Ok(Json(json!({ "joined": joined })).into_response())
+    Ok(Json(JoinedNode { joined }).into_response())
 }
 
-/// POST /api/v1/reload
-pub(super) async fn reload(
+/// Read this node's configuration again.
+#[utoipa::path(post, path = "/api/v1/reload", request_body = Nothing, responses(
+    (status = 200, description = "The reloadable settings are in force.", body = Reloaded),
+    (status = 409, description = "The configuration is invalid, and nothing has changed.")))]
+async fn reload(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     body: Body<Nothing>,
@@ -187,40 +224,44 @@ pub(super) async fn reload(
     Ok(Json(reloaded).into_response())
 }
 
-#[derive(Deserialize)]
+/// The body of a request without arguments: `{}`.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Nothing {}
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Leave {}
+/// A node that is about to leave.
+#[derive(Serialize, ToSchema)]
+struct LeavingNode {
+    /// The node.
+    leaving: NodeName,
+}
 
-/// POST /api/v1/cluster/leave
-pub(super) async fn leave(
+/// Make this node leave the cluster and stop.
+#[utoipa::path(post, path = "/api/v1/cluster/leave", request_body = Nothing, responses(
+    (status = 202, description = "The node begins to leave.", body = LeavingNode),
+    (status = 409, description = "This node stands alone.")))]
+async fn leave(
     Shared(state): Shared<State>,
     headers: HeaderMap,
-    body: Body<Leave>,
+    body: Body<Nothing>,
 ) -> Result<Response, Refusal> {
-    let Leave {} = permit(&state, &headers, body)?;
-    let identity = cluster(&state)?.identity();
-    let answer = json!({
-        "leaving": { "id": identity.id, "name": identity.name, "incarnation": identity.incarnation }
-    });
+    let Nothing {} = permit(&state, &headers, body)?;
+    let Identity { id, name, incarnation } = cluster(&state)?.identity().clone();
+    let answer = LeavingNode { leaving: NodeName { id, name, incarnation } };
     state.changes.leave.cancel();
     Ok((StatusCode::ACCEPTED, Json(answer)).into_response())
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Drain {}
-
-/// POST /api/v1/cluster/drain
-pub(super) async fn drain(
+/// Drain this node: hand its state to its peers, then leave.
+#[utoipa::path(post, path = "/api/v1/cluster/drain", request_body = Nothing, responses(
+    (status = 202, description = "The drain has begun.", body = DrainProgress),
+    (status = 409, description = "There is no live peer to take over.")))]
+async fn drain(
     Shared(state): Shared<State>,
     headers: HeaderMap,
-    body: Body<Drain>,
+    body: Body<Nothing>,
 ) -> Result<Response, Refusal> {
-    let Drain {} = permit(&state, &headers, body)?;
+    let Nothing {} = permit(&state, &headers, body)?;
     let cluster = cluster(&state)?;
     let order = &state.changes.drain;
     if order.report().is_none() && cluster.membership().heirs().is_empty() {
@@ -232,8 +273,10 @@ pub(super) async fn drain(
     Ok((StatusCode::ACCEPTED, Json(progress(&state))).into_response())
 }
 
-/// GET /api/v1/cluster/drain
-pub(super) async fn drained(Shared(state): Shared<State>) -> Response {
+/// Get the progress of this node's drain.
+#[utoipa::path(get, path = "/api/v1/cluster/drain",
+    responses((status = 200, description = "The progress.", body = DrainProgress)))]
+async fn drained(Shared(state): Shared<State>) -> Response {
     let answer = Json(progress(&state)).into_response();
     if state.changes.drain.report().is_some_and(|report| report.done) {
         state.changes.drain.on_end_known();
@@ -241,8 +284,20 @@ pub(super) async fn drained(Shared(state): Shared<State>) -> Response {
     answer
 }
 
-/// The drain progress; `drain` is null until draining has begun.
-fn progress(state: &State) -> Value {
-    let Identity { id, name, incarnation } = &state.identity;
-    json!({ "id": id, "name": name, "incarnation": incarnation, "drain": state.changes.drain.report() })
+/// A node and its drain.
+#[derive(Serialize, ToSchema)]
+struct DrainProgress {
+    /// The id of the node that answers.
+    id: NodeId,
+    /// The name of the node that answers.
+    name: String,
+    /// The incarnation of the node that answers.
+    incarnation: u64,
+    /// The progress; `None` until a drain has begun.
+    drain: Option<DrainReport>,
+}
+
+fn progress(state: &State) -> DrainProgress {
+    let Identity { id, name, incarnation } = state.identity.clone();
+    DrainProgress { id, name, incarnation, drain: state.changes.drain.report() }
 }

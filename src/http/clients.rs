@@ -12,7 +12,9 @@ use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE};
 use super::listings::session_row;
+use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::shapes::{ClientFound, ClientKicked};
 use crate::broker::Kick;
 use crate::incidents::{Trouble, remedy};
 use crate::net::ask::{Method, encode_segment};
@@ -20,13 +22,18 @@ use crate::net::clock;
 
 type Id = Result<Path<String>, PathRejection>;
 
-/// GET /api/v1/clients/{id}: its session, with or without a connection. More than one only while more than one node
-/// has a session of that name.
-pub(super) async fn find(
-    Shared(state): Shared<State>,
-    id: Id,
-    RawQuery(query): RawQuery,
-) -> Result<Response, Refusal> {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, find, kick);
+}
+
+/// Find one client's session, with or without a connection.
+#[utoipa::path(get, path = "/api/v1/clients/{id}",
+    params(("id" = String, Path, description = "The Client Identifier.", example = "meter-7"), Scope),
+    responses(
+        (status = 200, description = "The session.", body = ClientFound),
+        (status = 404, description = "No node has such a session."),
+        (status = 502, description = "No session was found, and a node did not answer.")))]
+async fn find(Shared(state): Shared<State>, id: Id, RawQuery(query): RawQuery) -> Result<Response, Refusal> {
     let id = self::id(id)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
@@ -46,8 +53,15 @@ pub(super) async fn find(
     Ok(found.answer(&state, "clients", &format!("client {id:?}")))
 }
 
-/// DELETE /api/v1/clients/{id}[?session=true]
-pub(super) async fn kick(
+/// Disconnect a client.
+#[utoipa::path(delete, path = "/api/v1/clients/{id}",
+    params(("id" = String, Path, description = "The Client Identifier.", example = "meter-7"), Scope,
+        ("session" = Option<bool>, Query, description = "Whether to end the client's session too.")),
+    responses(
+        (status = 200, description = "The client is disconnected.", body = ClientKicked),
+        (status = 404, description = "No node has such a client."),
+        (status = 502, description = "No client was found, and a node did not answer.")))]
+async fn kick(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     id: Id,

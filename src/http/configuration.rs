@@ -8,15 +8,18 @@ use axum::extract::{RawQuery, State as Shared};
 use axum::http::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::State;
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
+use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::shapes::ConfigurationList;
 use crate::net::ask::Method;
 
 /// One key of the configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Setting {
     /// The dotted key.
     pub key: String,
@@ -37,11 +40,14 @@ impl Configuration {
     }
 }
 
-/// GET /api/v1/config
-pub(super) async fn show(
-    Shared(state): Shared<State>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<Value>, Refusal> {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, show);
+}
+
+/// Get the configuration that is in force on each node.
+#[utoipa::path(get, path = "/api/v1/config", params(Scope),
+    responses((status = 200, description = "The settings, without secrets.", body = ConfigurationList)))]
+async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
     let (id, name) = (state.identity.id, &state.identity.name);

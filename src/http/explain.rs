@@ -5,9 +5,11 @@ use axum::extract::{RawQuery, State as Shared};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::State;
 use super::answer::refuse;
+use super::openapi::{Routes, serve};
 use super::query::{Query, QueryError};
 use crate::broker::{Explanation, Question, QuestionError};
 use crate::cluster::NodeId;
@@ -18,9 +20,12 @@ use crate::net::clock;
 const PARAMETERS: &[&str] = &["topic", "client", "publisher", "qos", "forwarded"];
 
 /// The node that answers, and its answer.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = NodeExplanation)]
 struct Answer {
+    /// The id of the node that answers.
     id: NodeId,
+    /// The name of the node that answers.
     name: String,
     /// Whether the cluster has forgotten this node, so that no peer receives its messages.
     forgotten: bool,
@@ -39,7 +44,22 @@ enum Refusal {
     Forwarded,
 }
 
-pub(super) async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Response {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, explain);
+}
+
+/// Explain which clients and nodes would get a message, and why the others would not.
+///
+/// Nothing is published. The answer is this node's part; `nodes` names the peers to ask next.
+#[utoipa::path(get, path = "/api/v1/explain",
+    params(
+        ("topic" = String, Query, description = "The Topic Name.", min_length = 1, example = "lights/hall"),
+        ("client" = Option<String>, Query, description = "The Client Identifier of one receiver to ask about."),
+        ("publisher" = Option<String>, Query, description = "The Client Identifier of the publisher."),
+        ("qos" = Option<u8>, Query, description = "The QoS of the message.", maximum = 2),
+        ("forwarded" = Option<bool>, Query, description = "Whether the message comes from a peer.")),
+    responses((status = 200, description = "The explanation.", body = Answer)))]
+async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Response {
     let question = match question(query.as_deref().unwrap_or_default()) {
         Ok(question) => question,
         Err(refusal) => return refuse(StatusCode::BAD_REQUEST, &refusal.to_string()),

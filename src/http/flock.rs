@@ -15,6 +15,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::State;
 use super::changes::Refusal;
@@ -49,10 +50,13 @@ pub(super) struct Audience {
 }
 
 /// A node that gave no answer, and the reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub(super) struct Unreachable {
+    /// The node's id.
     id: NodeId,
+    /// The node's name.
     name: String,
+    /// The reason for the missing answer.
     reason: String,
     /// Whether this node has all of that node's retained messages, when they are fully replicated.
     #[serde(skip)]

@@ -23,7 +23,7 @@ use crate::auth::http_users::Role;
 use crate::tasks::Tasks;
 
 /// The paths that need neither a login nor TLS, because the probes of balancers and orchestrators have neither.
-const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
+pub(super) const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
 
 /// The origin of a request.
 #[derive(Clone, Copy, Debug)]

@@ -1,40 +1,94 @@
 //! `GET /api/v1/ledger`: accounts for every message copy on this node, whether held, delivered, moved or
 //! dropped.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::State as Shared;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::State;
+use super::openapi::{Routes, serve};
+use crate::cluster::NodeId;
 use crate::metrics::{DROP_REASONS, PageReport};
 
-/// GET /api/v1/ledger
-pub(super) async fn ledger(Shared(state): Shared<State>) -> Json<Value> {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, ledger);
+}
+
+/// One node's account of its message copies since its start.
+#[derive(Serialize, ToSchema)]
+struct LedgerReport {
+    /// The id of the node that answers.
+    id: NodeId,
+    /// The name of the node that answers.
+    name: String,
+    /// Whether every copy is accounted for.
+    balances: bool,
+    /// Missing or surplus copies; 0 unless there is a bug.
+    difference: i64,
+    /// The messages that have arrived.
+    received: LedgerReceived,
+    /// Copies sent to peers.
+    forwarded: u64,
+    /// Dropped copies, by reason.
+    dropped: BTreeMap<String, u64>,
+    /// The places where copies wait.
+    places: Vec<LedgerPlace>,
+}
+
+/// The messages that have arrived at a node.
+#[derive(Serialize, ToSchema)]
+struct LedgerReceived {
+    /// Messages from its clients.
+    clients: u64,
+    /// Messages from its peers.
+    peers: u64,
+}
+
+/// The account of one place where copies wait.
+#[derive(Serialize, ToSchema)]
+struct LedgerPlace {
+    /// The name of the place.
+    place: &'static str,
+    /// Copies that entered, by way.
+    came: BTreeMap<String, u64>,
+    /// Copies that left, by way.
+    left: BTreeMap<String, u64>,
+    /// Copies currently held.
+    held: i64,
+    /// Missing or surplus copies.
+    difference: i64,
+}
+
+/// Get this node's message ledger.
+#[utoipa::path(get, path = "/api/v1/ledger",
+    responses((status = 200, description = "The ledger.", body = LedgerReport)))]
+async fn ledger(Shared(state): Shared<State>) -> Json<LedgerReport> {
     let metrics = &state.metrics;
     let difference = metrics.ledger.difference();
     let dropped = DROP_REASONS.iter().map(|(reason, name)| (*name, metrics.dropped(*reason).get()));
-    Json(json!({
-        "id": state.identity.id,
-        "name": state.identity.name,
-        "balances": difference == 0,
-        "difference": difference,
-        "received": {
-            "clients": metrics.messages_received.get(),
-            "peers": metrics.messages_from_peers.get(),
+    Json(LedgerReport {
+        id: state.identity.id,
+        name: state.identity.name.clone(),
+        balances: difference == 0,
+        difference,
+        received: LedgerReceived {
+            clients: metrics.messages_received.get(),
+            peers: metrics.messages_from_peers.get(),
         },
-        "forwarded": metrics.messages_forwarded.get(),
-        "dropped": object(dropped),
-        "places": metrics.ledger.report().into_iter().map(place).collect::<Vec<Value>>(),
-    }))
-}
-
-fn place(page: PageReport) -> Value {
-    let PageReport { place, came, left, held, difference } = page;
-    json!({
-        "place": place, "came": object(came), "left": object(left), "held": held, "difference": difference,
+        forwarded: metrics.messages_forwarded.get(),
+        dropped: by_name(dropped),
+        places: metrics.ledger.report().into_iter().map(place).collect(),
     })
 }
 
-fn object(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Map<String, Value> {
-    counts.into_iter().map(|(name, count)| (name.to_owned(), count.into())).collect()
+fn place(page: PageReport) -> LedgerPlace {
+    let PageReport { place, came, left, held, difference } = page;
+    LedgerPlace { place, came: by_name(came), left: by_name(left), held, difference }
+}
+
+fn by_name(counts: impl IntoIterator<Item = (&'static str, u64)>) -> BTreeMap<String, u64> {
+    counts.into_iter().map(|(name, count)| (name.to_owned(), count)).collect()
 }

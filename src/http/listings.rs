@@ -13,7 +13,9 @@ use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::merge::{Part, merge};
+use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
+use super::shapes::{ClientPage, RetainedPage, SessionPage, SubscriptionPage};
 use crate::broker::{
     Broker, Listed, Page, Pattern, RetainedQuery, SessionListing, SessionQuery, SubscriptionQuery,
 };
@@ -22,7 +24,7 @@ use crate::net::ask::Method;
 use crate::net::clock;
 
 /// Rows of a page unless the query says otherwise.
-const LIMIT_DEFAULT: usize = 100;
+pub(super) const LIMIT_DEFAULT: usize = 100;
 /// Most bytes of each payload that a query may request.
 const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 /// Separator between the parts of a key; the same as in the broker's keys.
@@ -44,23 +46,52 @@ enum Wanted {
     Retained(RetainedQuery),
 }
 
-pub(super) async fn clients(
-    state: Shared<State>,
-    headers: HeaderMap,
-    query: RawQuery,
-) -> Result<Response, Refusal> {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, clients, sessions, subscriptions, retained);
+}
+
+/// List the connected clients.
+///
+/// A pattern is a part of the text or, if it has `*` (any text) or `?` (any character), the whole text.
+#[utoipa::path(get, path = "/api/v1/clients",
+    params(Scope, Paging,
+        ("client" = Option<String>, Query, min_length = 1, max_length = 256,
+            description = "A pattern for the Client Identifier."),
+        ("user" = Option<String>, Query, min_length = 1, max_length = 256,
+            description = "A pattern for the user name.")),
+    responses((status = 200, description = "One page.", body = ClientPage)))]
+async fn clients(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> Result<Response, Refusal> {
     list(Kind::Clients, &state, &headers, query).await
 }
 
-pub(super) async fn sessions(
-    state: Shared<State>,
-    headers: HeaderMap,
-    query: RawQuery,
-) -> Result<Response, Refusal> {
+/// List the sessions, with or without a connection.
+///
+/// A pattern is a part of the text or, if it has `*` (any text) or `?` (any character), the whole text.
+#[utoipa::path(get, path = "/api/v1/sessions",
+    params(Scope, Paging,
+        ("client" = Option<String>, Query, min_length = 1, max_length = 256,
+            description = "A pattern for the Client Identifier."),
+        ("user" = Option<String>, Query, min_length = 1, max_length = 256,
+            description = "A pattern for the user name."),
+        ("connected" = Option<bool>, Query, description = "Selects the sessions with, or without, a connection.")),
+    responses((status = 200, description = "One page.", body = SessionPage)))]
+async fn sessions(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> Result<Response, Refusal> {
     list(Kind::Sessions, &state, &headers, query).await
 }
 
-pub(super) async fn subscriptions(
+/// List the subscriptions.
+///
+/// A pattern is a part of the text or, if it has `*` (any text) or `?` (any character), the whole text.
+#[utoipa::path(get, path = "/api/v1/subscriptions",
+    params(Scope, Paging,
+        ("client" = Option<String>, Query, min_length = 1, max_length = 256,
+            description = "A pattern for the Client Identifier."),
+        ("filter" = Option<String>, Query, min_length = 1, max_length = 256,
+            description = "A pattern for the text of the Topic Filter."),
+        ("topic" = Option<String>, Query, description = "Selects the subscriptions that match this Topic Name."),
+        ("share" = Option<String>, Query, description = "Selects the shared subscriptions of this group.")),
+    responses((status = 200, description = "One page.", body = SubscriptionPage)))]
+async fn subscriptions(
     state: Shared<State>,
     headers: HeaderMap,
     query: RawQuery,
@@ -68,11 +99,14 @@ pub(super) async fn subscriptions(
     list(Kind::Subscriptions, &state, &headers, query).await
 }
 
-pub(super) async fn retained(
-    state: Shared<State>,
-    headers: HeaderMap,
-    query: RawQuery,
-) -> Result<Response, Refusal> {
+/// List the retained messages.
+#[utoipa::path(get, path = "/api/v1/retained",
+    params(Scope, Paging,
+        ("filter" = Option<String>, Query, description = "A Topic Filter; `#` by default."),
+        ("payload" = Option<u32>, Query, maximum = 65536,
+            description = "Bytes of each payload to include. The caller needs the right to make changes.")),
+    responses((status = 200, description = "One page.", body = RetainedPage)))]
+async fn retained(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> Result<Response, Refusal> {
     list(Kind::Retained, &state, &headers, query).await
 }
 

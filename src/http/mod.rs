@@ -17,6 +17,7 @@ mod ledger;
 mod listings;
 mod logins;
 mod merge;
+mod openapi;
 mod publish;
 mod query;
 mod raft;
@@ -26,6 +27,7 @@ mod retained;
 mod route_views;
 mod routes;
 mod settings;
+mod shapes;
 mod token;
 
 use std::io;

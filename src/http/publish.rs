@@ -6,54 +6,107 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
+use utoipa::ToSchema;
 
 use super::State;
 use super::changes::{Body, Refusal, permit};
+use super::openapi::{Routes, serve};
 use crate::broker::{Announcement, Properties, PublishDurability, Refused, Safety};
+use crate::cluster::NodeId;
 use crate::net::clock;
 
-/// The request body.
-#[derive(Deserialize)]
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, publish);
+}
+
+/// A message to publish.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Message {
+#[schema(as = PublishOrder)]
+struct Message {
+    /// The Topic Name. `[[rewrite]]` and `$delayed/` apply.
+    #[schema(min_length = 1, example = "lights/hall")]
     topic: String,
+    /// The payload as text.
     #[serde(default)]
     payload: Option<String>,
+    /// The payload in Base64, in place of `payload`.
     #[serde(default)]
     payload_base64: Option<String>,
+    /// The QoS; 0 by default.
     #[serde(default)]
+    #[schema(maximum = 2)]
     qos: u8,
+    /// Whether the message is retained.
     #[serde(default)]
     retain: bool,
+    /// The MQTT 5 properties.
     #[serde(default)]
     properties: Given,
 }
 
 /// The MQTT 5 properties, named as in `flockmq sub --json`, except for `payload_format`.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = PublishProperties)]
 struct Given {
+    /// The Payload Format Indicator.
     payload_format: Option<Format>,
+    /// The Message Expiry Interval, in seconds.
+    #[schema(format = Int64, maximum = 4294967295.0)]
     message_expiry: Option<u32>,
+    /// The Response Topic.
     response_topic: Option<String>,
+    /// The Correlation Data as text.
     correlation_data: Option<String>,
+    /// The Correlation Data in Base64, in place of `correlation_data`.
     correlation_data_base64: Option<String>,
+    /// The Content Type.
     content_type: Option<String>,
+    /// The User Properties, as pairs of name and value.
+    #[serde(default)]
     user: Vec<(String, String)>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+/// The format of a payload.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[schema(as = PublishFormat)]
 enum Format {
     Utf8,
     Bytes,
 }
 
-/// POST /api/v1/publish
-pub(super) async fn publish(
+/// The outcome of publishing.
+#[derive(Serialize, ToSchema)]
+struct PublishOutcome {
+    /// The id of the node that answers.
+    id: NodeId,
+    /// The name of the node that answers.
+    name: String,
+    /// The topic after `[[rewrite]]`.
+    topic: String,
+    /// Copies for clients of this node.
+    copies: usize,
+    /// Peers that got a copy for their clients.
+    nodes: usize,
+    /// Whether there was any copy.
+    matched: bool,
+    /// The delay of a delayed message, which has no copies yet.
+    delay_seconds: Option<u64>,
+}
+
+/// Publish a message.
+///
+/// The publisher is a client without an identifier, and access rules do not apply. For QoS 1 and 2, retained and
+/// delayed messages, the request waits until the message is on the disks that must store it.
+#[utoipa::path(post, path = "/api/v1/publish", request_body = Message, responses(
+    (status = 200, description = "The message is published, as with a PUBACK.", body = PublishOutcome),
+    (status = 403, description = "Publishing to this topic is forbidden."),
+    (status = 507, description = "A `[retained]` or `[delayed]` limit is reached, or the data directory is not writable.")))]
+async fn publish(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     body: Body<Message>,
@@ -71,15 +124,15 @@ pub(super) async fn publish(
             Refusal::new(status, refused.to_string())
         })?;
     until_safe(&announced.durability).await?;
-    let answer = json!({
-        "id": state.identity.id,
-        "name": state.identity.name,
-        "topic": announced.topic,
-        "copies": announced.copies,
-        "nodes": announced.nodes,
-        "matched": 0 < announced.copies + announced.nodes,
-        "delay_seconds": announced.delay_seconds,
-    });
+    let answer = PublishOutcome {
+        id: state.identity.id,
+        name: state.identity.name.clone(),
+        topic: announced.topic,
+        copies: announced.copies,
+        nodes: announced.nodes,
+        matched: 0 < announced.copies + announced.nodes,
+        delay_seconds: announced.delay_seconds,
+    };
     Ok(Json(answer).into_response())
 }
 

@@ -1,12 +1,15 @@
 //! `/api/v1/cluster/raft`: the state of the Raft group, and the operator's commands.
 
 use axum::Json;
+use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
 use serde::Deserialize;
+use utoipa::ToSchema;
 
 use super::State;
 use super::changes::{Body, Refusal, permit};
+use super::openapi::{Routes, serve};
 use crate::cluster::{RaftError, RaftOperator, RaftStatus};
 
 fn operator(state: &State) -> Result<RaftOperator<'_>, Refusal> {
@@ -15,27 +18,46 @@ fn operator(state: &State) -> Result<RaftOperator<'_>, Refusal> {
     raft.map(|raft| raft.operator()).ok_or_else(|| Refusal::new(StatusCode::CONFLICT, error))
 }
 
-/// GET /api/v1/cluster/raft
-pub(super) async fn status(Shared(state): Shared<State>) -> Result<Json<RaftStatus>, Refusal> {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, status, command);
+}
+
+/// Get the state of the Raft group.
+#[utoipa::path(get, path = "/api/v1/cluster/raft", responses(
+    (status = 200, description = "The group as this node sees it.", body = RaftStatus),
+    (status = 409, description = "This node is not in Raft mode.")))]
+async fn status(Shared(state): Shared<State>) -> Result<Json<RaftStatus>, Refusal> {
     Ok(Json(operator(&state)?.status()))
 }
 
-#[derive(Deserialize)]
+/// The arguments of a Raft command.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Arguments {
+#[schema(as = RaftArguments)]
+struct Arguments {
+    /// The node's name or id, for `add`, `remove` and `transfer` only.
     node: Option<String>,
+    /// `true` for `join` only, which discards this group's log.
     #[serde(default)]
     discard: bool,
 }
 
-/// POST /api/v1/cluster/raft/{command}. Answers with the state after the command.
-pub(super) async fn command(
+/// Change the Raft group.
+#[utoipa::path(post, path = "/api/v1/cluster/raft/{command}", request_body = Arguments,
+    params(("command" = String, Path, description = "The command.",
+        pattern = "^(add|remove|transfer|recover|join|disable)$")),
+    responses(
+        (status = 200, description = "The group after the command.", body = RaftStatus),
+        (status = 404, description = "The command or the node is unknown."),
+        (status = 409, description = "The command is refused or not done in time, or this node is not in Raft mode.")))]
+async fn command(
     Shared(state): Shared<State>,
-    Path(command): Path<String>,
+    command: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Body<Arguments>,
 ) -> Result<Json<RaftStatus>, Refusal> {
     let Arguments { node, discard } = permit(&state, &headers, body)?;
+    let Path(command) = command.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
     let operator = operator(&state)?;
     let outcome = match (command.as_str(), node.as_deref(), discard) {
         ("add", Some(node), false) => operator.add(node).await,

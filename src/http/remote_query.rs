@@ -17,6 +17,7 @@ use super::answer::router;
 use super::audit::Entry;
 use super::changes::{Changes, Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
+use super::openapi::{Routes, serve};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
 use crate::cluster::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 use crate::tasks::Tasks;
@@ -92,8 +93,22 @@ fn refusal(status: StatusCode, error: &str) -> Answer {
     Answer { status: status.as_u16(), body }
 }
 
-/// `GET /api/v1/at/{node}/…`: proxies `GET /api/v1/…` to the node with that id.
-pub(super) async fn elsewhere(
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, elsewhere);
+}
+
+/// Pass a `GET` request on to another node.
+///
+/// The query is passed on too. Status and body are those of the other node's answer.
+#[utoipa::path(get, path = "/api/v1/at/{node}/{*path}",
+    params(
+        ("node" = String, Path, description = "The id of the other node."),
+        ("path" = String, Path, description = "The path below `/api/v1/`, with its slashes unencoded.", example = "ledger")),
+    responses(
+        (status = "default", description = "The other node's answer.", body = serde_json::Value),
+        (status = 404, description = "The node is unknown, or answers 404."),
+        (status = 502, description = "The node does not answer.")))]
+async fn elsewhere(
     Shared(mut state): Shared<State>,
     headers: HeaderMap,
     uri: Uri,

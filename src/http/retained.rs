@@ -8,12 +8,24 @@ use serde_json::json;
 use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE};
+use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::shapes::RetainedRemoved;
 use crate::net::ask::Method;
 use crate::net::clock;
 
-/// DELETE /api/v1/retained?topic=T
-pub(super) async fn remove(
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, remove);
+}
+
+/// Remove a topic's retained message.
+#[utoipa::path(delete, path = "/api/v1/retained",
+    params(("topic" = String, Query, description = "The Topic Name.", min_length = 1, example = "lights/hall"), Scope),
+    responses(
+        (status = 200, description = "The message is removed.", body = RetainedRemoved),
+        (status = 404, description = "No node has a retained message for the topic."),
+        (status = 502, description = "No message was found, and a node did not answer.")))]
+async fn remove(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     RawQuery(query): RawQuery,

@@ -1,6 +1,7 @@
 //! This node's view of each owner's routes, for `flockmq cluster verify`.
 
 use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State as Shared};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -8,10 +9,17 @@ use serde::Deserialize;
 
 use super::State;
 use super::answer::refuse;
-use crate::cluster::{NodeId, RouteViews};
+use super::openapi::{Routes, serve};
+use crate::cluster::{NodeId, RoutePage, RouteViews};
 
-/// GET /api/v1/cluster/beliefs
-pub(super) async fn of_all(Shared(state): Shared<State>) -> Json<RouteViews> {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, of_all, of_owner);
+}
+
+/// Summarize this node's replica of each node's routes.
+#[utoipa::path(get, path = "/api/v1/cluster/beliefs",
+    responses((status = 200, description = "One digest for each owner of routes.", body = RouteViews)))]
+async fn of_all(Shared(state): Shared<State>) -> Json<RouteViews> {
     Json(state.cluster.as_ref().map_or_else(
         || RouteViews { id: state.identity.id, name: state.identity.name.clone(), owners: Vec::new() },
         |cluster| cluster.route_inspector().route_views(),
@@ -19,18 +27,28 @@ pub(super) async fn of_all(Shared(state): Shared<State>) -> Json<RouteViews> {
 }
 
 #[derive(Deserialize)]
-pub(super) struct From {
+struct From {
     #[serde(default)]
     after: usize,
 }
 
-/// GET /api/v1/cluster/beliefs/{owner}?after=N
-pub(super) async fn of_owner(
+/// List the routes that this node holds for one owner.
+#[utoipa::path(get, path = "/api/v1/cluster/beliefs/{owner}",
+    params(
+        ("owner" = String, Path, description = "The id of the node that owns the routes.", pattern = "^[0-9a-fA-F]{32}$"),
+        ("after" = Option<usize>, Query, description = "The `next` of the previous page.")),
+    responses(
+        (status = 200, description = "One page.", body = RoutePage),
+        (status = 404, description = "This node has no replica of that node's routes.")))]
+async fn of_owner(
     Shared(state): Shared<State>,
-    Path(owner): Path<String>,
-    Query(From { after }): Query<From>,
+    owner: Result<Path<String>, PathRejection>,
+    from: Result<Query<From>, QueryRejection>,
 ) -> Response {
-    let Ok(owner) = owner.parse::<NodeId>() else {
+    let Ok(Query(From { after })) = from else {
+        return refuse(StatusCode::BAD_REQUEST, "after is a number");
+    };
+    let Some(owner) = owner.ok().and_then(|owner| owner.parse::<NodeId>().ok()) else {
         return refuse(StatusCode::BAD_REQUEST, "a node id has 32 hex digits");
     };
     let cluster = state.cluster.clone();

@@ -19,16 +19,24 @@ use serde_json::json;
 use super::State;
 use super::changes::Refusal;
 use super::listings::page;
+use super::openapi::{Paging, Routes, serve};
 use super::query::Query;
+use super::shapes::RouteTable;
 use crate::cluster::{Cluster, RouteCursor};
 
 /// Smallest size of a body frame, except the last. A chunk of the table may be larger.
 const FRAME_BYTES_MIN: usize = 64 << 10;
 
-pub(super) async fn routes(
-    Shared(state): Shared<State>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, Refusal> {
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, table);
+}
+
+/// List the route table: the nodes that have subscribers for each filter.
+///
+/// Without `limit` and `after`, the answer is the whole table.
+#[utoipa::path(get, path = "/api/v1/cluster/routes", params(Paging),
+    responses((status = 200, description = "The table, or one page.", body = RouteTable)))]
+async fn table(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Response, Refusal> {
     let query = Query::parse(query.as_deref().unwrap_or_default(), &["limit", "after"]);
     let query = query.map_err(Refusal::wrong)?;
     let Some(cluster) = state.cluster else { return Ok(Json(json!({ "routes": [] })).into_response()) };

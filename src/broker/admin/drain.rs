@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
+use utoipa::ToSchema;
 
 use crate::broker::clients::{Client, Clients};
 use crate::broker::context::Context;
@@ -42,7 +43,7 @@ pub struct DrainOrder {
 }
 
 /// The progress of a drain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DrainReport {
     /// All state held only by this node has been handed over.
     pub done: bool,
@@ -54,7 +55,7 @@ pub struct DrainReport {
 }
 
 /// Counts of the state that only this node holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Remains {
     /// Clients that are connected.
     pub connections: u64,

@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tracing::{debug, info, warn};
+use utoipa::ToSchema;
 
 use super::clients::{Client, Clients};
 use super::clock_jump::Jump;
@@ -30,9 +31,9 @@ pub use who::{Banned, BannedError};
 const ALONE: Stamp = Stamp { time: 1, node: NodeId::new(0) };
 
 /// A ban as shown to operators.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct BanListing {
-    /// The text of a [`Banned`].
+    /// The target, such as `client:meter-7`.
     pub who: String,
     /// Remaining duration; `None` for a permanent ban.
     pub seconds_left: Option<u64>,

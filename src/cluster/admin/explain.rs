@@ -1,6 +1,7 @@
 //! Explains which nodes a message would be forwarded to, and why. A read-only diagnostic.
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Admin;
 use super::status::NodeStatus;
@@ -14,7 +15,7 @@ use crate::topic::TopicRef;
 const ROUTES_MAX: usize = 100;
 
 /// Another node, and whether a message would go there.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Hop {
     /// The node's id.
     pub id: NodeId,
@@ -45,7 +46,7 @@ pub struct Hop {
 }
 
 /// A matching route.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 pub struct HopRoute {
     /// The Topic Filter.
     pub filter: String,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::RouteInspector;
 use crate::cluster::node_id::NodeId;
@@ -13,7 +14,7 @@ use crate::topic::Walk;
 const BETWEEN: char = '\0';
 
 /// One entry of the route table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct RouteListing {
     /// The Topic Filter.
     pub filter: String,

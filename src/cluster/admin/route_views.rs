@@ -1,6 +1,7 @@
 //! Route views: this node's replica of each owner's routes, exposed for comparison with other nodes.
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::RouteInspector;
 use crate::cluster::node_id::NodeId;
@@ -11,7 +12,7 @@ use crate::log_position::LogPosition;
 const PAGE_ROUTES_MAX: usize = 20_000;
 
 /// This node's view of every owner's routes.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct RouteViews {
     /// This node.
     pub id: NodeId,
@@ -23,7 +24,7 @@ pub struct RouteViews {
 
 /// Digest of this node's replica of one owner's routes. Correct replicas at the same position have equal
 /// digests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct RouteView {
     /// The node that owns the routes.
     pub owner: NodeId,
@@ -38,7 +39,7 @@ pub struct RouteView {
 }
 
 /// A part of one owner's routes, in order.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct RoutePage {
     /// Digest of the whole table. Pages with different positions come from different versions of the table.
     #[serde(flatten)]
@@ -50,7 +51,7 @@ pub struct RoutePage {
 }
 
 /// One route of an owner.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 pub struct OwnedRoute {
     /// The Topic Filter.
     pub filter: String,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Admin;
 use crate::cluster::frame::FRAME_VERSION;
@@ -33,7 +34,7 @@ pub(in crate::cluster) const TWIN_OF_PEER_ADVICE: &str =
     "another process has the identity of this node and is not let in: is it a copy of its data directory?";
 
 /// The cluster as this node sees it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Status {
     /// The cluster's name.
     pub cluster: String,
@@ -56,7 +57,7 @@ pub struct Status {
 }
 
 /// One node as this node sees it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct NodeStatus {
     /// The node's id.
     pub id: NodeId,
@@ -99,11 +100,12 @@ pub struct NodeStatus {
     pub reason: String,
     /// A problem that needs an operator, such as a lasting disagreement between gossip and link, with its
     /// remedy; otherwise empty.
+    #[schema(value_type = String)]
     pub alarm: Cow<'static, str>,
 }
 
 /// A node that is missing or has an alarm.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Concern {
     /// The node's id.
     pub id: NodeId,
@@ -116,6 +118,7 @@ pub struct Concern {
     /// As in [`NodeStatus`].
     pub reason: String,
     /// As in [`NodeStatus`].
+    #[schema(value_type = String)]
     pub alarm: Cow<'static, str>,
 }
 

@@ -1,12 +1,13 @@
 //! The answer to a question about a topic, as it is written in JSON.
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::cluster::{Hop, NodeId};
 
 /// The recipients of a message with their subscriptions, and the reasons why other clients would not receive
 /// it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Explanation {
     /// The answer in one line, as this node sees it.
     pub verdict: String,
@@ -43,7 +44,7 @@ pub struct Explanation {
 }
 
 /// A shared subscription with members at other nodes, and the node whose member would get the message.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct GroupReport {
     /// Share and Topic Filter.
     pub share: String,
@@ -60,7 +61,7 @@ pub struct GroupReport {
 }
 
 /// The members of a shared subscription at one node.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 pub struct GroupNode {
     /// The node.
     pub id: NodeId,
@@ -75,7 +76,7 @@ pub struct GroupNode {
 }
 
 /// A client that was asked about.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ClientReport {
     /// Its Client Identifier.
     pub id: String,
@@ -86,7 +87,7 @@ pub struct ClientReport {
 }
 
 /// Something that keeps messages of a topic from a client, apart from its subscriptions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct NoteReport {
     /// In one word, for programs: `expired` or `not_authorized`.
     pub reason: &'static str,
@@ -95,7 +96,7 @@ pub struct NoteReport {
 }
 
 /// A session and its backlog.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 pub struct SessionReport {
     /// Whether the client is connected.
     pub connected: bool,
@@ -114,7 +115,7 @@ pub struct SessionReport {
 }
 
 /// A retained message.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 pub struct RetainedReport {
     /// Its QoS.
     pub qos: u8,
@@ -125,7 +126,7 @@ pub struct RetainedReport {
 }
 
 /// One copy, or why there is none, of a client whose subscription matches.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct CopyReport {
     /// Its Client Identifier.
     pub client: String,
@@ -146,8 +147,9 @@ pub struct CopyReport {
 }
 
 /// The predicted outcome of a copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[schema(as = CopyOutcome)]
 pub enum Outcome {
     /// Sent to the client at once.
     Sent,
@@ -172,7 +174,7 @@ impl Outcome {
 }
 
 /// A subscription of the asked client that does not match.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct NotMatching {
     /// The Topic Filter, including any prefix.
     pub filter: String,

@@ -31,6 +31,9 @@ pub struct Listed<T> {
 }
 
 impl Page {
+    /// Maximum rows per page.
+    pub const ROWS_MAX: usize = ROWS_MAX;
+
     /// Requests the first page, with at most `limit` rows.
     ///
     /// # Errors

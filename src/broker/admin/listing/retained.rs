@@ -6,6 +6,7 @@ use std::time::Instant;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::page::{Listed, Page, Sheet};
 use crate::broker::retained::Retained;
@@ -34,7 +35,7 @@ pub struct RetainedQuery {
 }
 
 /// One retained message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct RetainedListing {
     /// The Topic Name.
     pub topic: String,
@@ -48,11 +49,12 @@ pub struct RetainedListing {
     pub publisher: Option<String>,
     /// The payload, if requested and readable.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = PayloadListing)]
     pub payload: Option<PayloadListing>,
 }
 
 /// The beginning of a payload.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct PayloadListing {
     /// As text, when it is UTF-8.
     #[serde(rename = "payload", skip_serializing_if = "Option::is_none")]
@@ -62,6 +64,7 @@ pub struct PayloadListing {
     pub base64: Option<String>,
     /// Whether the payload is truncated.
     #[serde(rename = "payload_truncated")]
+    #[schema(required = false)]
     pub is_truncated: bool,
 }
 

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Listings;
 use super::page::{Listed, Page, Sheet};
@@ -25,7 +26,7 @@ pub struct SessionQuery {
 }
 
 /// One session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct SessionListing {
     /// The Client Identifier.
     pub client: String,
@@ -60,7 +61,7 @@ pub struct SessionListing {
 }
 
 /// One connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ConnectionListing {
     /// `3.1`, `3.1.1` or `5.0`.
     pub version: String,

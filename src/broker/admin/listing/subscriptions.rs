@@ -1,6 +1,7 @@
 //! Lists subscriptions, sorted by Client Identifier and then by filter.
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Listings;
 use super::page::{Listed, Page, Sheet};
@@ -32,7 +33,7 @@ pub struct SubscriptionQuery {
 }
 
 /// One subscription.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct SubscriptionListing {
     /// The Client Identifier.
     pub client: String,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 use tracing::info;
+use utoipa::ToSchema;
 
 use super::MembershipDriver;
 use crate::cluster::link::probe::{ProbeError, probe};
@@ -19,7 +20,7 @@ const LEARN_MAX: Duration = Duration::from_secs(2);
 const MEET_PAUSE: Duration = Duration::from_millis(20);
 
 /// Identifies a node in API responses.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct NodeName {
     /// The node's id.
     pub id: NodeId,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
+use utoipa::ToSchema;
 
 use super::member::Member;
 use super::upkeep::unlinked;
@@ -15,7 +16,7 @@ use crate::cluster::raft::roles::is_wanted;
 use crate::cluster::raft::table::{Mode, NodeRecord, NodeState};
 
 /// The group as one node sees it.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct RaftStatus {
     /// `starting`, `strict` or `disabled`.
     pub mode: &'static str,
@@ -44,7 +45,7 @@ pub struct RaftStatus {
 }
 
 /// One node of the group.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct RaftNode {
     /// The node's id.
     pub id: NodeId,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::frame::{Piece, Progress, StandbyFrame};
 use crate::cluster::hash::ring_position;
@@ -30,7 +31,7 @@ pub(super) struct Patience {
 }
 
 /// The copies of this node's sessions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct CopiesStatus {
     /// `sessions.copies`.
     pub wanted: usize,
@@ -55,7 +56,7 @@ impl CopiesStatus {
 }
 
 /// One standby, as its owner sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct StandbyStatus {
     /// The standby's id.
     pub id: NodeId,

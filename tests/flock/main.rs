@@ -14,6 +14,7 @@ mod bad_config;
 mod balancer;
 mod bans;
 mod bench;
+mod black_box;
 mod bridges;
 mod check_config;
 mod clocks;

@@ -36,6 +36,7 @@ fn register(routes: &mut Routes) {
     super::explain::register(routes);
     super::ledger::register(routes);
     super::listings::register(routes);
+    super::messages::register(routes);
     super::openapi::register(routes);
     super::publish::register(routes);
     super::raft::register(routes);

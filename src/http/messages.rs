@@ -18,9 +18,9 @@ use super::query::Query;
 use crate::black_box::records::{FoundMessage, NodeRecords, Selection};
 use crate::black_box::verdict::{MessageVerdict, Trails};
 use crate::black_box::{Position, Sought, Summary, Tag};
-use crate::topic::{TopicFilter, TopicRef};
 use crate::cluster::NodeId;
 use crate::net::ask::{Method, encode};
+use crate::topic::{TopicFilter, TopicRef};
 
 const RECORDS_PATH: &str = "/api/v1/black-box";
 const SEARCH: [&str; 6] = ["topic", "publisher", "payload", "subscriber", "limit", "after"];

@@ -17,6 +17,7 @@ mod ledger;
 mod listings;
 mod logins;
 mod merge;
+mod messages;
 mod openapi;
 mod publish;
 mod query;

@@ -16,12 +16,17 @@ fn why(node: &Node, arguments: &[&str]) -> (bool, String) {
 /// Waits until the last such message has these subscribers, each as `client node state reason`.
 fn expect(node: &Node, arguments: &[&str], expected: &[&str]) -> Value {
     let look = || {
-        let page: Value = serde_json::from_str(&why(node, &[arguments, &["--json"]].concat()).1).unwrap_or_default();
+        let page: Value =
+            serde_json::from_str(&why(node, &[arguments, &["--json"]].concat()).1).unwrap_or_default();
         page["messages"][0].clone()
     };
-    let words = |it: &Value| ["client", "node", "state", "reason"].map(|key| it[key].as_str().unwrap_or("-")).join(" ");
+    let words = |it: &Value| {
+        ["client", "node", "state", "reason"].map(|key| it[key].as_str().unwrap_or("-")).join(" ")
+    };
     wait_until(&format!("the subscribers {expected:?}"), PATIENCE, look, |message| {
-        message["subscribers"].as_array().is_some_and(|all| all.iter().map(words).eq(expected.iter().copied()))
+        message["subscribers"]
+            .as_array()
+            .is_some_and(|all| all.iter().map(words).eq(expected.iter().copied()))
     })
 }
 
@@ -37,7 +42,8 @@ fn subscribe(node: &Node, options: &Options, filter: &str, qos: u8) -> Client {
 
 #[test]
 fn each_subscriber_at_each_node_has_its_state_through_a_move_and_a_death() {
-    let mut flock = Flock::start_with(3, |_, spec| spec.listener_lines = "[listener.mqtt]\nmax_queue = 1\n".to_owned());
+    let mut flock =
+        Flock::start_with(3, |_, spec| spec.listener_lines = "[listener.mqtt]\nmax_queue = 1\n".to_owned());
     let [one, two, three] = &flock.nodes[..] else { unreachable!() };
     let away = options("away").persistent();
     subscribe(two, &away, "b/#", 1).disconnect();
@@ -53,12 +59,20 @@ fn each_subscriber_at_each_node_has_its_state_through_a_move_and_a_death() {
 
     let (unacknowledged, sent) = ("mute node2 waiting unacknowledged", "glance node3 sent -");
     let delivered = ["member node3 delivered -", "reader node1 delivered -"];
-    let first = expect(three, &["b/first"], &["away node2 waiting queued", unacknowledged, sent, delivered[0], delivered[1]]);
+    let first = expect(
+        three,
+        &["b/first"],
+        &["away node2 waiting queued", unacknowledged, sent, delivered[0], delivered[1]],
+    );
     assert_eq!(
         (&first["node"], &first["publisher"], &first["payload"], &first["complete"]),
         (&json!("node1"), &json!("publisher"), &json!("one"), &json!(true))
     );
-    expect(two, &["b/#", "--payload", "tw"], &["away node2 dropped queue_full", unacknowledged, sent, delivered[1]]);
+    expect(
+        two,
+        &["b/#", "--payload", "tw"],
+        &["away node2 dropped queue_full", unacknowledged, sent, delivered[1]],
+    );
     let (_, text) = why(one, &["b/second"]);
     assert!(text.contains("4 subscribers: 1 delivered, 1 sent at QoS 0, 1 waiting, 1 dropped."), "{text}");
     assert!(text.contains("queue_full: the queue of the session was full"), "{text}");
@@ -87,9 +101,11 @@ fn a_lone_node_explains_refused_delayed_and_unwanted_messages_and_pages_through_
     }
     reader.expect_message();
     expect(node, &["later"], &["reader lone sent -"]);
-    for (topic, sentence) in
-        [("$SYS/mine", "(topic_refused)"), ("nobody", "No subscription matched."), ("never", "waits for its delay")]
-    {
+    for (topic, sentence) in [
+        ("$SYS/mine", "(topic_refused)"),
+        ("nobody", "No subscription matched."),
+        ("never", "waits for its delay"),
+    ] {
         let (is_found, text) = why(node, &[topic]);
         assert!(is_found && text.contains(sentence) && !text.contains('\x1b'), "{text}");
     }
@@ -97,9 +113,11 @@ fn a_lone_node_explains_refused_delayed_and_unwanted_messages_and_pages_through_
 
     let (mut topics, mut after) = (Vec::new(), Some(String::new()));
     while let Some(position) = after {
-        let answer = http::get(node.http(), &format!("/api/v1/messages?publisher=publisher&limit=1{position}"));
+        let answer =
+            http::get(node.http(), &format!("/api/v1/messages?publisher=publisher&limit=1{position}"));
         let page: Value = serde_json::from_str(&answer.expect("an answer").body).expect("JSON");
-        topics.extend(page["messages"].as_array().expect("messages").iter().map(|it| it["topic"].to_string()));
+        topics
+            .extend(page["messages"].as_array().expect("messages").iter().map(|it| it["topic"].to_string()));
         after = page["next"].as_str().map(|next| format!("&after={next}"));
     }
     topics.sort();
@@ -117,7 +135,8 @@ fn payloads_are_for_operators_and_a_disabled_black_box_says_so() {
     Client::connect(viewed.mqtt(), &options("publisher")).publish("t", b"secret", 0);
     reader.expect_message();
     for node in [viewed, off] {
-        let text = wait_until("a copy for node2", PATIENCE, || why(node, &["t"]).1, |it| it.contains("unknown"));
+        let text =
+            wait_until("a copy for node2", PATIENCE, || why(node, &["t"]).1, |it| it.contains("unknown"));
         assert!(text.contains("The black box of node2 is off") && !text.contains("secret"), "{text}");
     }
     assert_eq!(http::get(viewed.http(), "/api/v1/messages?payload=s").expect("an answer").status, 403);

@@ -33,6 +33,7 @@ fn register(routes: &mut Routes) {
     super::changes::register(routes);
     super::clients::register(routes);
     super::configuration::register(routes);
+    super::dashboard::register(routes);
     super::explain::register(routes);
     super::ledger::register(routes);
     super::listings::register(routes);

@@ -6,22 +6,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::State as Shared;
-use axum::extract::rejection::JsonRejection;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::extract::rejection::{JsonRejection, PathRejection};
+use axum::extract::{Path, State as Shared};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use utoipa::ToSchema;
 
-use super::State;
 use super::answer::refuse;
 use super::configuration::Configuration;
+use super::flock::ask_one;
 use super::logins::Accounts;
 use super::openapi::{Routes, serve};
+use super::{State, origin};
 use crate::broker::{DrainOrder, DrainReport};
-use crate::cluster::{Cluster, ForgetError, Identity, JoinError, NodeId, NodeName};
+use crate::cluster::{Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod};
 
 /// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]
@@ -74,6 +75,11 @@ impl Refusal {
     pub(super) fn wrong(error: impl std::fmt::Display) -> Self {
         Self(StatusCode::BAD_REQUEST, error.to_string())
     }
+
+    /// The reason as the caller reads it.
+    pub(super) fn into_reason(self) -> String {
+        self.1
+    }
 }
 
 impl IntoResponse for Refusal {
@@ -85,7 +91,7 @@ impl IntoResponse for Refusal {
 pub(super) type Body<T> = Result<Json<T>, JsonRejection>;
 
 /// Refuses a mutating request unless changes are allowed. Also prevents CSRF: an HTML form can send neither
-/// JSON nor DELETE, and a script's requests carry an `Origin` header.
+/// JSON nor DELETE, and the requests of another site's script carry a foreign `Origin` header.
 pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
     if !state.changes.allowed && state.changes.accounts.has_users() {
         let error = "changes and payloads need the role operator: `flockmq passwd FILE USER --role operator`";
@@ -96,8 +102,11 @@ pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
                      is loopback; with the token of http.token_file they are (--token-file)";
         return Err(Refusal(StatusCode::FORBIDDEN, error.to_owned()));
     }
-    if headers.contains_key(header::ORIGIN) {
-        return Err(Refusal(StatusCode::FORBIDDEN, "a web page asks for this: not allowed".to_owned()));
+    if origin::is_foreign(headers) {
+        return Err(Refusal(
+            StatusCode::FORBIDDEN,
+            "a web page of another origin asks for this: not allowed".to_owned(),
+        ));
     }
     Ok(())
 }
@@ -121,7 +130,7 @@ fn cluster(state: &State) -> Result<&Cluster, Refusal> {
 }
 
 pub(super) fn register(routes: &mut Routes) {
-    serve!(routes, forget, join, reload, leave, drain, drained);
+    serve!(routes, forget, join, reload, leave, drain, drain_node, drained);
 }
 
 /// The node to forget.
@@ -271,6 +280,35 @@ async fn drain(
     }
     order.give();
     Ok((StatusCode::ACCEPTED, Json(progress(&state))).into_response())
+}
+
+/// Drain any node of the cluster.
+#[utoipa::path(post, path = "/api/v1/cluster/drain/{node}", request_body = Nothing,
+    params(("node" = NodeId, Path, description = "The id of the node to drain.")),
+    responses(
+        (status = 202, description = "The drain has begun.", body = DrainProgress),
+        (status = 404, description = "No node has this id."),
+        (status = 409, description = "There is no live peer to take over."),
+        (status = 502, description = "The node cannot be reached, or runs an earlier release.")))]
+async fn drain_node(
+    Shared(state): Shared<State>,
+    node: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+    body: Body<Nothing>,
+) -> Result<Response, Refusal> {
+    let Path(node) = node.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    if node == state.identity.id.to_string() {
+        return drain(Shared(state), headers, body).await;
+    }
+    let Nothing {} = permit(&state, &headers, body)?;
+    let nodes = cluster(&state)?.admin().status().nodes;
+    let Some(peer) = nodes.iter().find(|peer| peer.id.to_string() == node) else {
+        return Err(Refusal(StatusCode::NOT_FOUND, format!("no node of the id {node:?} is known")));
+    };
+    let path = format!("/api/v1/cluster/drain/{node}");
+    let answered = ask_one(&state, peer, QueryMethod::Post(b"{}".to_vec()), path).await;
+    let (status, value) = answered.map_err(|reason| Refusal(StatusCode::BAD_GATEWAY, reason))?;
+    Ok((status, Json(value)).into_response())
 }
 
 /// Get the progress of this node's drain.

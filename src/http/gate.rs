@@ -59,7 +59,7 @@ impl Gate {
         }
     }
 
-    pub(super) async fn answer(&self, sender: Sender, request: Request<Incoming>) -> Response {
+    pub(super) async fn answer(&self, sender: Sender, mut request: Request<Incoming>) -> Response {
         if let Err(host) = self.host_names.check(request.headers()) {
             let error = format!(
                 "this node has no name {host:?}: ask it by its address, or add the name to http.host_names"
@@ -80,6 +80,7 @@ impl Gate {
             Ok(caller) => caller,
             Err(denial) => return denial.into_response(),
         };
+        request.extensions_mut().insert(caller.clone());
         let may_change = match &caller {
             Caller::Anonymous => self.anonymous_may_change,
             Caller::TokenHolder => true,

@@ -20,6 +20,7 @@ mod check_config;
 mod clocks;
 mod copies;
 mod crowds;
+mod dashboard;
 mod defaults;
 mod door;
 mod doubled;

@@ -1,0 +1,130 @@
+// The page Access: MQTT users, access rules, API keys and bans, for all nodes at once.
+
+import { onAddress, parameter } from "../core/address.js";
+import { get } from "../core/api.js";
+import { h, show } from "../core/dom.js";
+import { local } from "../core/flock.js";
+import { clock, count, duration } from "../core/format.js";
+import { watch } from "../core/watch.js";
+import { ban, liftBan } from "../parts/changes.js";
+import { action, field, pager, table, tabs } from "../parts/controls.js";
+import { marked } from "../parts/marks.js";
+import { hint, name, names, problem, prose, sentence } from "../parts/text.js";
+import { addKey, addRule, addUser, removeEntry, setPassword } from "./access_changes.js";
+
+/** @import { Child } from "../core/dom.js" */
+/** @typedef {{said: string, about: Child, add: Child, rows: Child}} View */
+/** @typedef {() => unknown} Done */
+/** @typedef {{id: string, priority: number, permission: string, action: string, user: string[], client_id: string[], address: string[], topic: string[], topic_eq: string[], qos: number[], retain: boolean | null}} Rule */
+
+/** @type {(answer: {users: {name: string, changed_ms: number, in_file: boolean}[], total: number, next: string | null, file_users: number | null, allow_anonymous: boolean}, done: Done) => View} */
+const users = (answer, done) => ({
+  said: `${count(answer.total, "user is", "users are")} managed here.`,
+  about: [
+    answer.file_users !== null && `The password file has ${count(answer.file_users, "more user")}. `,
+    prose(answer.allow_anonymous ? "Clients may also connect without a name: see `auth.allow_anonymous`." : "Clients must log in."),
+  ],
+  add: action("Add a user…", () => addUser(done), "main"),
+  rows: [
+    table(
+      "Users",
+      [["User"], ["Password set", "w3 wide-only"], ["Change", "w3 right"], ["Remove", "w2 right"]],
+      answer.users.map((user) => [
+        [name(user.name), user.in_file && h("span", { class: "ink2" }, " is also in the password file, which wins")],
+        clock(local(user.changed_ms)),
+        action("Set password…", () => setPassword(user.name, done), "small"),
+        action("Remove…", () => removeEntry("users", user.name, done), "small danger"),
+      ]),
+      "No users.",
+    ),
+    pager(answer.next),
+  ],
+});
+
+/** @param {Rule} rule */
+function conditions(rule) {
+  const lists = { topic: rule.topic, "exact topic": rule.topic_eq, user: rule.user, client: rule.client_id, address: rule.address, QoS: rule.qos.map(String) };
+  const parts = Object.entries({ ...lists, retain: rule.retain === null ? [] : [String(rule.retain)] }).filter(([, list]) => list.length > 0);
+  return parts.length ? parts.map(([label, list]) => h("div", h("span", { class: "ink2" }, `${label} `), names(list))) : "everything";
+}
+
+/** @type {(answer: {rules: Rule[], file_rules: number, no_match: string}, done: Done) => View} */
+const rules = (answer, done) => ({
+  said: `${count(answer.rules.length, "access rule is", "access rules are")} managed here.`,
+  about: `They are checked in this order, before ${count(answer.file_rules, "rule")} of the files. If none matches: ${answer.no_match}.`,
+  add: action("Add a rule…", () => addRule(done), "main"),
+  rows: table(
+    "Rules",
+    [["Priority", "w1 right wide-only"], ["Verdict", "w3"], ["Applies to", "wrap"], ["Remove", "w2 right"]],
+    answer.rules.map((rule) => [
+      rule.priority,
+      marked(rule.permission === "allow" ? "healthy" : "refused", `${rule.permission} ${rule.action}`),
+      conditions(rule),
+      action("Remove…", () => removeEntry("rules", rule.id, done), "small danger"),
+    ]),
+    "No rules.",
+  ),
+});
+
+/** @type {(answer: {keys: {name: string, role: string, expires_ms: number | null, expired: boolean}[]}, done: Done) => View} */
+const keys = (answer, done) => ({
+  said: `${count(answer.keys.filter((key) => !key.expired).length, "API key is", "API keys are")} valid.`,
+  about: "A key lets a script or a scraper use the HTTP API of every node.",
+  add: action("Create a key…", () => addKey(done), "main"),
+  rows: table(
+    "API keys",
+    [["Key"], ["Role", "w2"], ["Ends", "w3 wide-only"], ["Remove", "w2 right"]],
+    answer.keys.map((key) => [
+      name(key.name),
+      key.role,
+      key.expired ? marked("left", "expired") : key.expires_ms ? clock(local(key.expires_ms)) : "never",
+      action("Remove…", () => removeEntry("keys", key.name, done), "small danger"),
+    ]),
+    "No keys.",
+  ),
+});
+
+/** @type {(answer: {bans: {who: string, seconds_left: number | null, reason: string}[]}, done: Done) => View} */
+const bans = (answer, done) => ({
+  said: answer.bans.length ? `${count(answer.bans.length, "ban is", "bans are")} in force.` : "Nobody is banned.",
+  about: "A ban refuses a client, a user or an address at every node.",
+  add: action("Ban…", () => ban("", done), "main"),
+  rows: table(
+    "Bans",
+    [["Target"], ["Ends in", "w2"], ["Reason", "wide-only"], ["Lift", "w2 right"]],
+    answer.bans
+      .filter(({ who }) => who.includes(parameter("find")))
+      .slice(0, 500)
+      .map(({ who, seconds_left: left, reason }) => [name(who), left === null ? "never" : duration(left), h("bdi", reason), action("Lift…", () => liftBan(who, done), "small")]),
+    "No bans.",
+  ),
+});
+
+/** @type {Map<string, (answer: any, done: Done) => View>} */
+const VIEWS = new Map(Object.entries({ users, rules, keys, bans }));
+
+const currentTab = () => (VIEWS.has(parameter("tab")) ? parameter("tab") : "users");
+
+/** @type {import("../main.js").Page["mount"]} */
+export function mount(root, signal) {
+  const [top, choices, list] = [h("div", { class: "sky stack" }), h("div"), h("div")];
+  const search = field(signal, "find", { placeholder: "A part of a name", "aria-label": "Find a name" }, ["after"]);
+  const load = async () => {
+    const tab = currentTab();
+    return { tab, answer: await get(tab, tab === "users" ? { name: parameter("find") || null, after: parameter("after") || null } : {}) };
+  };
+  const loaded = watch(signal, 5000, load, render);
+
+  function render() {
+    const view = loaded.value && VIEWS.get(loaded.value.tab)?.(loaded.value.answer, loaded.refresh);
+    show(top, h("div", { class: "title" }, h("div", sentence(view?.said ?? "Access"), hint(view?.about ?? "\u00a0")), view?.add), problem(loaded.failure));
+    show(choices, tabs("tab", [[parameter("tab") === "users" ? "users" : "", "Users"], ["rules", "Rules"], ["keys", "API keys"], ["bans", "Bans"]]));
+    search.hidden = currentTab() === "rules" || currentTab() === "keys";
+    show(list, view?.rows);
+  }
+
+  root.append(top, h("div", { class: "paper stack" }, h("div", { class: "filters" }, choices, search), list));
+  onAddress(signal, ["tab"], loaded.reset);
+  onAddress(signal, ["find", "after"], loaded.refresh);
+  render();
+}

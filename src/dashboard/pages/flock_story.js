@@ -1,0 +1,120 @@
+// Tells in sentences whether all is well with the flock, and if not, what happened to its clients.
+
+import { to } from "../core/address.js";
+import { h } from "../core/dom.js";
+import { flock } from "../core/flock.js";
+import { count, duration, number, sum } from "../core/format.js";
+import { isServing, isSilent, movedFrom } from "../core/nodes.js";
+import { forget, join } from "../parts/changes.js";
+import { action } from "../parts/controls.js";
+import { hint, name, names, note, prose, sentence } from "../parts/text.js";
+
+/** @import { NodeSummary } from "../core/nodes.js" */
+/** @import { Status } from "../core/types.js" */
+
+/** @param {NodeSummary} node */
+const showNode = (node) =>
+  h("a", { class: "button main", href: to("node", { node: node.id }) }, h("span", { class: "cut" }, "Show ", h("bdi", node.name)));
+
+/**
+ * Tells how many clients of the silent nodes have connected elsewhere.
+ * @param {NodeSummary[]} nodes
+ * @param {NodeSummary[]} silent
+ */
+export function whoIsBack(nodes, silent) {
+  const had = sum(silent.map((node) => node.clients));
+  const back = Math.min(had, sum(silent.map((node) => movedFrom(nodes, node))));
+  if (had === 0) return "";
+  if (back === had) return had === 1 ? "Its client is back." : `All ${number(had)} clients are back.`;
+  if (back === 0) return `${count(had, "client is", "clients are")} not back yet.`;
+  if (back > 0.9 * had) return `All but ${count(had - back, "client")} are back.`;
+  return `${number(back)} of ${number(had)} clients are back.`;
+}
+
+/**
+ * Tells how far a drain has come, and estimates its end from the last five seconds.
+ * @param {NodeSummary} node
+ */
+export function drainProgress(node) {
+  const left = node.drain?.connections ?? node.clients ?? 0;
+  if (left === 0) return `${count(node.drain?.sessions ?? 0, "session")} to hand over.`;
+  const recent = flock.history?.nodes.find(({ id }) => id === node.id)?.connected.filter((value) => value !== null) ?? [];
+  const perSecond = ((recent.at(-6) ?? left) - left) / 5;
+  return `${count(left, "client")} to go${perSecond > 0 ? `, about ${duration(left / perSecond)}` : ""}.`;
+}
+
+/**
+ * @param {NodeSummary[]} nodes
+ * @param {NodeSummary[]} silent
+ * @param {import("../core/dom.js").Child} facts
+ */
+function lossStory(nodes, silent, facts) {
+  const members = nodes.filter((node) => node.state !== "left");
+  const [first] = silent;
+  const isOne = silent.length === 1;
+  const isDown = silent.some((node) => node.state === "down");
+  const kept = sum(silent.map((node) => node.status.unacked));
+  const silence = duration(Math.min(...silent.map((node) => node.status.seen_ms_ago)) / 1000);
+  const who = names(silent.map((node) => node.name));
+  return [
+    isDown
+      ? sentence(`${members.filter(isServing).length} of ${members.length} nodes live. `, whoIsBack(nodes, silent))
+      : sentence("Partition suspected: ", who, isOne ? " is" : " are", " out of reach."),
+    facts,
+    note(
+      isDown ? "down" : "warn",
+      isDown && h("strong", who, isOne ? " has" : " have", ` been silent for ${silence}. `),
+      isOne ? "It has stopped, or the network to it is cut. " : "They have stopped, or the network is partitioned. ",
+      kept > 0 && `${count(kept, "message waits", "messages wait")} for ${isOne ? "it" : "them"}. `,
+      isDown && (isOne ? "Restart it; if it will not return, forget it." : "Check the network first."),
+    ),
+    h("div", { class: "actions" }, showNode(first), isOne && isDown && action("Forget it…", () => forget(first))),
+  ];
+}
+
+/** Shows the most urgent alarm, if there is one. */
+function alarmNote() {
+  const [first, ...others] = flock.alarms?.alarms ?? [];
+  if (!first) return null;
+  return [
+    note(first.severity === "critical" ? "down" : "warn", h("strong", prose(first.text)), " ", prose(first.remedy)),
+    h("a", { href: to("alarms") }, others.length ? `Show all ${others.length + 1} alarms` : "Show the alarm"),
+  ];
+}
+
+/**
+ * @param {Status} status
+ * @param {NodeSummary[]} nodes
+ */
+export function story(status, nodes) {
+  const members = nodes.filter((node) => node.state !== "left");
+  const serving = nodes.filter(isServing);
+  const clients = `${count(sum(serving.map((node) => node.clients)), "client")} connected. `;
+  const agreement = status.converged ? "All live nodes agree on who wants what." : "The nodes are still exchanging routes.";
+  const facts = hint(flock.history && clients, serving.length > 1 && agreement);
+  const silent = nodes.filter(isSilent);
+  const [draining, joining, forgotten] = ["draining", "joining", "forgotten"].map((state) => nodes.find((node) => node.state === state));
+
+  if (forgotten) return [sentence("The flock has forgotten ", name(forgotten.name), "."), alarmNote()];
+  if (silent.length) return lossStory(nodes, silent, facts);
+  if (draining) {
+    return [
+      sentence(name(draining.name), " drains: ", drainProgress(draining)),
+      hint("New clients go elsewhere. It stops by itself when nothing is left."),
+      h("div", { class: "actions" }, showNode(draining)),
+    ];
+  }
+  if (joining) {
+    return [sentence(name(joining.name), " is joining."), facts, h("div", { class: "actions" }, showNode(joining))];
+  }
+  const joinButton = status.cluster !== "" && h("div", { class: "actions" }, action("Join a node…", join));
+  if (members.length === 1) {
+    const advice = status.cluster
+      ? ["Start a second one with ", name(members[0].status.address), prose(" in `cluster.node_address`, and it appears here.")]
+      : prose("To add a second one, give both a `[cluster]` section with the same `secret`, and this one's address in `cluster.node_address`.");
+    return [sentence(`One node, alone and ${status.ready ? "ready" : "not ready"}.`), hint(advice), alarmNote(), joinButton];
+  }
+  const alarms = flock.alarms?.alarms.length;
+  const verdict = alarms ? `${count(alarms, "alarm needs", "alarms need")} a look.` : alarms === 0 && "All is well.";
+  return [sentence(`All ${members.length} nodes live. `, verdict), facts, alarmNote() ?? joinButton];
+}

@@ -1,0 +1,105 @@
+//! Serves the dashboard's files from `src/dashboard`, and tells the dashboard what its user may do.
+//!
+//! A release build embeds the files. A debug build reads them from the source tree at each request.
+
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State as Shared};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use rust_embed::Embed;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::State;
+use super::changes::{Refusal, allow};
+use super::logins::Caller;
+use super::openapi::{Routes, serve};
+
+/// The page loads only its own files, and no other page may frame it.
+const CONTENT_POLICY: &str =
+    "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+
+/// The media type for each extension. Files with other extensions are not served.
+const MEDIA_TYPES: [(&str, &str); 4] = [
+    (".js", "text/javascript; charset=utf-8"),
+    (".css", "text/css; charset=utf-8"),
+    (".svg", "image/svg+xml"),
+    (".txt", "text/plain; charset=utf-8"),
+];
+
+#[derive(Embed)]
+#[folder = "src/dashboard"]
+struct Files;
+
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, page, asset, whoami);
+}
+
+/// Open the dashboard.
+#[utoipa::path(get, path = "/",
+    responses((status = 200, description = "The dashboard's page.", content_type = "text/html", body = String)))]
+async fn page() -> Result<Response, Refusal> {
+    file("index.html", "text/html; charset=utf-8")
+}
+
+/// Get a file of the dashboard.
+#[utoipa::path(get, path = "/assets/{*file}",
+    params(("file" = String, Path, description = "The file's path, such as `main.js`.")),
+    responses(
+        (status = 200, description = "The file.", content(
+            (String = "text/javascript"), (String = "text/css"), (String = "image/svg+xml"), (String = "text/plain"))),
+        (status = 404, description = "The dashboard has no such file.")))]
+async fn asset(path: Result<Path<String>, PathRejection>) -> Result<Response, Refusal> {
+    let Path(path) = path.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    // A debug build hands the path to the file system.
+    let is_plain = |part: &str| {
+        part.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
+    };
+    match MEDIA_TYPES.iter().find(|(extension, _)| path.ends_with(extension)) {
+        Some((_, media_type)) if path.split('/').all(is_plain) => file(&path, media_type),
+        _ => Err(missing()),
+    }
+}
+
+fn file(path: &str, media_type: &'static str) -> Result<Response, Refusal> {
+    let file = Files::get(path).ok_or_else(missing)?;
+    let headers = [
+        (header::CONTENT_TYPE, media_type),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
+        (header::REFERRER_POLICY, "same-origin"),
+    ];
+    Ok((headers, file.data).into_response())
+}
+
+fn missing() -> Refusal {
+    Refusal::new(StatusCode::NOT_FOUND, "the dashboard has no such file")
+}
+
+/// The caller's name and rights.
+#[derive(Serialize, ToSchema)]
+struct CallerRights {
+    /// The name of the user who is logged in; null for an anonymous caller and for the token of `http.token_file`.
+    user: Option<String>,
+    /// Whether the caller may make changes and read payloads.
+    may_change: bool,
+    /// The reason why the caller may not; otherwise null.
+    reason: Option<String>,
+}
+
+/// Show the caller's name and rights.
+#[utoipa::path(get, path = "/api/v1/whoami",
+    responses((status = 200, description = "The caller's name and rights.", body = CallerRights)))]
+async fn whoami(
+    Shared(state): Shared<State>,
+    caller: Option<Extension<Caller>>,
+    headers: HeaderMap,
+) -> Json<CallerRights> {
+    let user = match caller {
+        Some(Extension(Caller::User(user))) => Some(user.name.to_string()),
+        _ => None,
+    };
+    let reason = allow(&state, &headers).err().map(Refusal::into_reason);
+    Json(CallerRights { user, may_change: reason.is_none(), reason })
+}

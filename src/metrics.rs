@@ -3,6 +3,7 @@
 //! Names and units are part of the outside contract. Handles are kept as fields, so that counting is one
 //! atomic add; a `Family` is looked up only for labels that come from outside the code.
 
+mod backlogs;
 mod copies;
 mod drop_reason;
 mod ledger;
@@ -22,6 +23,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+pub use backlogs::BacklogMetrics;
 pub use copies::CopiesMetrics;
 pub use drop_reason::{DROP_REASONS, DropReason};
 pub use ledger::{Account, Arrival, Departure, Ledger, PageReport, Place};
@@ -79,6 +81,8 @@ pub struct Metrics {
     pub tls: TlsMetrics,
     /// Standbys and adoptions.
     pub copies: CopiesMetrics,
+    /// Slow subscribers.
+    pub backlogs: BacklogMetrics,
     /// Raft mode.
     pub raft: RaftMetrics,
     /// Connected MQTT clients.
@@ -231,11 +235,13 @@ impl Metrics {
         let mut registry = Registry::with_prefix("flockmq");
         let ledger = Ledger::new(&mut registry);
         let (tls, copies) = (TlsMetrics::new(&mut registry), CopiesMetrics::new(&mut registry));
+        let backlogs = BacklogMetrics::new(&mut registry);
         let raft = RaftMetrics::new(&mut registry);
         let mut metrics = Self {
             registry,
             tls,
             copies,
+            backlogs,
             raft,
             incidents: Incidents::default(),
             black_box: BlackBox::default(),

@@ -41,17 +41,17 @@ use tracing::error;
 pub use crate::auth::{PasswordCheck, UserName};
 use crate::cluster::Cluster;
 pub use crate::cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
-use crate::codec::Packet;
+use crate::codec::{Packet, ReasonCode};
 use crate::session::{ClientId, Request};
 use access::Access;
 use admin::SysTopics;
 pub use admin::{
-    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, ChangedUsers,
+    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, Backlogs, ChangedUsers,
     ClientReport, ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation,
     GroupNode, GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern,
     PatternError, PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin,
-    RetainedListing, RetainedQuery, RetainedReport, SessionListing, SessionQuery, SessionReport,
-    SubscriptionListing, SubscriptionQuery,
+    RetainedListing, RetainedQuery, RetainedReport, SessionCounts, SessionListing, SessionQuery,
+    SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
 pub use clients::{
@@ -61,7 +61,7 @@ pub use connect::{Admission, Candidate, Connector, Gatekeeper, NotYet};
 use context::Context;
 use persistence::{DiskSpool, WallClock};
 pub use persistence::{PublishDurability, Safety};
-pub use publish::Backpressure;
+pub use publish::{Backpressure, Tap, TapQuery, Tapped, TooManyWatches};
 use publish::{Bottleneck, DelayedMessages, FanOut, PublishHandler};
 pub use recovery::Recovery;
 use retained::{CatchUp, EXPIRED_MAX, Retained};
@@ -171,7 +171,10 @@ impl Broker {
             }
             Ok(Request::Disconnect) => {
                 // The client may still be waiting for held responses to earlier packets.
-                client.with_connected(generation, |state| state.closing |= state.outbox.is_held());
+                client.with_connected(generation, |state| {
+                    state.closing |= state.outbox.is_held();
+                    state.goodbye = Some(ReasonCode::Success);
+                });
                 Err(Gone)
             }
             Err(reason) => {

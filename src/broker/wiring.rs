@@ -6,7 +6,9 @@ use std::sync::atomic::AtomicI64;
 
 use super::Broker;
 use super::access::Access;
-use super::admin::{AccessReload, Admin, AdminPublisher, Explainer, Listings, RetainedAdmin, SysTopics};
+use super::admin::{
+    AccessReload, Admin, AdminPublisher, Backlogs, Explainer, Listings, RetainedAdmin, SysTopics,
+};
 use super::bans::Bans;
 use super::clients::Clients;
 use super::connect::{Connector, Gatekeeper};
@@ -146,6 +148,7 @@ impl Broker {
             &dedup_window,
             &late_messages,
         );
+        let backlogs = Arc::new(Backlogs::new(&context, &clients));
         let admin = Admin {
             publisher: AdminPublisher::new(&context, &retained, &topics, &fan_out, &delayed, &publish),
             explainer: Explainer::new(
@@ -158,7 +161,9 @@ impl Broker {
                 &dispatcher,
                 &lifecycle,
             ),
-            listings: Listings::new(&context, &clients),
+            listings: Listings::new(&context, &clients, &backlogs),
+            backlogs,
+            tap: Arc::clone(&fan_out.tap),
             retained: RetainedAdmin::new(&retained),
             access_reload: AccessReload::new(&access, &subscribe),
         };

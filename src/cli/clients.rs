@@ -15,6 +15,7 @@ use crate::net::ask::encode_segment;
 #[command(after_help = "Examples:
   flockmq clients                                  connected clients of all nodes
   flockmq clients --id 'meter-*' --user shop
+  flockmq clients --slow                           subscribers that do not keep up with their messages
   flockmq clients meter-7                          details of one client, connected or not
   flockmq clients meter-7 --kick                   disconnect it; --session also ends its session
   flockmq clients --on node2 --json | jq '.clients[].client'
@@ -23,8 +24,11 @@ Every live node is asked. One that does not answer is named, and then the exit c
 #[command(mut_arg("login", without_user_flag))]
 pub(super) struct Arguments {
     /// Show this one client
-    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "limit"])]
+    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "limit", "slow"])]
     client: Option<String>,
+    /// Only slow subscribers: clients for which messages have waited for 5 seconds without a break
+    #[arg(long)]
+    slow: bool,
     /// Disconnect the client; this is a change, like a ban
     #[arg(long, requires = "client")]
     kick: bool,
@@ -100,6 +104,7 @@ struct Session {
     queued_bytes: u64,
     in_flight: u64,
     in_flight_in: u64,
+    slow_seconds: Option<u64>,
     connection: Option<Connection>,
     copies: Option<Copies>,
 }
@@ -124,11 +129,15 @@ struct Kicked {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { client, kick, session, pattern, scope } = arguments;
+    let Arguments { client, slow, kick, session, pattern, scope } = arguments;
     runtime()?.block_on(async {
         match client {
             Some(client) if *kick => send_away(client, *session, scope).await,
             Some(client) => show_one(client, scope).await,
+            None if *slow => {
+                let ([client, user], yes) = (pattern.filters(), true.to_string());
+                scope.list("clients", &[client, user, ("slow", Some(&yes))]).await?.show(scope, show_slow)
+            }
             None => scope.list("clients", &pattern.filters()).await?.show(scope, show_clients),
         }
     })
@@ -182,6 +191,25 @@ fn show_clients(rows: Vec<Session>) -> Result<(), Failure> {
         ]
     };
     say_list(&header, rows.into_iter().map(cells).collect(), "no such client is connected")
+}
+
+fn show_slow(rows: Vec<Session>) -> Result<(), Failure> {
+    let header = ["node", "client", "user", "address", "slow for", "in flight", "queued", "socket bytes"];
+    let cells = |row: Session| {
+        let in_flight = row.in_flight_of_max();
+        let (address, bytes) = row.connection.map(|it| (it.address, it.outbox_bytes)).unwrap_or_default();
+        vec![
+            row.node,
+            row.client,
+            row.user.unwrap_or_default(),
+            address.unwrap_or_default(),
+            row.slow_seconds.map(span).unwrap_or_default(),
+            in_flight,
+            format!("{}/{}", row.queued, row.queued_max),
+            bytes.to_string(),
+        ]
+    };
+    say_list(&header, rows.into_iter().map(cells).collect(), "no subscriber is slow")
 }
 
 fn show_sessions(rows: Vec<Session>) -> Result<(), Failure> {
@@ -312,6 +340,7 @@ impl Session {
                 ("clean start", it.clean_start.map(yes).unwrap_or_default()),
                 ("bytes for its socket", it.outbox_bytes.to_string()),
             ]);
+            lines.extend(self.slow_seconds.map(|seconds| ("slow for", span(seconds))));
         } else {
             lines.extend([
                 ("away for", self.away_seconds.map(span).unwrap_or_default()),

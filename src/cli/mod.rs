@@ -1,5 +1,6 @@
 //! The command line: one file per command, plus shared helpers.
 
+mod alarms;
 mod api;
 mod bans;
 mod bench;
@@ -86,6 +87,8 @@ enum Command {
     Config(configuration::Arguments),
     /// Inspect or change a cluster
     Cluster(cluster::Arguments),
+    /// List the alarms of all nodes, each with its remedy
+    Alarms(alarms::Arguments),
     /// List the connected clients of all nodes, or show or disconnect one
     Clients(clients::Arguments),
     /// List the sessions of all nodes, including those of offline clients
@@ -143,6 +146,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Reload(arguments) => reload::run(&arguments),
         Command::Config(arguments) => configuration::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
+        Command::Alarms(arguments) => alarms::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Sessions(arguments) => clients::run_sessions(&arguments),
         Command::Subscriptions(arguments) => subscriptions::run(&arguments),

@@ -31,20 +31,25 @@ fn register(routes: &mut Routes) {
     serve!(routes, live, ready, metrics, cluster);
     super::bans::register(routes);
     super::changes::register(routes);
+    super::client_history::register(routes);
     super::clients::register(routes);
     super::configuration::register(routes);
     super::dashboard::register(routes);
     super::explain::register(routes);
     super::ledger::register(routes);
     super::listings::register(routes);
+    super::live::register(routes);
     super::messages::register(routes);
+    super::monitor::register(routes);
     super::openapi::register(routes);
     super::publish::register(routes);
     super::raft::register(routes);
     super::remote_query::register(routes);
     super::retained::register(routes);
+    super::retained_tree::register(routes);
     super::route_views::register(routes);
     super::routes::register(routes);
+    super::search::register(routes);
 }
 
 pub(super) fn router(state: State) -> Router {
@@ -154,7 +159,7 @@ async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
 }
 
 /// The status of a standalone node: a cluster of one, always converged.
-fn alone(state: &State) -> Status {
+pub(super) fn alone(state: &State) -> Status {
     let identity = &state.identity;
     let node = NodeStatus {
         id: identity.id,

@@ -38,6 +38,11 @@ impl Configuration {
     pub fn renew(&self, settings: Vec<Setting>, needs_restart: Vec<String>) {
         self.0.store(Arc::new((settings, needs_restart)));
     }
+
+    /// The changed keys that wait for a restart.
+    pub(super) fn needs_restart(&self) -> Vec<String> {
+        self.0.load().1.clone()
+    }
 }
 
 pub(super) fn register(routes: &mut Routes) {

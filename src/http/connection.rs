@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, header};
@@ -22,8 +23,9 @@ use super::answer::refuse;
 use super::gate::{Gate, Sender};
 use super::settings::{
     ANSWER_TIME_MAX, CONNECTION_TIME_MAX, CONNECTIONS_MAX, GOODBYE_TIME_MAX, HANDSHAKE_TIME_MAX,
-    HEADER_BYTES_MAX, HEADER_TIME_MAX, HEADERS_MAX,
+    HEADER_BYTES_MAX, HEADER_TIME_MAX, HEADERS_MAX, STREAM_GOODBYE_TIME_MAX,
 };
+use super::stream::{Closing, Streaming};
 use crate::net::backoff::Backoff;
 use crate::net::places::{Newcomer, Place, Places};
 use crate::net::{TcpListener, TcpStream, clock};
@@ -58,7 +60,13 @@ pub(super) async fn accept(
                     continue;
                 };
                 displaced.inspect(CancellationToken::cancel);
-                let presence = Presence { place: Mutex::new(place), address: peer, end };
+                let presence = Presence {
+                    place: Mutex::new(place),
+                    address: peer,
+                    end,
+                    closing: Closing::default(),
+                    is_streaming: AtomicBool::new(false),
+                };
                 tasks.spawn(
                     "http-connection",
                     open(stream, certificates.clone(), gate.clone(), tasks.clone(), presence),
@@ -73,12 +81,16 @@ pub(super) async fn accept(
     }
 }
 
-/// A connection's slot. The connection may be evicted while it is idle or is not reading its response.
+/// A connection's slot. The connection may be evicted while it is idle or is not reading its response, unless that is
+/// one of the few streams.
 struct Presence {
     place: Mutex<Place<CancellationToken>>,
     address: SocketAddr,
     /// Cancelled when the connection is evicted.
     end: CancellationToken,
+    /// Tells a stream to end.
+    closing: Closing,
+    is_streaming: AtomicBool,
 }
 
 impl Presence {
@@ -165,22 +177,29 @@ async fn converse(
         () = tokio::time::sleep(CONNECTION_TIME_MAX) => {}
         () = tasks.stopping().cancelled() => {}
     }
+    presence.closing.0.cancel();
     connection.as_mut().graceful_shutdown();
+    let is_streaming = presence.is_streaming.load(Ordering::Relaxed);
+    let goodbye = if is_streaming { STREAM_GOODBYE_TIME_MAX } else { GOODBYE_TIME_MAX };
     // A response still unread at the timeout is abandoned.
-    let _ = tokio::time::timeout(GOODBYE_TIME_MAX, connection).await;
+    let _ = tokio::time::timeout(goodbye, connection).await;
 }
 
 async fn answer(
     presence: &Presence,
     gate: &Gate,
     sender: Sender,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
 ) -> Result<Response, std::convert::Infallible> {
     presence.on_asked();
+    request.extensions_mut().insert(presence.closing.clone());
     let answered = tokio::time::timeout(ANSWER_TIME_MAX, gate.answer(sender, request)).await;
     let mut response =
         answered.unwrap_or_else(|_| refuse(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long"));
-    presence.on_answered();
+    match response.extensions().get::<Streaming>() {
+        Some(Streaming) => presence.is_streaming.store(true, Ordering::Relaxed),
+        None => presence.on_answered(),
+    }
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(HeaderName::from_static("x-content-type-options"), HeaderValue::from_static("nosniff"));

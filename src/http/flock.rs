@@ -53,7 +53,7 @@ pub(super) struct Audience {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub(super) struct Unreachable {
     /// The node's id.
-    id: NodeId,
+    pub(super) id: NodeId,
     /// The node's name.
     name: String,
     /// The reason for the missing answer.
@@ -228,7 +228,7 @@ impl Found {
 }
 
 impl Unreachable {
-    fn new(node: &NodeStatus, reason: &str) -> Self {
+    pub(super) fn new(node: &NodeStatus, reason: &str) -> Self {
         // Unreplicated messages of a node that is down count as lost, not as a gap in the listing.
         let is_mirrored = node.state == "down" || node.retained_agrees == Some(true);
         Self { id: node.id, name: node.name.clone(), reason: reason.to_owned(), is_mirrored }
@@ -257,7 +257,7 @@ fn names(text: &str, id: NodeId, name: &str) -> bool {
     text == name || text == id.to_string() || text == id.short()
 }
 
-fn can_ask(state: &State, peer: NodeId) -> bool {
+pub(super) fn can_ask(state: &State, peer: NodeId) -> bool {
     state.cluster.as_ref().is_some_and(|cluster| cluster.queries().can_ask(peer))
 }
 

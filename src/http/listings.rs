@@ -57,6 +57,7 @@ pub(super) fn register(routes: &mut Routes) {
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the Client Identifier."),
+        ("slow" = Option<bool>, Query, description = "Selects the slow subscribers, or all other clients."),
         ("user" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the user name.")),
     responses((status = 200, description = "One page.", body = ClientPage)))]
@@ -71,6 +72,7 @@ async fn clients(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> R
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the Client Identifier."),
+        ("slow" = Option<bool>, Query, description = "Selects the slow subscribers, or all other clients."),
         ("user" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the user name."),
         ("connected" = Option<bool>, Query, description = "Selects the sessions with, or without, a connection.")),
@@ -123,8 +125,8 @@ impl Kind {
 
     fn parameters(self) -> &'static [&'static str] {
         match self {
-            Self::Clients => &["client", "user", "limit", "after", NODE, SCOPE],
-            Self::Sessions => &["client", "user", "connected", "limit", "after", NODE, SCOPE],
+            Self::Clients => &["client", "user", "slow", "limit", "after", NODE, SCOPE],
+            Self::Sessions => &["client", "user", "connected", "slow", "limit", "after", NODE, SCOPE],
             Self::Subscriptions => &["client", "filter", "topic", "share", "limit", "after", NODE, SCOPE],
             Self::Retained => &["filter", "payload", "limit", "after", NODE, SCOPE],
         }
@@ -141,6 +143,11 @@ impl Kind {
                     (_, None) => None,
                     (_, Some(_)) => return Err(Refusal::wrong("connected is true or false")),
                 },
+                slow: query
+                    .get("slow")
+                    .map(str::parse)
+                    .transpose()
+                    .map_err(|_| Refusal::wrong("slow is true or false"))?,
             }),
             Self::Subscriptions => {
                 let wanted = SubscriptionQuery {
@@ -313,11 +320,11 @@ pub(super) fn page(query: &Query) -> Result<Page, Refusal> {
     })
 }
 
-fn pattern(query: &Query, name: &str) -> Result<Option<Pattern>, Refusal> {
+pub(super) fn pattern(query: &Query, name: &str) -> Result<Option<Pattern>, Refusal> {
     query.get(name).map(Pattern::parse).transpose().map_err(|error| wrong(name, error))
 }
 
-fn payload_bytes(text: &str) -> Result<usize, Refusal> {
+pub(super) fn payload_bytes(text: &str) -> Result<usize, Refusal> {
     let bytes = text.parse().ok().filter(|bytes| *bytes <= PAYLOAD_BYTES_MAX);
     bytes.ok_or_else(|| Refusal::wrong(format!("payload is a number of bytes, at most {PAYLOAD_BYTES_MAX}")))
 }

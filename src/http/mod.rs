@@ -5,6 +5,7 @@ mod answer;
 mod audit;
 mod bans;
 mod changes;
+mod client_history;
 mod clients;
 mod configuration;
 mod connection;
@@ -16,9 +17,11 @@ mod gate;
 mod hosts;
 mod ledger;
 mod listings;
+mod live;
 mod logins;
 mod merge;
 mod messages;
+mod monitor;
 mod openapi;
 mod origin;
 mod publish;
@@ -27,10 +30,13 @@ mod raft;
 mod readers;
 mod remote_query;
 mod retained;
+mod retained_tree;
 mod route_views;
 mod routes;
+mod search;
 mod settings;
 mod shapes;
+mod stream;
 mod token;
 
 use std::io;
@@ -53,8 +59,10 @@ use crate::tasks::Tasks;
 use crate::tls::{Certificates, Watcher};
 use gate::Gate;
 use hosts::HostNames;
+use monitor::Monitor;
 use readers::Readers;
 use remote_query::HttpQueryHandler;
+use stream::Streams;
 
 /// The listener could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +89,9 @@ pub struct State {
     readers: Readers,
     /// The source of alarms about TLS files.
     certificates: Watcher,
+    monitor: Arc<Monitor>,
+    streams: Streams,
+    tasks: Tasks,
 }
 
 impl State {
@@ -111,6 +122,9 @@ impl State {
             move || storing.storage_obstacle().into_iter().chain(of_cluster()).collect::<Vec<_>>();
         Self {
             certificates: Watcher::new(&metrics),
+            monitor: Arc::new(Monitor::new(&identity)),
+            streams: Streams::default(),
+            tasks: Tasks::new(),
             identity,
             broker,
             cluster,
@@ -186,7 +200,8 @@ impl Server {
 
     /// Answers until the tasks are asked to stop.
     pub fn start(self, state: State, tasks: &Tasks) {
-        let state = State { readers: Readers::new(tasks.clone()), ..state };
+        let state = State { readers: Readers::new(tasks.clone()), tasks: tasks.clone(), ..state };
+        tasks.spawn("monitor", monitor::run(state.clone()));
         if let Some(cluster) = &state.cluster {
             cluster.queries().set_handler(Arc::new(HttpQueryHandler::new(&state, tasks.clone())));
         }

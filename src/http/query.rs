@@ -19,6 +19,9 @@ pub(super) enum QueryError {
     /// The parameter is repeated.
     #[error("{0} is given twice")]
     Twice(String),
+    /// The value is not a whole number from 0 on.
+    #[error("{0} is a whole number, 0 or more")]
+    Number(&'static str),
     /// A required parameter is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
@@ -49,6 +52,10 @@ impl Query {
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn number(&self, name: &'static str) -> Result<Option<u64>, QueryError> {
+        self.get(name).map(|text| text.parse().map_err(|_| QueryError::Number(name))).transpose()
     }
 
     /// Encodes the query again, omitting these parameters.

@@ -4,6 +4,7 @@
 //!
 //! Time advances only through [`Incidents::on_tick`].
 
+mod journal;
 mod remedies;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tracing::info;
 
+pub use journal::{Change, Fingerprint, Journal, JournalEntry};
 pub use remedies::remedy;
 
 /// Most log lines per kind and reason in a [`PERIOD`]. Further incidents are only counted.
@@ -56,6 +58,8 @@ pub enum Kind {
     LargeMessage,
     /// Connections with the same Client Identifier keep taking over from each other.
     SharedName,
+    /// Messages have waited for a connected client for several seconds without a break.
+    Slow,
 }
 
 impl Kind {
@@ -69,6 +73,7 @@ impl Kind {
             Self::SubscriptionRefused => "subscription refused",
             Self::OddTopic => "odd topic retained",
             Self::LargeMessage => "large message published",
+            Self::Slow => "slow",
             Self::SharedName => "its connections take the name from each other",
         }
     }
@@ -82,6 +87,7 @@ impl Kind {
             Self::SubscriptionRefused => "subscription of a client refused",
             Self::OddTopic => "a client retains a topic that others may fail on",
             Self::LargeMessage => "a client publishes a message that others may be too small for",
+            Self::Slow => "slow subscriber",
             Self::SharedName => {
                 "connections take the name from each other: two devices have it, or one connects again too soon"
             }
@@ -115,6 +121,8 @@ pub struct Trouble {
 /// The node's record of client incidents.
 #[derive(Debug, Default)]
 pub struct Incidents {
+    /// The latest connects, disconnects and refusals.
+    pub journal: Journal,
     state: Mutex<State>,
     /// Whether every connect and disconnect is logged.
     tells_connections: AtomicBool,
@@ -130,6 +138,8 @@ struct State {
     /// The names in `last` by the numbers of their entries, oldest first.
     by_age: BTreeMap<u64, String>,
     next_number: u64,
+    /// All refused connections so far.
+    refusals: u64,
     last_bytes: usize,
     /// Takeovers per Client Identifier in the current period.
     takeovers: BTreeMap<String, u32>,
@@ -159,6 +169,7 @@ impl Incidents {
     /// Records an incident and logs it, subject to the rate limit.
     pub fn tell(&self, kind: Kind, who: Who<'_>, reason: &'static str, detail: &dyn fmt::Display) {
         let mut state = self.state.lock();
+        state.refusals += u64::from(kind == Kind::Refused);
         let count = state.counts.entry((kind, reason)).or_default();
         *count = count.saturating_add(1);
         let is_told = *count <= LINES_MAX;
@@ -221,6 +232,31 @@ impl Incidents {
     #[must_use]
     pub fn last_of(&self, client: &str) -> Option<Trouble> {
         self.state.lock().last.get(client).map(|(_, trouble)| trouble.clone())
+    }
+
+    /// The number of connections that were refused so far.
+    #[must_use]
+    pub fn refusals(&self) -> u64 {
+        self.state.lock().refusals
+    }
+
+    /// The wanted clients whose last attempt to connect was refused within `time`, with the reasons, sorted by name.
+    #[must_use]
+    pub fn refused_within(
+        &self,
+        now: Instant,
+        time: Duration,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<(String, &'static str)> {
+        let mut refused: Vec<(String, &'static str)> = {
+            let state = self.state.lock();
+            let refusals = state.last.iter().filter(|(_, (_, trouble))| trouble.kind == Kind::Refused);
+            refusals.map(|(client, (_, trouble))| (client.clone(), trouble.reason)).collect()
+        };
+        let is_last = |entry: &JournalEntry| entry.change == Change::Refused && now < entry.at + time;
+        refused
+            .retain(|(client, _)| is_wanted(client) && self.journal.of(client).last().is_some_and(is_last));
+        refused
     }
 
     /// Advances the time and logs the totals that are due.

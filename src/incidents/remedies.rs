@@ -93,6 +93,9 @@ pub fn remedy(reason: &str) -> &'static str {
         "large_message" => {
             "other brokers take 1 or 2 MB: clients with little memory should set their Maximum Packet Size, or not subscribe to it"
         }
+        "slow_subscriber" => {
+            "make the client read and acknowledge faster, or spread its messages over a shared subscription"
+        }
         // Messages that are dropped.
         "queue_full" => {
             "the client reads too slowly or is away for too long: raise mqtt.max_queue or mqtt.max_queue_bytes"

@@ -23,7 +23,7 @@ pub use names::user_name;
 pub use nodes::{NodeConfig, explain_to_node};
 use rustls::crypto::CryptoProvider;
 pub use settings::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
-pub use watcher::Watcher;
+pub use watcher::{Concern, Watcher};
 
 /// The cryptography of every TLS configuration.
 #[must_use]

@@ -27,7 +27,20 @@ pub struct Watcher {
     metrics: Arc<Metrics>,
     watched: Arc<Mutex<Vec<Watched>>>,
     /// Kept apart from `watched`, which is locked while files are read.
-    alarms: Arc<Mutex<Vec<String>>>,
+    concerns: Arc<Mutex<Vec<Concern>>>,
+}
+
+/// A problem with the TLS files of one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Concern {
+    /// The name of a listener, `http` or `cluster`.
+    pub server: String,
+    /// The problem, as a clause.
+    pub text: String,
+    /// Whether a certificate in force has expired.
+    pub has_expired: bool,
+    /// Whether the only problem is that a certificate will soon expire.
+    is_early: bool,
 }
 
 #[derive(Debug)]
@@ -47,7 +60,7 @@ impl Watcher {
     /// A watcher without servers.
     #[must_use]
     pub fn new(metrics: &Arc<Metrics>) -> Self {
-        Self { metrics: Arc::clone(metrics), watched: Arc::default(), alarms: Arc::default() }
+        Self { metrics: Arc::clone(metrics), watched: Arc::default(), concerns: Arc::default() }
     }
 
     /// Watches one more server.
@@ -66,7 +79,13 @@ impl Watcher {
     /// One sentence for each server whose files are broken or whose certificate has expired.
     #[must_use]
     pub fn alarms(&self) -> Vec<String> {
-        self.alarms.lock().clone()
+        self.concerns.lock().iter().filter(|it| !it.is_early).map(|it| it.text.clone()).collect()
+    }
+
+    /// The problems of [`Watcher::alarms`], and the certificates that will soon expire.
+    #[must_use]
+    pub fn concerns(&self) -> Vec<Concern> {
+        self.concerns.lock().clone()
     }
 
     /// Polls until the node stops. Does nothing if no server was added.
@@ -84,13 +103,13 @@ impl Watcher {
     }
 
     pub(super) fn poll(&self, unix_ms: u64) {
-        let mut alarms = Vec::new();
+        let mut concerns = Vec::new();
         for watched in self.watched.lock().iter_mut() {
             watched.poll();
             watched.report(&self.metrics, unix_ms);
-            alarms.extend(watched.alarm(unix_ms));
+            concerns.extend(watched.concern(unix_ms));
         }
-        *self.alarms.lock() = alarms;
+        *self.concerns.lock() = concerns;
     }
 }
 
@@ -147,6 +166,18 @@ impl Watched {
             metrics.tls.days_left.remove(gone);
         }
         self.labels = labels;
+    }
+
+    fn concern(&self, unix_ms: u64) -> Option<Concern> {
+        let (server, loaded) = (self.certificates.name().to_owned(), self.certificates.loaded());
+        let has_expired = loaded.expired(unix_ms).next().is_some();
+        if let Some(text) = self.alarm(unix_ms) {
+            return Some(Concern { server, text, has_expired, is_early: false });
+        }
+        let (path, end) = loaded.expiries.iter().min_by_key(|(_, end)| *end)?;
+        let days_left = (*end as f64 - unix_ms as f64 / 1_000.0) / DAY_SECONDS;
+        let text = format!("the certificate {} of {server} expires in {days_left:.1} days", path.display());
+        (days_left < WARNING_DAYS).then_some(Concern { server, text, has_expired, is_early: true })
     }
 
     fn alarm(&self, unix_ms: u64) -> Option<String> {

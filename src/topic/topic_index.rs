@@ -61,6 +61,11 @@ impl<V> TopicIndex<V> {
         self.names.iter()
     }
 
+    /// The names from this text on, with their values, in the order of their bytes.
+    pub fn iter_from<'s>(&'s self, from: &str) -> impl Iterator<Item = (&'s TopicName, &'s V)> + use<'s, V> {
+        range_from(&self.names, from)
+    }
+
     /// Keeps the names for which `keep` is true.
     pub fn retain(&mut self, mut keep: impl FnMut(&TopicName, &mut V) -> bool) {
         self.names.retain(|name, value| keep(name, value));

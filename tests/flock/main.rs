@@ -32,6 +32,7 @@ mod footprint;
 mod from_mosquitto;
 mod guide;
 mod hasty;
+mod history;
 mod hopping;
 mod hostile;
 mod http_logins;

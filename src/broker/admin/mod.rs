@@ -2,14 +2,19 @@
 
 mod access_reload;
 mod admin_publish;
+mod backlogs;
 mod drain;
 mod explain;
 mod listing;
 mod load;
 mod sys;
 
+use std::sync::Arc;
+
+use super::publish::Tap;
 pub use access_reload::{AccessReload, ChangedUsers};
 pub use admin_publish::{AdminPublisher, Announced, Announcement, AnnouncementError, Properties, Refused};
+pub use backlogs::Backlogs;
 pub use drain::{Drain, DrainOrder, DrainReport, Remains};
 pub use explain::{
     ClientReport, CopyReport, Explainer, Explanation, GroupNode, GroupReport, NotMatching, NoteReport,
@@ -17,8 +22,8 @@ pub use explain::{
 };
 pub use listing::{
     ConnectionListing, Listed, Listings, Page, PageError, Pattern, PatternError, PayloadListing,
-    RetainedAdmin, RetainedListing, RetainedQuery, SessionListing, SessionQuery, SubscriptionListing,
-    SubscriptionQuery,
+    RetainedAdmin, RetainedListing, RetainedQuery, SessionCounts, SessionListing, SessionQuery,
+    SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
 pub(super) use sys::SysTopics;
 
@@ -30,6 +35,10 @@ pub struct Admin {
     pub explainer: Explainer,
     /// Lists sessions and subscriptions.
     pub listings: Listings,
+    /// Finds slow subscribers, and keeps the history of queues.
+    pub backlogs: Arc<Backlogs>,
+    /// Shows the messages that are published at this node.
+    pub tap: Arc<Tap>,
     /// Lists and removes retained messages for operators.
     pub retained: RetainedAdmin,
     /// Applies new credentials and rules to connected clients.

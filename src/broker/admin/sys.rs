@@ -132,6 +132,7 @@ impl SysTopics {
             return;
         }
         self.retained.retain(now, &publication);
+        self.fan_out.tap.on_published(now, &publication);
         self.fan_out.publish_here(now, &publication, burst);
     }
 

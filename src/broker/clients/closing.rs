@@ -185,6 +185,7 @@ impl ClientState {
     fn say_goodbye(&mut self, reason: ReasonCode, server_reference: Option<&str>) -> Option<Arc<dyn Wire>> {
         self.session.say_where_to_go(reason, server_reference, &mut self.outbox);
         self.closing = true;
+        self.goodbye.get_or_insert(reason);
         drop(self.take_newcomers());
         self.wire.clone()
     }

@@ -21,6 +21,19 @@ struct Told {
     bytes_here: usize,
     /// Bytes of pending output.
     outbox: usize,
+    /// The most queued messages since [`QueueMetrics::take_queue`], and whether there were none at some time.
+    longest: usize,
+    has_emptied: bool,
+    news: News,
+}
+
+/// The progress of a change of the backlog towards the sweep for slow subscribers.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum News {
+    #[default]
+    Seen,
+    Changed,
+    Reported,
 }
 
 impl QueueMetrics {
@@ -41,15 +54,16 @@ impl QueueMetrics {
     pub(in crate::broker) fn set(&mut self, session: Option<&Session>) {
         self.account.settle(session.map_or(0, Session::pending));
         let old = self.told.as_deref().copied().unwrap_or_default();
-        let outbox = old.outbox;
-        let new = session.map_or(Told { outbox, ..Told::default() }, |session| {
+        let new = session.map_or(Told { messages: 0, bytes: 0, bytes_here: 0, ..old }, |session| {
             let (messages, bytes) = session.queued();
-            Told { messages, bytes, bytes_here: session.queued_here(), outbox }
+            Told { messages, bytes, bytes_here: session.queued_here(), ..old }
         });
         if new == old {
             return;
         }
-        **self.told.get_or_insert_default() = new;
+        let (longest, has_emptied) = (old.longest.max(new.messages), old.has_emptied || new.messages == 0);
+        **self.told.get_or_insert_default() =
+            Told { longest, has_emptied, news: old.news.max(News::Changed), ..new };
         let more = |new: usize, old: usize| new as i64 - old as i64;
         let metrics = self.account.metrics();
         metrics.queued.add(more(new.messages, old.messages));
@@ -61,9 +75,29 @@ impl QueueMetrics {
     pub(super) fn set_outbox(&mut self, bytes: usize) {
         let before = self.told.as_ref().map_or(0, |told| told.outbox);
         if before != bytes {
-            self.told.get_or_insert_default().outbox = bytes;
+            let told = self.told.get_or_insert_default();
+            (told.outbox, told.news) = (bytes, told.news.max(News::Changed));
             self.account.metrics().outbox_bytes.add(bytes as i64 - before as i64);
         }
+    }
+
+    /// Has the next sweep for slow subscribers visit the client, if its backlog has changed.
+    pub(super) fn report_change(&mut self, client: &ClientId) {
+        if let Some(told) = self.told.as_mut().filter(|told| told.news == News::Changed) {
+            told.news = News::Reported;
+            self.account.metrics().backlogs.on_changed(client.as_str());
+        }
+    }
+
+    /// Returns the length of the queue, its greatest length since the last call, and whether it has run empty since.
+    pub(super) fn take_queue(&mut self) -> (usize, usize, bool) {
+        let Some(told) = &mut self.told else { return (0, 0, false) };
+        told.news = News::Seen;
+        (
+            told.messages,
+            std::mem::replace(&mut told.longest, told.messages),
+            std::mem::take(&mut told.has_emptied),
+        )
     }
 
     /// Whether slow clients together have reached the node's limit on pending output.

@@ -40,6 +40,8 @@ pub(in crate::broker) struct ClientState {
     pub(super) touched: bool,
     /// The connection is to be closed once the outbox is written.
     pub(in crate::broker) closing: bool,
+    /// The reason for the first DISCONNECT of the connection: the node's code, or `Success` for the client's.
+    pub(in crate::broker) goodbye: Option<ReasonCode>,
     /// The connection is being closed because the node has no lease.
     pub(super) is_isolated: bool,
     /// The socket may have taken only a part of a packet.
@@ -79,6 +81,17 @@ pub(in crate::broker) struct PendingWill {
     pub(in crate::broker) at: Option<Instant>,
 }
 
+/// A client's backlog, as the sweep for slow subscribers finds it.
+pub(in crate::broker) struct BacklogLook {
+    pub(in crate::broker) queued: usize,
+    /// The most queued messages since the last look.
+    pub(in crate::broker) longest: usize,
+    /// Whether the client is connected, and messages wait in its queue or for its socket.
+    pub(in crate::broker) is_behind: bool,
+    /// Whether its queue has run empty since the last look, and its socket has room.
+    pub(in crate::broker) has_caught_up: bool,
+}
+
 /// The offline period of a client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Absence {
@@ -113,6 +126,7 @@ impl ClientState {
             output: Output::Idle,
             touched: false,
             closing: false,
+            goodbye: None,
             is_isolated: false,
             is_mid_packet: false,
             is_waiting: false,
@@ -163,6 +177,13 @@ impl ClientState {
     ) -> Option<Farewell> {
         let wire = self.wire.take()?;
         drop(self.take_notice());
+        let cause = match self.goodbye.take().or(reason) {
+            None => "connection_lost",
+            Some(ReasonCode::Success) => "disconnect",
+            Some(code) => code.name(),
+        };
+        let journal = &self.queue_metrics.account().metrics().incidents.journal;
+        journal.on_disconnected(now, self.session.client_id().as_str(), cause);
         let is_kept = seeded_bugs::has(Bug::ConnectionKept) && reason == Some(ReasonCode::SessionTakenOver);
         if let Some(reason) = reason.filter(|_| !is_kept) {
             self.session.say_goodbye(reason, &mut self.outbox);
@@ -260,6 +281,15 @@ impl ClientState {
             Output::Idle | Output::Writing | Output::Broken => self.outbox.len() / WRITE_BYTES * WRITE_BYTES,
         };
         self.queue_metrics.set_outbox(bytes);
+        self.queue_metrics.report_change(self.session.client_id());
+    }
+
+    /// Reads the backlog, and begins the next period of its observation.
+    pub(in crate::broker) fn look_at_backlog(&mut self) -> BacklogLook {
+        let (queued, longest, has_emptied) = self.queue_metrics.take_queue();
+        let is_blocked = self.output == Output::Blocked;
+        let is_behind = self.is_staying() && (0 < queued || is_blocked);
+        BacklogLook { queued, longest, is_behind, has_caught_up: has_emptied && !is_blocked }
     }
 
     /// Applies the node-wide memory limits to the session. A blocked client gets no more output while the

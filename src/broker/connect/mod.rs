@@ -208,6 +208,13 @@ impl Connector {
                 self.replayer.advance(now, &attached.client, attached.generation);
                 self.context.metrics.connections.inc();
                 self.context.metrics.connects.inc();
+                let (name, address) = (negotiated.client_id.as_str(), wire.arrival().map(|it| it.address));
+                self.context.metrics.incidents.journal.on_connected(
+                    now,
+                    name,
+                    address,
+                    !negotiated.is_assigned(),
+                );
                 self.wills.void_last_will(&negotiated.client_id);
                 if let Some(cluster) = &self.context.cluster {
                     let epoch = attached.client.with_state(|state| state.epoch);

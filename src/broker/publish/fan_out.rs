@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::tap::Tap;
 use crate::broker::clients::{Burst, Clients};
 use crate::broker::context::Context;
 use crate::broker::retained::Retained;
@@ -21,6 +22,7 @@ pub(in crate::broker) struct FanOut {
     retained: Arc<Retained>,
     subscriptions: Arc<Subscriptions>,
     dispatcher: Arc<Dispatcher>,
+    pub(in crate::broker) tap: Arc<Tap>,
 }
 
 /// The number of copies made of a message.
@@ -55,6 +57,7 @@ impl FanOut {
             retained: Arc::clone(retained),
             subscriptions: Arc::clone(subscriptions),
             dispatcher: Arc::clone(dispatcher),
+            tap: Arc::default(),
         }
     }
 
@@ -91,6 +94,7 @@ impl FanOut {
         now: Instant,
         publication: &Publication<'a>,
     ) -> (Option<MessageId>, Publication<'a>) {
+        self.tap.on_published(now, publication);
         let id = self.context.cluster.as_ref().map(|cluster| cluster.context().name_message());
         let accepted = self.context.record(now, id, Step::Accepted, publication);
         if id.is_some() {

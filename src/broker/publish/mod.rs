@@ -3,6 +3,7 @@
 mod backpressure;
 mod delayed;
 mod fan_out;
+mod tap;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,6 +24,7 @@ pub use backpressure::Backpressure;
 pub(super) use backpressure::Bottleneck;
 pub(super) use delayed::{DelayedMessages, DueKey};
 pub(super) use fan_out::{FanOut, Reached};
+pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
 
 /// Payload size above which an incident is logged: clients built for other brokers may fail on such messages.
 const LARGE_BYTES: usize = 2 << 20;

@@ -90,7 +90,7 @@ fn session_listing_filters_by_client_user_and_connection() {
     _peers[1].lose_connection();
     let check = |client: Option<&str>, connected, expected: &[&str]| {
         let client = client.map(|text| Pattern::parse(text).unwrap());
-        let rows = sessions(&node, &SessionQuery { client, connected, user: None });
+        let rows = sessions(&node, &SessionQuery { client, connected, user: None, slow: None });
         let names: Vec<&str> = rows.iter().map(|row| row.client.as_str()).collect();
         assert_eq!(names, expected);
     };

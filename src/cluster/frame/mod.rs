@@ -41,6 +41,11 @@ pub trait ControlFrame: Send + 'static {
     /// The frame would be longer than its limit; `out` is then unchanged.
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError>;
 
+    /// Whether the frame belongs to a remote query, and so does not count as a frame about sessions.
+    fn is_query(&self) -> bool {
+        false
+    }
+
     /// Reads the body of a frame.
     ///
     /// # Errors

@@ -111,7 +111,8 @@ impl SessionSender {
         }
     }
 
-    /// Appends the next frames: short ones, then one piece of the session whose turn it is. Returns their number.
+    /// Appends the next frames: short ones, then one piece of the session whose turn it is. Returns their number,
+    /// without those of remote queries.
     pub(in crate::cluster) fn encode_next(&self, now: Instant, out: &mut Vec<u8>) -> Result<u64, LinkError> {
         let (frames, transfer, list) = {
             let mut queue = self.0.lock();
@@ -121,7 +122,7 @@ impl SessionSender {
         };
         let mut sent = 0;
         let mut put = |frame: &dyn ControlFrame| {
-            sent += 1;
+            sent += u64::from(!frame.is_query());
             frame.encode(out)
         };
         frames.into_iter().try_for_each(|frame| put(&*frame))?;

@@ -107,6 +107,7 @@ impl Conversation {
         let (client, user) = names.map_or(("", None), |(client, user)| (client.as_str(), user.as_deref()));
         let who = Who { client, user, address: Some(entrance.address) };
         self.shared.metrics.incidents.tell(Kind::Refused, who, reason, detail);
+        self.shared.metrics.incidents.journal.on_refused(clock::now(), client, who.address, reason);
     }
 
     /// Refuses the CONNECT. `because`, if not empty, is a more specific reason for the log than the reason

@@ -9,16 +9,19 @@ mod pattern;
 mod retained;
 mod sessions;
 mod subscriptions;
+mod tree;
 
 use std::sync::Arc;
 
+use super::backlogs::Backlogs;
 use crate::broker::clients::{Client, Clients};
 use crate::broker::context::Context;
 pub use page::{Listed, Page, PageError};
 pub use pattern::{Pattern, PatternError};
 pub use retained::{PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery};
-pub use sessions::{ConnectionListing, SessionListing, SessionQuery};
+pub use sessions::{ConnectionListing, SessionCounts, SessionListing, SessionQuery};
 pub use subscriptions::{SubscriptionListing, SubscriptionQuery};
+pub use tree::{TreeChild, TreeLevel, TreeRest};
 
 /// Number of clients sorted at a time, so that the first page does not sort them all.
 const CHUNK: usize = 16_384;
@@ -27,11 +30,16 @@ const CHUNK: usize = 16_384;
 pub struct Listings {
     context: Context,
     clients: Arc<Clients>,
+    backlogs: Arc<Backlogs>,
 }
 
 impl Listings {
-    pub(in crate::broker) fn new(context: &Context, clients: &Arc<Clients>) -> Self {
-        Self { context: context.clone(), clients: Arc::clone(clients) }
+    pub(in crate::broker) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        backlogs: &Arc<Backlogs>,
+    ) -> Self {
+        Self { context: context.clone(), clients: Arc::clone(clients), backlogs: Arc::clone(backlogs) }
     }
 
     /// Iterates over the clients that match `wanted`, in byte order of their identifiers.

@@ -23,7 +23,7 @@ const ROW_BYTES: usize = 150;
 
 /// Lists and removes retained messages for operators.
 pub struct RetainedAdmin {
-    retained: Arc<Retained>,
+    pub(super) retained: Arc<Retained>,
 }
 
 /// Which retained messages are wanted.
@@ -94,7 +94,7 @@ impl RetainedAdmin {
                     return Ok(sheet.end(last));
                 }
                 last = Some(topic.as_str().to_owned());
-                if let Some(row) = self.list_message(now, topic, message, query) {
+                if let Some(row) = self.list_message(now, topic, message, query.payload_bytes_max) {
                     let payload = row.payload_bytes.min(query.payload_bytes_max.unwrap_or_default());
                     let bytes = row.topic.len() + payload + ROW_BYTES;
                     sheet.add(row, bytes);
@@ -163,17 +163,18 @@ impl RetainedAdmin {
     }
 
     /// `None` when it has expired.
-    fn list_message(
+    pub(super) fn list_message(
         &self,
         now: Instant,
         topic: &TopicName,
         message: &StoredMessage,
-        query: &RetainedQuery,
+        payload_bytes_max: Option<usize>,
     ) -> Option<RetainedListing> {
         let expires_in_seconds = message.remaining_expiry(now).transpose().ok()?;
-        let payload = query.payload_bytes_max.and_then(|max| {
+        let payload = payload_bytes_max.and_then(|max| {
             let message = self.retained.read_now(topic, message)?;
-            Some(beginning(message.payload(), max))
+            let payload = message.payload();
+            Some(PayloadListing::new(&payload[..payload.len().min(max)], payload.len()))
         });
         Some(RetainedListing {
             topic: topic.as_str().to_owned(),
@@ -202,17 +203,20 @@ impl RetainedQuery {
     }
 }
 
-fn beginning(payload: &[u8], bytes_max: usize) -> PayloadListing {
-    let shown = &payload[..payload.len().min(bytes_max)];
-    let is_truncated = shown.len() < payload.len();
-    let text = match std::str::from_utf8(shown) {
-        Ok(text) => Some(text.to_owned()),
-        // Cut within a character.
-        Err(error) if is_truncated && error.error_len().is_none() => {
-            std::str::from_utf8(&shown[..error.valid_up_to()]).ok().map(str::to_owned)
-        }
-        Err(_) => None,
-    };
-    let base64 = text.is_none().then(|| STANDARD.encode(shown));
-    PayloadListing { text, base64, is_truncated }
+impl PayloadListing {
+    /// Shows the first bytes of a payload that has `len` in all.
+    #[must_use]
+    pub fn new(shown: &[u8], len: usize) -> Self {
+        let is_truncated = shown.len() < len;
+        let text = match std::str::from_utf8(shown) {
+            Ok(text) => Some(text.to_owned()),
+            // Cut within a character.
+            Err(error) if is_truncated && error.error_len().is_none() => {
+                std::str::from_utf8(&shown[..error.valid_up_to()]).ok().map(str::to_owned)
+            }
+            Err(_) => None,
+        };
+        let base64 = text.is_none().then(|| STANDARD.encode(shown));
+        Self { text, base64, is_truncated }
+    }
 }

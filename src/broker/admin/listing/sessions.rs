@@ -23,6 +23,19 @@ pub struct SessionQuery {
     pub user: Option<Pattern>,
     /// Those with a connection only, or those without.
     pub connected: Option<bool>,
+    /// Slow subscribers only, or all others.
+    pub slow: Option<bool>,
+}
+
+/// The numbers of sessions by state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SessionCounts {
+    /// Sessions with a connection.
+    pub connected: u64,
+    /// Sessions without one.
+    pub away: u64,
+    /// Slow subscribers, which also count as connected.
+    pub slow: u64,
 }
 
 /// One session.
@@ -56,6 +69,8 @@ pub struct SessionListing {
     pub in_flight: usize,
     /// QoS 2 messages of the client that wait for its PUBREL.
     pub in_flight_in: usize,
+    /// Seconds for which a slow subscriber has been behind; absent or `null` for any other client.
+    pub slow_seconds: Option<u64>,
     /// The present connection.
     pub connection: Option<ConnectionListing>,
 }
@@ -85,9 +100,10 @@ impl Listings {
     pub fn list_sessions(&self, now: Instant, query: &SessionQuery, page: &Page) -> Listed<SessionListing> {
         let after = page.after.as_deref().unwrap_or_default();
         let name_matches = |id: &str| query.client.as_ref().is_none_or(|pattern| pattern.matches(id));
+        let may_be_slow = |id: &str| query.slow != Some(true) || self.backlogs.slow_since(id).is_some();
         let mut sheet = Sheet::new(page);
         let mut last = None;
-        for client in self.in_order(|id| after < id && name_matches(id)) {
+        for client in self.in_order(|id| after < id && name_matches(id) && may_be_slow(id)) {
             if sheet.is_full() {
                 return sheet.end(last);
             }
@@ -99,6 +115,30 @@ impl Listings {
             last = Some(client.id().as_str().to_owned());
         }
         sheet.end(None)
+    }
+
+    /// Counts this node's sessions whose Client Identifier matches.
+    #[must_use]
+    pub fn count_sessions(&self, client: Option<&Pattern>) -> SessionCounts {
+        let Some(pattern) = client else {
+            let metrics = &self.context.metrics;
+            let [sessions, connected, slow] =
+                [&metrics.sessions, &metrics.connections, &metrics.backlogs.slow]
+                    .map(|gauge| u64::try_from(gauge.get()).unwrap_or_default());
+            return SessionCounts { connected, away: sessions.saturating_sub(connected), slow };
+        };
+        let mut counts = SessionCounts::default();
+        for client in self.clients.select(|id, _| pattern.matches(id.as_str())) {
+            match client.survey() {
+                Some(survey) if survey.is_connected => {
+                    counts.connected += 1;
+                    counts.slow += u64::from(self.backlogs.slow_since(client.id().as_str()).is_some());
+                }
+                Some(_) => counts.away += 1,
+                None => {}
+            }
+        }
+        counts
     }
 
     /// The session of one client, if it is here.
@@ -134,6 +174,7 @@ impl Listings {
             queued_bytes: backlog.queued_bytes,
             in_flight: backlog.unacknowledged,
             in_flight_in: unreleased,
+            slow_seconds: self.backlogs.slow_since(client.id().as_str()).filter(|_| is_connected).map(since),
             connection,
         })
     }
@@ -143,6 +184,7 @@ impl SessionQuery {
     fn wants(&self, row: &SessionListing) -> bool {
         let is_user = |pattern: &Pattern| row.user.as_deref().is_some_and(|user| pattern.matches(user));
         self.connected.is_none_or(|connected| connected == row.connected)
+            && self.slow.is_none_or(|slow| slow == row.slow_seconds.is_some())
             && self.user.as_ref().is_none_or(is_user)
     }
 }

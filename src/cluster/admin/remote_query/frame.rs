@@ -73,6 +73,10 @@ impl ControlFrame for QueryFrame {
         }
     }
 
+    fn is_query(&self) -> bool {
+        true
+    }
+
     fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
         match kind {
             ASK => {

@@ -1,0 +1,357 @@
+//! The conditions that raise alarms, each with its sentence and its remedy. A node judges itself, and its peers as far
+//! as it sees them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::events::{FlockEvent, cut_off};
+use super::series::{Series, add};
+use crate::cluster::{NodeId, NodeStatus, Status};
+use crate::http::State;
+use crate::incidents::remedy;
+use crate::metrics::{Fullness, ReasonLabel};
+
+/// Time for which a loss or a refusal keeps its alarm raised.
+const RECENT: Duration = Duration::from_secs(60);
+/// Time for which a state that is normal at a start or after a change must last.
+const SETTLING: Duration = Duration::from_secs(5);
+/// Time for which a peer's routes must differ without progress.
+const ROUTES_STUCK: Duration = Duration::from_secs(15);
+/// Most slow subscribers that an alarm names, and most characters of each name.
+const NAMED_MAX: usize = 3;
+const NAME_CHARS_MAX: usize = 64;
+
+/// The alarms whose beginning and end are events of the membership already.
+const OF_MEMBERSHIP: [&str; 3] = ["node_down", "node_suspect", "partition"];
+
+/// A problem that needs an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub(super) struct Alarm {
+    /// The kind of alarm, such as `node_down`. Names do not change between releases.
+    pub(super) name: String,
+    /// `critical` or `warning`.
+    pub(super) severity: String,
+    /// The name of the node that the alarm is about.
+    pub(super) node: String,
+    /// The id of that node.
+    pub(super) node_id: NodeId,
+    /// A drop reason, limit or file that tells alarms of one name and node apart; often empty.
+    pub(super) subject: String,
+    /// The beginning, in Unix milliseconds.
+    pub(super) since_ms: u64,
+    /// The names of the nodes that report the alarm.
+    pub(super) seen_by: Vec<String>,
+    /// The problem, in a sentence or two.
+    pub(super) text: String,
+    /// The step that ends it.
+    pub(super) remedy: String,
+}
+
+/// The identity of an alarm: name, node and subject.
+pub(super) type AlarmKey = (String, NodeId, String);
+
+impl Alarm {
+    pub(super) fn key(&self) -> AlarmKey {
+        (self.name.clone(), self.node_id, self.subject.clone())
+    }
+
+    fn event(&self, at_ms: u64, kind: &str, text: String) -> Option<FlockEvent> {
+        let (node, alarm) = (self.node.clone(), Some(self.name.clone()));
+        let event = FlockEvent { at_ms, kind: kind.to_owned(), node, node_id: self.node_id, alarm, text };
+        (!OF_MEMBERSHIP.contains(&self.name.as_str())).then_some(event)
+    }
+}
+
+/// A condition that holds now. It becomes an alarm once it has held for `delay`.
+struct Condition {
+    alarm: Alarm,
+    delay: Duration,
+}
+
+impl Condition {
+    fn warning(name: &str, node: &NodeStatus, text: String, remedy: impl Into<String>) -> Self {
+        let alarm = Alarm {
+            name: name.to_owned(),
+            severity: "warning".to_owned(),
+            node: node.name.clone(),
+            node_id: node.id,
+            subject: String::new(),
+            since_ms: 0,
+            seen_by: Vec::new(),
+            text,
+            remedy: remedy.into(),
+        };
+        Self { alarm, delay: Duration::ZERO }
+    }
+
+    fn critical_if(mut self, is_critical: bool) -> Self {
+        if is_critical {
+            "critical".clone_into(&mut self.alarm.severity);
+        }
+        self
+    }
+
+    fn critical(self) -> Self {
+        self.critical_if(true)
+    }
+
+    fn about(mut self, subject: &str) -> Self {
+        subject.clone_into(&mut self.alarm.subject);
+        self
+    }
+
+    fn after(self, delay: Duration) -> Self {
+        Self { delay, ..self }
+    }
+}
+
+/// The conditions of the last look, and the memory that some of them need.
+#[derive(Default)]
+pub(super) struct Conditions {
+    holding: BTreeMap<AlarmKey, Holding>,
+    /// The digest of each peer whose routes differ, and the time since which it has not changed.
+    digests: BTreeMap<NodeId, (String, Instant)>,
+    /// The counts of refusals at limits, and the time of their last rise.
+    refusals: BTreeMap<&'static str, (u64, Option<Instant>)>,
+}
+
+struct Holding {
+    alarm: Alarm,
+    since: Instant,
+    is_raised: bool,
+}
+
+impl Conditions {
+    /// Returns this node's alarms, and the events of those that were raised or cleared since the last look.
+    pub(super) fn look(
+        &mut self,
+        (now, now_ms): (Instant, u64),
+        state: &State,
+        status: &Status,
+        losses: &[(String, u32)],
+    ) -> (Vec<Alarm>, Vec<FlockEvent>) {
+        let mut found = Vec::new();
+        if let Some((own, peers)) = status.nodes.split_first() {
+            self.of_peers(now, status, peers, &mut found);
+            of_node(state, status, own, &mut found);
+            self.of_limits(now, state, own, &mut found);
+            found.extend(losses.iter().filter_map(|(reason, count)| of_loss(own, reason, *count)));
+        }
+        let (mut before, mut events) = (std::mem::take(&mut self.holding), Vec::new());
+        for Condition { mut alarm, delay } in found {
+            let known = before.remove(&alarm.key());
+            let since = known.as_ref().map_or(now, |it| it.since);
+            alarm.since_ms = known.as_ref().map_or(now_ms, |it| it.alarm.since_ms);
+            alarm.seen_by = vec![status.name.clone()];
+            let is_raised = since + delay <= now;
+            if is_raised && !known.is_some_and(|it| it.is_raised) {
+                events.extend(alarm.event(now_ms, "alarm_raised", alarm.text.clone()));
+            }
+            self.holding.insert(alarm.key(), Holding { alarm, since, is_raised });
+        }
+        for Holding { alarm, .. } in before.into_values().filter(|it| it.is_raised) {
+            let text = format!("The alarm `{}` of {} is over.", alarm.name, alarm.node);
+            events.extend(alarm.event(now_ms, "alarm_cleared", text));
+        }
+        (self.holding.values().filter(|it| it.is_raised).map(|it| it.alarm.clone()).collect(), events)
+    }
+
+    fn of_peers(&mut self, now: Instant, status: &Status, peers: &[NodeStatus], found: &mut Vec<Condition>) {
+        let mut digests = std::mem::take(&mut self.digests);
+        for peer in peers {
+            let name = &peer.name;
+            let waiting = match peer.unacked {
+                0 => String::new(),
+                count => format!(" {} has {} for it.", status.name, several(count, "message")),
+            };
+            if peer.state == "down" {
+                let short = peer.id.short();
+                let remedy =
+                    format!("Restart it. If it will not return, run `flockmq cluster forget {short}`.");
+                let text = format!("{name} is down.{waiting}");
+                found.push(Condition::warning("node_down", peer, text, remedy).critical());
+            } else if peer.state == "suspect" {
+                let text = format!("{name} does not answer ({}).{waiting}", peer.reason);
+                let remedy = "Check that its process runs and that its cluster port can be reached.";
+                found.push(Condition::warning("node_suspect", peer, text, remedy));
+            } else if peer.state == "live" && !peer.digest_agrees {
+                let stuck = digests.remove(&peer.id).filter(|(digest, _)| *digest == peer.digest);
+                let stuck = stuck.unwrap_or_else(|| (peer.digest.clone(), now));
+                if stuck.1 + ROUTES_STUCK <= now {
+                    let text = format!("{} has other routes of {name} than {name} itself.", status.name);
+                    let remedy =
+                        "Subscribers there can miss messages. `flockmq cluster verify` names the routes.";
+                    found.push(Condition::warning("routes_disagree", peer, text, remedy));
+                }
+                self.digests.insert(peer.id, stuck);
+            }
+            if !peer.alarm.is_empty() {
+                found.push(advice(
+                    "link",
+                    peer,
+                    &format!("{name}, as {} sees it: ", status.name),
+                    &peer.alarm,
+                ));
+            }
+        }
+        let missing = cut_off(status);
+        if let Some(first) = missing.first() {
+            let names: Vec<&str> = missing.iter().map(|node| node.name.as_str()).collect();
+            let text =
+                format!("{} cannot reach {}. The network may be split.", status.name, names.join(", "));
+            let remedy = "Check the network between the nodes, and that their processes run. The flock heals by itself.";
+            found.push(Condition::warning("partition", first, text, remedy).critical());
+        }
+    }
+
+    fn of_limits(&mut self, now: Instant, state: &State, own: &NodeStatus, found: &mut Vec<Condition>) {
+        let (metrics, name) = (&state.metrics, &own.name);
+        for (level, key, things) in [
+            (&metrics.queued, "sessions.max_queued", "queued messages"),
+            (&metrics.queued_bytes, "sessions.max_queued_bytes", "bytes in queues"),
+            (&metrics.outbox_bytes, "sessions.max_outbox_memory", "bytes that wait for sockets"),
+        ] {
+            if level.fullness() == Fullness::Full && 0 < level.get() {
+                let text = format!("{name} has reached its limit with {} {things}.", level.get());
+                let remedy = format!("Find the longest queues with `flockmq sessions`, or raise `{key}`.");
+                found.push(Condition::warning("limit_reached", own, text, remedy).about(key));
+            }
+        }
+        let refused =
+            |reason| metrics.connections_refused.get(&ReasonLabel { reason }).map_or(0, |it| it.get());
+        for (key, count, things) in [
+            ("listener.max_connections", refused("connections_max"), "connections"),
+            ("listener.max_connect_rate", refused("ServerBusy"), "clients that came too fast"),
+            ("retained.max_messages", metrics.retained_refused.get(), "retained messages of other nodes"),
+        ] {
+            let (known, rose_at) = self.refusals.entry(key).or_default();
+            if std::mem::replace(known, count) < count {
+                *rose_at = Some(now);
+            }
+            if rose_at.is_some_and(|at| now < at + RECENT) {
+                let text = format!("{name} has refused {things} in the last minute.");
+                let remedy = format!("If the load is wanted, raise `{key}` or the limit that the log names.");
+                found.push(Condition::warning("limit_reached", own, text, remedy).about(key));
+            }
+        }
+    }
+}
+
+/// The losses of the last minute, by reason.
+pub(super) fn recent_losses(seconds: &Series, now_ms: u64) -> Vec<(String, u32)> {
+    let mut losses = Vec::new();
+    let recent = seconds.since((now_ms / 1_000).saturating_sub(RECENT.as_secs()));
+    recent.flat_map(|sample| &sample.losses).for_each(|(reason, count)| add(&mut losses, reason, *count));
+    losses
+}
+
+fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Condition>) {
+    let (name, lead) = (&own.name, format!("{}: ", own.name));
+    if own.state == "forgotten" {
+        found.push(advice("node", own, &lead, &own.reason).critical());
+    } else if !own.alarm.is_empty() {
+        found.push(advice("node", own, &lead, &own.alarm));
+    }
+    if let Some(problem) = state.broker.storage_obstacle() {
+        let text = format!("{lead}{problem}. Messages that need the disk are refused.");
+        let remedy = "Free space on the disk, or repair it. The node then goes on by itself.";
+        found.push(Condition::warning("storage_failing", own, text, remedy).critical());
+    }
+    if status.copies.is_below() {
+        let text = match (status.copies.present, status.copies.wanted) {
+            (present, wanted) if present < wanted => {
+                format!("The sessions of {name} have {present} of {wanted} copies.")
+            }
+            _ => format!("{name} may have the last copy of a silent node's sessions."),
+        };
+        let remedy = "Bring the missing node back or add one, and stop no further node until then.";
+        found.push(Condition::warning("copies_below", own, text, remedy).after(SETTLING));
+    }
+    for it in state.certificates.concerns() {
+        let remedy = "Replace the files. The node reads new ones by itself within seconds.";
+        let condition = Condition::warning("certificate", own, format!("{lead}{}.", it.text), remedy);
+        found.push(condition.about(&it.server).critical_if(it.has_expired));
+    }
+    if let Some(raft) = state.cluster.as_ref().and_then(|cluster| cluster.raft()) {
+        if let Some(reason) = raft.operator().obstacle() {
+            let text = format!("{name} has no Raft lease and refuses clients: {reason}.");
+            let remedy = "Bring a majority of the voters back. `flockmq cluster raft status` names them.";
+            found.push(Condition::warning("raft_no_quorum", own, text, remedy).critical().after(SETTLING));
+        }
+        let alarm = raft.operator().alarm();
+        found.extend((!alarm.is_empty()).then(|| advice("raft", own, "", &alarm).critical()));
+    }
+    let difference = state.metrics.ledger.difference();
+    if difference != 0 {
+        let text = format!(
+            "The ledger of {name} cannot account for {}.",
+            several(difference.unsigned_abs(), "message")
+        );
+        let remedy = "This is a bug. Please report it with the output of `flockmq ledger --json`.";
+        found.push(Condition::warning("ledger_difference", own, text, remedy).critical());
+    }
+    let slow = u64::try_from(state.metrics.backlogs.slow.get()).unwrap_or_default();
+    if 0 < slow {
+        let names = state.broker.admin().backlogs.slowest(NAMED_MAX);
+        let shown = |name: &String| format!("`{}`", name.chars().take(NAME_CHARS_MAX).collect::<String>());
+        let names = names.iter().map(shown).collect::<Vec<_>>().join(", ");
+        let more = if NAMED_MAX < slow as usize { " and others" } else { "" };
+        let text = format!("{name} has {}: {names}{more}.", several(slow, "slow subscriber"));
+        let remedy = "`flockmq clients --slow` lists them. Make them read faster, or spread their messages over a \
+                      shared subscription.";
+        found.push(Condition::warning("slow_subscribers", own, text, remedy));
+    }
+    let keys = state.changes.configuration.needs_restart();
+    if !keys.is_empty() {
+        let text = format!("{name} reads these changed keys only at its start: `{}`.", keys.join("`, `"));
+        let remedy = "Restart the node, or take the change back and run `flockmq reload`.";
+        found.push(Condition::warning("restart_needed", own, text, remedy));
+    }
+}
+
+/// The alarm for a drop reason; `None` where a publisher, a subscriber or a rule has asked for the drop.
+fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
+    let (is_broken, advice) = match reason {
+        "queue_full" | "outbox_full" | "packet_too_large" => (false, remedy(reason)),
+        "retained_full" => (false, "raise the limits in [retained], or remove retained messages"),
+        "delayed_full" => (false, "raise the limits in [delayed]"),
+        "rewrite_refused" => (false, "correct the [[rewrite]] rule that makes an invalid topic"),
+        "unreadable" => (true, remedy(reason)),
+        "storage_failing" => (true, "free space on the disk, or repair it"),
+        "link_full" => (true, "a peer takes messages too slowly: check its load and the network"),
+        "peer_down" | "peer_forgotten" | "spool_full" | "spool_too_old" => {
+            (true, "the messages were for a node that is gone: bring it back, or forget it")
+        }
+        "peer_malformed" => (true, "a peer sends invalid messages: please report it"),
+        _ => return None,
+    };
+    let text = format!(
+        "{} has dropped {} in the last minute: `{reason}`.",
+        own.name,
+        several(count.into(), "message")
+    );
+    Some(
+        Condition::warning("messages_dropped", own, text, sentence(advice))
+            .about(reason)
+            .critical_if(is_broken),
+    )
+}
+
+/// Makes an alarm of a piece of advice in the form "problem: remedy".
+fn advice(name: &str, node: &NodeStatus, lead: &str, advice: &str) -> Condition {
+    let (problem, remedy) = advice.split_once(": ").unwrap_or((advice, "see the log of the node"));
+    Condition::warning(name, node, format!("{lead}{problem}."), sentence(remedy))
+}
+
+fn sentence(clause: &str) -> String {
+    let mut letters = clause.chars();
+    let first = letters.next().map(|letter| letter.to_ascii_uppercase());
+    first.into_iter().chain(letters).chain((!clause.ends_with(['.', '?'])).then_some('.')).collect()
+}
+
+fn several(count: u64, thing: &str) -> String {
+    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
+}

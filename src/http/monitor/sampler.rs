@@ -1,0 +1,186 @@
+//! The task that looks at the node once a second: its counters, its clients' backlogs, its peers and its alarms.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::conditions::{Conditions, recent_losses};
+use super::events::{FlockEvent, Membership};
+use super::reports::{self, Fetching, Occasion};
+use super::series::{Sample, Step, add};
+use super::{Flock, Peer, Record, unix_ms_of};
+use crate::cluster::Status;
+use crate::http::State;
+use crate::http::answer::alone;
+use crate::metrics::{DROP_REASONS, Metrics};
+use crate::net::clock;
+
+/// Time after a full second at which it is sampled. A timer that ends a little early still finds it over.
+const LATE_MS: u64 = 5;
+/// Interval between looks at the progress of a drain.
+const DRAIN_PAUSE: Duration = Duration::from_millis(20);
+/// Most nodes whose past is kept after the cluster has dropped them.
+const DEPARTED_MAX: usize = 64;
+
+/// The memory of the last look.
+#[derive(Default)]
+struct Sampler {
+    received: u64,
+    delivered: u64,
+    refused: u64,
+    dropped: [u64; DROP_REASONS.len()],
+    membership: Membership,
+    conditions: Conditions,
+}
+
+/// Takes the first sample now, and returns the task that takes the others until the node stops.
+pub(in crate::http) fn run(state: State) -> impl Future<Output = ()> + Send {
+    let (id, name) = (state.identity.id, &state.identity.name);
+    let started = FlockEvent::new(clock::unix_ms(), "node_started", id, name, "has started");
+    state.monitor.flock.lock().add_event(started);
+    let mut sampler = Sampler::default();
+    sampler.look(&state);
+    async move {
+        let both = async { tokio::join!(sampler.keep_looking(&state), follow_drain(&state)) };
+        state.tasks.stopping().run_until_cancelled(both).await;
+    }
+}
+
+impl Sampler {
+    async fn keep_looking(&mut self, state: &State) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(1_000 - clock::unix_ms() % 1_000 + LATE_MS)).await;
+            let status = self.look(state);
+            reports::fetch(state, &status, Occasion::Routine);
+            state.broker.admin().tap.expire(clock::now());
+            if state.broker.admin().backlogs.has_work() {
+                let broker = Arc::clone(&state.broker);
+                let sweep = move || broker.admin().backlogs.sweep(clock::now(), clock::unix_ms());
+                state.tasks.compute("backlogs", sweep).await;
+            }
+        }
+    }
+
+    fn look(&mut self, state: &State) -> Status {
+        let clocks @ (_, now_ms) = clock::both();
+        let status = state.cluster.as_ref().map_or_else(|| alone(state), |cluster| cluster.admin().status());
+        let mut sample = self.sample(&state.metrics, (now_ms / 1_000).saturating_sub(1));
+        if state.cluster.is_some() {
+            let connects = state.metrics.incidents.journal.take_connects();
+            let mut whereabouts = state.monitor.whereabouts.lock();
+            let origins =
+                connects.into_iter().filter_map(|(it, at)| whereabouts.on_own(it, unix_ms_of(at, clocks)));
+            origins.for_each(|node| add(&mut sample.arrivals, &node, 1));
+        }
+        let changes = self.membership.look(now_ms, &status);
+        let losses = {
+            let mut flock = state.monitor.flock.lock();
+            flock.arrivals.drain(..).for_each(|(node, count)| add(&mut sample.arrivals, &node, count));
+            flock.own.seconds.absorb(&sample);
+            flock.own.minutes.absorb(&sample);
+            flock.follow(&status, now_ms);
+            changes.into_iter().for_each(|event| flock.add_event(event));
+            recent_losses(&flock.own.seconds, now_ms)
+        };
+        let (alarms, events) = self.conditions.look(clocks, state, &status, &losses);
+        let mut flock = state.monitor.flock.lock();
+        flock.own.alarms = alarms;
+        for event in events {
+            if event.node_id == status.id { flock.add_own_event(event) } else { flock.add_event(event) }
+        }
+        status
+    }
+
+    fn sample(&mut self, metrics: &Metrics, time: u64) -> Sample {
+        let more = |known: &mut u64, count: u64| {
+            u32::try_from(count.saturating_sub(std::mem::replace(known, count))).unwrap_or(u32::MAX)
+        };
+        let level = |level: i64| u32::try_from(level.max(0)).unwrap_or(u32::MAX);
+        let loss = |((reason, name), known): (&(_, &str), &mut u64)| {
+            let count = more(known, metrics.dropped(*reason).get());
+            (0 < count).then(|| ((*name).to_owned(), count))
+        };
+        let connected = metrics.connections.get();
+        Sample {
+            time,
+            received: more(&mut self.received, metrics.messages_received.get()),
+            delivered: more(&mut self.delivered, metrics.messages_delivered.get()),
+            refused: more(&mut self.refused, metrics.incidents.refusals()),
+            queued: level(metrics.queued.get()),
+            connected: level(connected),
+            away: level(metrics.sessions.get() - connected),
+            slow: level(metrics.backlogs.slow.get()),
+            losses: DROP_REASONS.iter().zip(&mut self.dropped).filter_map(loss).collect(),
+            arrivals: Vec::new(),
+        }
+    }
+}
+
+/// Records the beginning and the end of this node's drain. The peers are told at once, since the node soon leaves.
+async fn follow_drain(state: &State) {
+    let Some(cluster) = &state.cluster else { return };
+    let (order, identity) = (&state.changes.drain, &state.identity);
+    let tell = |kind, predicate| {
+        let event = FlockEvent::new(clock::unix_ms(), kind, identity.id, &identity.name, predicate);
+        state.monitor.flock.lock().add_own_event(event);
+        reports::fetch(state, &cluster.admin().status(), Occasion::News);
+    };
+    order.given().await;
+    tell("drain_begun", "begins to drain");
+    loop {
+        let report = order.report();
+        state.monitor.flock.lock().own.drain = report.as_ref().map(|report| json!(report));
+        if report.is_some_and(|report| report.done) {
+            return tell("drain_ended", "is drained");
+        }
+        tokio::time::sleep(DRAIN_PAUSE).await;
+    }
+}
+
+impl Flock {
+    /// Brings the records in line with the cluster's status, and drops the past that is too old.
+    pub(super) fn follow(&mut self, status: &Status, now_ms: u64) {
+        let mut ends = Vec::new();
+        for (id, Peer { record, .. }) in &mut self.peers {
+            let known = status.nodes.iter().find(|node| node.id == *id);
+            record.state =
+                known.map_or(if record.state == "left" { "left" } else { "forgotten" }, |it| it.state);
+            if record.is_gone() {
+                record.seconds.prune(now_ms / 1_000);
+                record.minutes.prune(now_ms / 1_000);
+                record.alarms.clear();
+                record.drain = None;
+            }
+            // A node can leave before its peers have fetched the end of its drain.
+            let mut drains =
+                self.events.iter().rev().filter(|it| it.node_id == *id && it.kind.starts_with("drain_"));
+            if record.is_gone() && drains.next().is_some_and(|event| event.kind == "drain_begun") {
+                ends.push(FlockEvent::new(now_ms, "drain_ended", *id, &record.name, "has stopped draining"));
+            }
+        }
+        ends.into_iter().for_each(|event| self.add_event(event));
+        for node in &status.nodes {
+            let record = match node.is_self {
+                true => &mut self.own,
+                false => {
+                    let new = || Peer { record: Record::new(&node.name), fetching: Fetching::default() };
+                    &mut self.peers.entry(node.id).or_insert_with(new).record
+                }
+            };
+            record.name.clone_from(&node.name);
+            record.state = node.state;
+        }
+        let departed = self.peers.iter().filter(|(id, _)| status.nodes.iter().all(|node| node.id != **id));
+        let mut departed: Vec<_> =
+            departed.map(|(id, it)| (it.record.minutes.newest().map(|it| it.time), *id)).collect();
+        departed.sort_unstable_by(|a, b| b.cmp(a));
+        for (rank, (newest, id)) in departed.into_iter().enumerate() {
+            if newest.is_none() || DEPARTED_MAX <= rank {
+                self.peers.remove(&id);
+            }
+        }
+        let oldest_ms = Step::Minute.oldest(now_ms / 1_000) * 1_000;
+        self.events.drain(..self.events.partition_point(|event| event.at_ms < oldest_ms));
+    }
+}

@@ -7,7 +7,6 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
 use serde::Serialize;
-use serde_json::json;
 use utoipa::ToSchema;
 
 use super::State;
@@ -289,12 +288,9 @@ impl Answers {
             self.audience.ask(&Method::GET, &format!("{RECORDS_PATH}?{query}")).await;
         let mut answers = vec![own];
         for mut reply in replies {
-            if reply.status == StatusCode::NOT_FOUND {
-                reply.value = json!({ "error": "it runs an earlier release, which has no black box" });
-            }
             match reply.status.is_success().then(|| serde_json::from_value(reply.value.take())) {
                 Some(Ok(records)) => answers.push(records),
-                _ => unreachable.push(Unreachable::refused(&reply)),
+                _ => unreachable.push(Unreachable::lacking(&reply, "record messages")),
             }
         }
         self.nodes.retain(|known| answers.iter().any(|answer| answer.node_id == known.node_id));

@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn four_gib_have_no_lower_limits_than_fixed_ones_were() {
         for (disk, is_in_cluster) in [(None, false), (None, true), (Some(10), false), (Some(10), true)] {
-            let Defaults { session, broker, cluster } = on(4_096, disk, is_in_cluster);
+            let Defaults { session, broker, cluster, .. } = on(4_096, disk, is_in_cluster);
             let limits = [
                 (session.queue_len_max, 100_000),
                 (session.queue_bytes_max, 16 << 20),
@@ -193,7 +193,7 @@ mod tests {
     fn all_limits_together_fit_into_memory() {
         for memory_mib in [192, 256, 512, 1_024, 8_192, 131_072] {
             for disk in [None, Some(20)] {
-                let Defaults { broker, cluster, .. } = on(memory_mib, disk, true);
+                let Defaults { broker, cluster, black_box, .. } = on(memory_mib, disk, true);
                 let queues = match disk {
                     None => broker.sessions.queued_bytes_max,
                     Some(_) => broker.sessions.queue_memory_max + SPILLED_BYTES * broker.sessions.queued_max,
@@ -207,6 +207,7 @@ mod tests {
                     + broker.sessions.outbox_memory_max
                     + broker.sessions.will_bytes_max
                     + broker.delayed.bytes_max
+                    + black_box.bytes_max
                     + cluster.held_will_bytes_max;
                 let mib = bytes as u64 / MIB;
                 assert!(mib < memory_mib * 8 / 10, "{mib} of {memory_mib} MiB, disk {disk:?}");
@@ -221,7 +222,7 @@ mod tests {
     fn max_packet_size_raises_every_byte_limit() {
         for machine in [Machine::default(), Machine { memory: Some(256 * MIB), disk: None }] {
             let needs = Needs { packet_size_max: 200 << 20, ..needs(false, true) };
-            let Defaults { session, broker, cluster } = choose(&machine, needs);
+            let Defaults { session, broker, cluster, .. } = choose(&machine, needs);
             assert_eq!(broker.retained.payload_max, 200 << 20);
             for bytes in [
                 session.queue_bytes_max,

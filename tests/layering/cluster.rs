@@ -44,6 +44,7 @@ const ROWS: &[Folder] = &[
         &[
             "standby::driver",
             "retained::driver",
+            "access::driver",
             "routing::driver",
             "membership::driver",
             "membership",
@@ -109,6 +110,7 @@ const ROWS: &[Folder] = &[
     folder("retained::driver", &["membership::driver", "retained", "forwarding", "membership"]),
     folder("shared::driver", &["forwarding::driver", "routing::driver", "shared", "forwarding"]),
     folder("bans::driver", &["bans"]),
+    folder("access::driver", &["membership::driver", "access"]),
     folder(
         "forwarding::driver",
         &[
@@ -139,6 +141,7 @@ const ROWS: &[Folder] = &[
     folder("retained", &[]),
     folder("shared", &[]),
     folder("bans", &[]),
+    folder("access", &[]),
     folder("forwarding", &[]),
     folder("routing", &[]),
     // Values.

@@ -120,7 +120,7 @@ pub(crate) const TABLE: &[Row] = &[
     ),
     row(
         "http",
-        &[all("broker"), only("auth", &["http_users"]), all("cluster"), all("topic"), all("tls"), all("net")],
+        &[all("broker"), only("auth", &["http_users", "managed"]), all("cluster"), all("topic"), all("tls"), all("net")],
         true,
     ),
     row(
@@ -221,6 +221,7 @@ pub(crate) const SANS_IO: &[&str] = &[
     "cluster::shared",
     "cluster::wills",
     "cluster::bans",
+    "cluster::access",
     "cluster::standby",
     "cluster::raft",
     "cluster::forwarding::frame",

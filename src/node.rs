@@ -3,6 +3,7 @@
 mod check;
 mod cluster_credentials;
 mod http_files;
+mod managed_access;
 mod reload;
 
 use std::io::{BufRead, Write};
@@ -31,6 +32,7 @@ use crate::tasks::Tasks;
 use crate::tls;
 pub use check::check;
 use http_files::HttpFiles;
+use managed_access::ManagedAccess;
 pub use reload::{Process, Reloader};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
@@ -103,6 +105,8 @@ impl Node {
         let (identity, data_of) =
             identity(data_dir.as_ref(), &config.node_name, renewal).map_err(wrong_data_dir)?;
         let (id, name, own) = (identity.id, identity.name.clone(), identity.clone());
+        let access = ManagedAccess::read(id, config.data_dir.as_deref());
+        let access = access.map_err(|error| places.error("data_dir", error))?;
         let tasks = Tasks::new();
         let metrics = Arc::new(Metrics::new());
         metrics.incidents.tell_connections(config.log.connections);
@@ -168,11 +172,14 @@ impl Node {
             away_limits,
         );
         let broker = Arc::new(broker.with_rules(config.auth.rules));
+        let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
+        access.start(&broker, &accounts, &tasks).await;
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
 
         if let Some(cluster) = &cluster {
             cluster.set_http(http.address());
+            cluster.access().set_registry(&registry);
             cluster.start(Arc::clone(&broker) as Arc<dyn Inbound>);
         }
         let (mqtt_addresses, http_address) = (server.addresses(), http.address());
@@ -184,7 +191,7 @@ impl Node {
             .iter()
             .chain(&cluster_certificates)
             .for_each(|certificates| watcher.add(certificates));
-        let (accounts, configuration) = (http::Accounts::default(), http::Configuration::default());
+        let configuration = http::Configuration::default();
         accounts.renew(config.http.token.clone(), http_files.users);
         configuration.renew(http_files::settings(&in_force), Vec::new());
         let reloader = process.map(|process| {
@@ -204,6 +211,8 @@ impl Node {
         let changes = http::Changes {
             allowed: config.http.changes_allowed(),
             accounts,
+            access: Some(registry),
+            has_data_dir: data_dir.is_some(),
             configuration,
             reload: reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>),
             ..http::Changes::default()

@@ -10,11 +10,13 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest as _, Sha256};
 
+use super::managed::ManagedUsers;
 use super::mosquitto_hash::{Cost, MosquittoHash, MosquittoHashError};
 use super::password::Password;
 use super::user_name::{UserName, UserNameError};
@@ -66,6 +68,8 @@ pub(super) struct Claim {
     hash: Option<Box<MosquittoHash>>,
     /// Whether the user exists. If not, verifier and hash are decoys and no proof is accepted.
     pub(super) is_known: bool,
+    /// The users of the API, if the verifier is from there. It may be replaced while the proof is under way.
+    managed: Option<Arc<ManagedUsers>>,
 }
 
 /// An error in a line of the password file.
@@ -170,6 +174,11 @@ impl Credentials {
         })
     }
 
+    /// Credentials that have only the key for unknown users.
+    pub(super) fn without_users(unknown_users: Hash) -> Self {
+        Self { users: BTreeMap::new(), patterns: Vec::new(), unknown_users }
+    }
+
     /// Number of users.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -184,7 +193,12 @@ impl Credentials {
 
     /// Whether a user has credentials.
     pub(super) fn has(&self, user: &str) -> bool {
-        UserName::parse(user).is_ok_and(|name| self.users.contains_key(&name))
+        self.users.contains_key(user)
+    }
+
+    /// Whether a user has exactly this verifier.
+    pub(super) fn has_verifier(&self, user: &str, verifier: &Verifier) -> bool {
+        matches!(self.users.get(user), Some(Stored::Scram(own)) if own == verifier)
     }
 
     /// Users whose credentials differ from those in `earlier`.
@@ -202,28 +216,38 @@ impl Credentials {
 
     /// Looks up the verifier for a name, or a decoy. Takes the same time for unknown names.
     pub(super) fn claim(&self, name: UserName) -> Claim {
+        self.claim_among(name, 0)
+    }
+
+    /// Like [`Credentials::claim`]. Decoys also imitate `others`, a number of further users with the default pattern.
+    pub(super) fn claim_among(&self, name: UserName, others: usize) -> Claim {
         let known = self.users.get(&name);
-        let (pattern, cost) = known.map_or(self.pattern(&name), Stored::pattern);
+        let (pattern, cost) = known.map_or(self.pattern(&name, others), Stored::pattern);
         let stand_in = Verifier::stand_in(&self.unknown_users, name.as_str(), pattern);
         let (verifier, hash) = match known {
             Some(Stored::Scram(verifier)) => (verifier.clone(), None),
             Some(Stored::Mosquitto(hash)) => (stand_in, Some(hash.clone())),
             None => (stand_in, cost.map(|cost| Box::new(MosquittoHash::stand_in(cost)))),
         };
-        Claim { verifier, hash, is_known: known.is_some(), name }
+        Claim { verifier, hash, is_known: known.is_some(), name, managed: None }
     }
 
     /// Picks a real user's pattern by hashing `name`, so that iteration counts and salt lengths do not reveal
     /// whether a name exists.
-    fn pattern(&self, name: &UserName) -> (Pattern, Option<Cost>) {
+    fn pattern(&self, name: &UserName, others: usize) -> (Pattern, Option<Cost>) {
         let hash = hmac(&self.unknown_users, &[b"like 0", name.as_str().as_bytes()]);
         let (first, _) = hash.split_first_chunk().expect("a hash has eight bytes");
-        let place = u64::from_be_bytes(*first).checked_rem(self.patterns.len() as u64);
-        place.map_or_else(Default::default, |place| self.patterns[place as usize])
+        let place = u64::from_be_bytes(*first).checked_rem((self.patterns.len() + others) as u64);
+        place.and_then(|place| self.patterns.get(place as usize).copied()).unwrap_or_default()
     }
 }
 
 impl Claim {
+    /// The claim to be a user of the API.
+    pub(super) fn managed(name: UserName, verifier: Verifier, users: &Arc<ManagedUsers>) -> Self {
+        Self { name, verifier, hash: None, is_known: true, managed: Some(Arc::clone(users)) }
+    }
+
     /// Whether this is the password. Takes as long for an unknown user as for some known one.
     pub(super) fn matches_password(&self, password: &Password) -> bool {
         match &self.hash {
@@ -239,7 +263,9 @@ impl Claim {
 
     /// The user, if the proof was right and the user exists.
     pub(super) fn settle(self, is_proven: bool) -> Option<UserName> {
-        (is_proven & self.is_known).then_some(self.name)
+        let is_current =
+            self.managed.is_none_or(|users| users.verifier(self.name.as_str()) == Some(self.verifier));
+        (is_proven & self.is_known & is_current).then_some(self.name)
     }
 }
 

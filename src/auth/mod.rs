@@ -1,10 +1,11 @@
-//! Authentication and authorization: passwords and enhanced authentication against one credentials file, and
+//! Authentication and authorization: passwords and enhanced authentication against a password file and the users of the API, and
 //! access rules for publishing and subscribing. This module neither waits nor handles packets; the broker
 //! passes data in and out.
 
 mod acl_file;
 mod credentials;
 pub mod http_users;
+pub mod managed;
 mod mechanism;
 mod mosquitto_hash;
 mod password;
@@ -12,6 +13,7 @@ mod password_file;
 mod rules;
 mod scope;
 mod scram;
+mod sources;
 mod user_name;
 mod verifier;
 
@@ -36,6 +38,8 @@ pub use user_name::{USER_NAME_BYTES_MAX, UserName, UserNameError};
 pub use verifier::{ITERATIONS, SALT_BYTES, Verifier, VerifierError};
 
 use credentials::Claim;
+use managed::ManagedUsers;
+use sources::Sources;
 
 /// Settings of authentication and authorization.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +116,9 @@ pub enum Proof {
 #[derive(Clone, Debug)]
 pub struct Authenticator {
     allow_anonymous: bool,
-    credentials: Option<Arc<Credentials>>,
+    sources: Sources,
+    /// Whether this is a listener with a password file of its own, which takes no users of the API.
+    has_own_users: bool,
     binds_sessions: bool,
     mechanisms: Vec<Arc<dyn Mechanism>>,
     has_certified_users: bool,
@@ -137,13 +143,37 @@ impl Authenticator {
     /// When it has a password file that cannot be used.
     pub fn add_listener(&mut self, name: &str, settings: &ListenerSettings) -> Result<(), PasswordFileError> {
         let own = match &settings.password_file {
-            Some(path) => Self::with_credentials(false, Some(password_file::load(path)?)),
+            Some(path) => Self {
+                has_own_users: true,
+                ..Self::with_credentials(false, Some(password_file::load(path)?))
+            },
             None => Self { listeners: BTreeMap::new(), ..self.clone() },
         };
         let allow_anonymous = settings.allow_anonymous.unwrap_or(self.allow_anonymous);
         let has_certified_users = settings.has_certified_users;
         self.listeners.insert(name.to_owned(), Self { allow_anonymous, has_certified_users, ..own });
         Ok(())
+    }
+
+    /// Also accepts the users of the API, except on listeners with a password file of their own.
+    pub fn add_managed(&mut self, users: &Arc<ManagedUsers>) {
+        self.listeners.values_mut().for_each(|listener| listener.add_managed(users));
+        if !self.has_own_users {
+            self.sources.managed = Some(Arc::clone(users));
+            self.mechanisms = vec![Arc::new(ScramSha256::of(self.sources.clone()))];
+        }
+    }
+
+    /// Whether the password file has this user.
+    #[must_use]
+    pub fn is_in_file(&self, user: &str) -> bool {
+        self.sources.is_in_file(user)
+    }
+
+    /// Whether the users of the API decide on this name.
+    #[must_use]
+    pub fn is_managed(&self, user: &str) -> bool {
+        self.sources.is_managed(user)
     }
 
     /// The authenticator for the clients of a listener.
@@ -163,7 +193,8 @@ impl Authenticator {
         let scram = credentials.clone().map(|it| Arc::new(ScramSha256::new(it)) as Arc<dyn Mechanism>);
         Self {
             allow_anonymous,
-            credentials,
+            sources: Sources { file: credentials, managed: None },
+            has_own_users: false,
             binds_sessions: true,
             mechanisms: scram.into_iter().collect(),
             has_certified_users: false,
@@ -171,10 +202,10 @@ impl Authenticator {
         }
     }
 
-    /// Number of users; `None` without a source of credentials.
+    /// Number of users in the password file; `None` without one.
     #[must_use]
     pub fn users(&self) -> Option<usize> {
-        self.credentials.as_ref().map(|credentials| credentials.len())
+        self.sources.file.as_ref().map(|credentials| credentials.len())
     }
 
     /// Whether clients without credentials are accepted.
@@ -186,10 +217,20 @@ impl Authenticator {
     /// Whether a client authenticated as `user`, or an anonymous one for `None`, may stay connected.
     #[must_use]
     pub fn knows(&self, user: Option<&str>) -> bool {
-        match (user, &self.credentials) {
-            (Some(_), _) if self.has_certified_users => true,
-            (Some(user), Some(credentials)) => credentials.has(user),
-            (Some(_), None) | (None, _) => self.allow_anonymous,
+        match user {
+            Some(_) if self.has_certified_users => true,
+            Some(user) if self.checks(Some(user)) => self.sources.has(user),
+            Some(_) | None => self.allow_anonymous,
+        }
+    }
+
+    /// Whether the credentials of a client with this name are checked. Without a password file, a listener that takes
+    /// anonymous clients ignores all names except those of the API, so the first user there locks nobody else out.
+    fn checks(&self, user: Option<&str>) -> bool {
+        match self.sources.file {
+            Some(_) => true,
+            None if self.allow_anonymous => user.is_some_and(|user| self.sources.is_managed(user)),
+            None => self.sources.exist(),
         }
     }
 
@@ -197,11 +238,15 @@ impl Authenticator {
     /// ones.
     #[must_use]
     pub fn changed_since(&self, earlier: &Self) -> BTreeSet<String> {
-        let Some(before) = &earlier.credentials else { return BTreeSet::new() };
-        let mut changed = self.credentials.as_ref().map(|now| now.changed_since(before)).unwrap_or_default();
+        if std::ptr::eq(self, earlier) {
+            return BTreeSet::new();
+        }
+        let mut changed = BTreeSet::from_iter(self.sources.moved_since(&earlier.sources));
+        let Some(before) = &earlier.sources.file else { return changed };
+        changed.extend(self.sources.file.iter().flat_map(|now| now.changed_since(before)));
         // `knows` cannot tell a removed user from one with a certificate.
         if self.has_certified_users {
-            let is_gone = |user: &&str| !self.credentials.as_ref().is_some_and(|now| now.has(user));
+            let is_gone = |user: &&str| !self.sources.has(user);
             changed.extend(before.names().filter(is_gone).map(str::to_owned));
         }
         changed
@@ -210,22 +255,21 @@ impl Authenticator {
     /// Whether sessions are bound to users, which requires credentials or certificates on some listener.
     #[must_use]
     pub fn binds_sessions(&self) -> bool {
-        self.binds_sessions && self.all().any(|it| it.has_certified_users || it.credentials.is_some())
+        self.binds_sessions && self.all().any(|it| it.has_certified_users || it.sources.exist())
     }
 
     /// Whether this user's sessions are closed to other users. False for a user whom no listener would accept, who
     /// could never resume them.
     #[must_use]
     pub fn binds_sessions_of(&self, user: &str) -> bool {
-        let has =
-            |it: &Self| it.has_certified_users || it.credentials.as_ref().is_some_and(|all| all.has(user));
+        let has = |it: &Self| it.has_certified_users || it.sources.has(user);
         self.binds_sessions && self.all().any(has)
     }
 
     /// The mechanism of this name.
     #[must_use]
     pub fn mechanism(&self, method: &str) -> Option<&Arc<dyn Mechanism>> {
-        self.mechanisms.iter().find(|mechanism| mechanism.name() == method)
+        self.mechanisms.iter().find(|mechanism| mechanism.name() == method).filter(|_| self.sources.exist())
     }
 
     /// Starts authenticating a client. Returns at once; checking the returned proof may be slow.
@@ -237,13 +281,13 @@ impl Authenticator {
         if let Some(method) = presented.method {
             return self.mechanism(method).cloned().map(Proof::Exchange).ok_or(Denied::UnknownMethod);
         }
-        let Some(credentials) = &self.credentials else {
+        if !self.checks(presented.user_name) {
             return match presented.user_name {
                 _ if self.allow_anonymous => Ok(Proof::Anonymous),
                 Some(_) => Err(Denied::BadCredentials),
                 None => Err(Denied::Anonymous),
             };
-        };
+        }
         // Some clients send an empty name where people have left the field empty.
         let is_empty = presented.user_name == Some("") && presented.password.is_none_or(<[u8]>::is_empty);
         let Presented { user_name, password, .. } = if is_empty { Presented::default() } else { *presented };
@@ -253,7 +297,7 @@ impl Authenticator {
             (Some(name), Some(password)) => {
                 let name = UserName::parse(name).map_err(|_| Denied::BadCredentials)?;
                 let password = Password::parse(password).map_err(|_| Denied::BadCredentials)?;
-                Ok(Proof::Password(PasswordCheck { claim: credentials.claim(name), password }))
+                Ok(Proof::Password(PasswordCheck { claim: self.sources.claim(name), password }))
             }
             (Some(_), None) | (None, Some(_)) => Err(Denied::BadCredentials),
         }

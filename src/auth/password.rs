@@ -44,6 +44,12 @@ impl Password {
         Ok(Self(text.into()))
     }
 
+    /// The password in plain text, for sending.
+    #[must_use]
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+
     pub(super) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }

@@ -1,5 +1,5 @@
-//! Access rules for publishing and subscribing: `[[auth.rule]]`, and behind them those of `auth.acl_file`.
-//! Sans-io.
+//! Access rules for publishing and subscribing: those of the API, behind them `[[auth.rule]]`, and behind
+//! them those of `auth.acl_file`. Sans-io.
 //!
 //! The first matching rule decides. An allow rule matches a subscription if it covers the whole filter, and a
 //! deny rule if it covers any of its topics. An allowed subscription therefore never delivers a message that
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use super::acl_file::{AclError, AclFile, AclRule};
+use super::managed::RuleId;
 use super::scope::{Names, Overlap, Scope, ScopeError};
 use crate::session::ClientId;
 use crate::topic::{TopicFilter, TopicRef};
@@ -187,7 +188,10 @@ pub enum WideSubscription {
 /// All rules of a node, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RulesSettings {
+    /// The rules of the API, and behind them those of the configuration.
     rules: Vec<RuleSettings>,
+    /// The ids of the rules of the API.
+    managed: Vec<RuleId>,
     acl_file: Option<Arc<AclFile>>,
     /// Whether a client with a forbidden Will may connect. The Will is dropped when it is due.
     pub drops_forbidden_will: bool,
@@ -228,13 +232,48 @@ impl RulesSettings {
         Ok(())
     }
 
-    /// Whether every action is allowed for every client.
-    fn is_open(&self) -> bool {
-        self.has_no_rules() && self.no_match != Some(Permission::Deny)
+    /// These rules of the configuration with the rules of the API in front of them.
+    #[must_use]
+    pub fn behind(&self, managed: &[(RuleId, RuleSettings)]) -> Self {
+        // Rules are numbered with 16 bits. Only a merge of dozens of full tables could have more.
+        let managed = managed.iter().take(usize::from(u16::MAX) - RULES_MAX - 1);
+        let (managed, mut rules): (Vec<_>, Vec<_>) = managed.cloned().unzip();
+        rules.extend_from_slice(&self.rules[self.managed.len()..]);
+        Self { rules, managed, ..self.clone() }
     }
 
-    fn has_no_rules(&self) -> bool {
-        self.rules.is_empty() && self.acl_file.is_none()
+    /// The number of `[[auth.rule]]`.
+    #[must_use]
+    pub fn configured(&self) -> usize {
+        self.rules.len() - self.managed.len()
+    }
+
+    /// Whether there is an ACL file.
+    #[must_use]
+    pub fn has_acl_file(&self) -> bool {
+        self.acl_file.is_some()
+    }
+
+    /// Whether an action is allowed if no rule matches. The rules of the API have no say in this, so adding the
+    /// first one or removing the last one changes only the actions that it matches.
+    #[must_use]
+    pub fn allows_unmatched(&self) -> bool {
+        match self.no_match {
+            Some(permission) => permission == Permission::Allow,
+            None => self.configured() == 0 && self.acl_file.is_none(),
+        }
+    }
+
+    /// Whether every action is allowed for every client.
+    fn is_open(&self) -> bool {
+        self.rules.is_empty() && self.acl_file.is_none() && self.allows_unmatched()
+    }
+
+    fn decider(&self, number: u16) -> Decider {
+        match self.managed.get(usize::from(number)) {
+            Some(id) => Decider::Managed(*id),
+            None => Decider::Rule(number - self.managed.len() as u16),
+        }
     }
 }
 
@@ -321,6 +360,8 @@ pub struct Verdict {
 enum Decider {
     /// The rule with this zero-based index.
     Rule(u16),
+    /// This rule of the API.
+    Managed(RuleId),
     /// This line of the ACL file.
     AclLine(usize),
     NoMatch,
@@ -331,6 +372,7 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.by {
             Decider::Rule(number) => write!(f, "auth.rule.{number}"),
+            Decider::Managed(id) => write!(f, "rule {id} of `flockmq rules`"),
             Decider::AclLine(line) => write!(f, "auth.acl_file line {line}"),
             Decider::NoMatch => f.write_str("auth.no_match"),
         }
@@ -384,19 +426,15 @@ impl Rights {
 
     /// The verdict of the first rule that `decides`, or the default verdict if there is none.
     fn verdict(&self, decides: impl Fn(&RuleSettings) -> bool) -> Verdict {
-        let own =
-            self.own.iter().map(|number| (&self.rules.rules[usize::from(*number)], Decider::Rule(*number)));
+        let own = self
+            .own
+            .iter()
+            .map(|number| (&self.rules.rules[usize::from(*number)], self.rules.decider(*number)));
         let listed = self.listed.iter().flatten().flat_map(|rules| rules.iter());
         let mut rules = own.chain(listed.map(|listed| (&listed.rule, Decider::AclLine(listed.line))));
         match rules.find(|(rule, _)| decides(rule)) {
             Some((rule, by)) => Verdict { is_allowed: rule.permission == Permission::Allow, by },
-            None => Verdict {
-                is_allowed: match self.rules.no_match {
-                    Some(permission) => permission == Permission::Allow,
-                    None => self.rules.has_no_rules(),
-                },
-                by: Decider::NoMatch,
-            },
+            None => Verdict { is_allowed: self.rules.allows_unmatched(), by: Decider::NoMatch },
         }
     }
 }

@@ -12,6 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 
 use super::credentials::{Claim, Credentials};
 use super::mechanism::{Exchange, Mechanism, RANDOM_BYTES, Step};
+use super::sources::Sources;
 use super::user_name::UserName;
 use super::verifier::decode_hash;
 
@@ -21,7 +22,7 @@ const MESSAGE_BYTES_MAX: usize = 2_048;
 /// The mechanism with the credentials that it checks against.
 #[derive(Debug)]
 pub struct ScramSha256 {
-    credentials: Arc<Credentials>,
+    credentials: Sources,
 }
 
 impl ScramSha256 {
@@ -31,6 +32,10 @@ impl ScramSha256 {
     /// Checks against `credentials`.
     #[must_use]
     pub fn new(credentials: Arc<Credentials>) -> Self {
+        Self::of(Sources { file: Some(credentials), managed: None })
+    }
+
+    pub(super) fn of(credentials: Sources) -> Self {
         Self { credentials }
     }
 }
@@ -43,13 +48,13 @@ impl Mechanism for ScramSha256 {
     fn start(&self, random: [u8; RANDOM_BYTES]) -> Box<dyn Exchange> {
         // Base64 contains no comma, so it is a valid nonce.
         let nonce = BASE64_STANDARD.encode(random);
-        Box::new(Server { credentials: Arc::clone(&self.credentials), state: State::First { nonce } })
+        Box::new(Server { credentials: self.credentials.clone(), state: State::First { nonce } })
     }
 }
 
 /// One exchange.
 struct Server {
-    credentials: Arc<Credentials>,
+    credentials: Sources,
     state: State,
 }
 
@@ -95,7 +100,7 @@ impl Exchange for Server {
 
 impl Challenge {
     /// Takes the client-first-message.
-    fn new(message: &str, server_nonce: &str, credentials: &Credentials) -> Option<Self> {
+    fn new(message: &str, server_nonce: &str, credentials: &Sources) -> Option<Self> {
         // gs2-cbind-flag "," [ authzid ] "," client-first-message-bare
         let (flag, rest) = message.split_once(',')?;
         let (authzid, bare) = rest.split_once(',')?;

@@ -47,11 +47,11 @@ use access::Access;
 use admin::SysTopics;
 pub use admin::{
     AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, Backlogs, ChangedUsers,
-    ClientReport, ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer, Explanation,
-    GroupNode, GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError, Pattern,
-    PatternError, PayloadListing, Properties, Question, QuestionError, Refused, Remains, RetainedAdmin,
-    RetainedListing, RetainedQuery, RetainedReport, SessionCounts, SessionListing, SessionQuery,
-    SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
+    ClientReport, ConfiguredAccess, ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer,
+    Explanation, GroupNode, GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError,
+    Pattern, PatternError, PayloadListing, Properties, Question, QuestionError, Refused, Remains,
+    RetainedAdmin, RetainedListing, RetainedQuery, RetainedReport, SessionCounts, SessionListing,
+    SessionQuery, SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
 pub use clients::{

@@ -22,7 +22,7 @@ pub(super) struct Login {
     /// File with the user's password
     #[arg(long, value_name = "FILE", global = true)]
     password_file: Option<PathBuf>,
-    /// File with a token of http.users_file or http.token_file; defaults to http.token_file of --config
+    /// File with an API key or a token of http.users_file or http.token_file; defaults to http.token_file of --config
     #[arg(long, value_name = "FILE", global = true, env = "FLOCKMQ_TOKEN_FILE")]
     token_file: Option<String>,
     /// Use HTTPS and trust the authorities in this file instead of the system's; defaults to FLOCKMQ_HTTP_CAFILE

@@ -1,5 +1,6 @@
 //! The command line: one file per command, plus shared helpers.
 
+mod access;
 mod alarms;
 mod api;
 mod bans;
@@ -97,6 +98,12 @@ enum Command {
     Subscriptions(subscriptions::Arguments),
     /// List the retained messages, or remove one
     Retained(retained::Arguments),
+    /// List, add, change or remove the MQTT users of all nodes
+    Users(access::users::Arguments),
+    /// List, add or remove the access rules of all nodes
+    Rules(access::rules::Arguments),
+    /// List, create or revoke keys for the HTTP API of all nodes
+    Keys(access::keys::Arguments),
     /// List, add or lift bans
     Bans(bans::Arguments),
     /// Show which clients would receive a message on a topic, and why the others would not
@@ -151,6 +158,9 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Sessions(arguments) => clients::run_sessions(&arguments),
         Command::Subscriptions(arguments) => subscriptions::run(&arguments),
         Command::Retained(arguments) => retained::run(&arguments),
+        Command::Users(arguments) => access::users::run(&arguments),
+        Command::Rules(arguments) => access::rules::run(&arguments),
+        Command::Keys(arguments) => access::keys::run(&arguments),
         Command::Bans(arguments) => bans::run(&arguments),
         Command::Explain(arguments) => explain::run(&arguments),
         Command::Why(arguments) => why::run(&arguments),

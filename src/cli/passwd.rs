@@ -115,7 +115,8 @@ fn make_directory(file: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(directory).map_err(failed)
 }
 
-fn read_password() -> Result<Password, Failure> {
+/// Asks for a new password on a terminal, and otherwise reads one line of stdin.
+pub(super) fn read_password() -> Result<Password, Failure> {
     let line = if prompt::can_ask() {
         let line = prompt::ask("Password")?;
         // Otherwise a typo would show only when a client is refused.

@@ -7,6 +7,7 @@
 //! and the clock. This file builds and lists the drivers; `events` defines the order in which they handle a
 //! peer's failure.
 
+pub mod access;
 pub mod admin;
 pub mod bans;
 mod connections;
@@ -46,6 +47,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tracing::warn;
 
+use self::access::driver::AccessDriver;
 use self::admin::remote_query::driver::QueryDriver;
 use self::admin::status::reachable;
 use self::admin::{Admin, RouteInspector};
@@ -73,6 +75,8 @@ use crate::net::clock::now;
 use crate::net::mesh::TcpListener;
 use crate::seeded_bugs::{self, Bug};
 
+pub use self::access::driver::{AccessEdit, AccessRegistry, Confirmation};
+pub use self::access::{AccessEntry, TableFull};
 pub use self::admin::explain::{Hop, HopRoute};
 pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 pub use self::admin::route_listing::{RouteCursor, RouteListing};
@@ -119,6 +123,7 @@ pub struct Cluster {
     routing: Arc<RoutingDriver>,
     forwarding: Arc<ForwardingDriver>,
     bans: Arc<BanDriver>,
+    access: Arc<AccessDriver>,
     shared: Arc<SharedDriver>,
     retained: Arc<RetainedDriver>,
     session_registry: Arc<RegistryDriver>,
@@ -161,6 +166,7 @@ impl Cluster {
         let routing = RoutingDriver::new(&context, &membership);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
         let bans = BanDriver::new(&context);
+        let access = AccessDriver::new(&context, &membership);
         let shared = SharedDriver::new(&context, &routing, &forwarding);
         let retained = RetainedDriver::new(&context, &membership);
         let session_registry = RegistryDriver::new(&context, this.clone());
@@ -195,6 +201,7 @@ impl Cluster {
             &membership,
             &routing,
             &retained,
+            &access,
             Arc::clone(&gossip),
             local_addr,
             &address,
@@ -208,6 +215,7 @@ impl Cluster {
             routing.clone(),
             forwarding.clone(),
             bans.clone(),
+            access.clone(),
             shared.clone(),
             retained.clone(),
             publish_order.clone(),
@@ -226,6 +234,7 @@ impl Cluster {
             routing,
             forwarding,
             bans,
+            access,
             shared,
             retained,
             session_registry,
@@ -335,6 +344,12 @@ impl Cluster {
     #[must_use]
     pub fn bans(&self) -> &BanDriver {
         &self.bans
+    }
+
+    /// The replication of users, access rules and API keys.
+    #[must_use]
+    pub fn access(&self) -> &AccessDriver {
+        &self.access
     }
 
     /// Queries to other nodes.

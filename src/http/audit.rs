@@ -11,6 +11,9 @@ use super::logins::Caller;
 /// The fields of a request's body that name the object of a change. Payloads and properties are not among them.
 const SUBJECTS: &[&str] =
     &["who", "seconds", "topic", "retain", "node", "force", "address", "client", "level", "module"];
+/// The fields that name a user, a rule or a key. Passwords and hashes are not among them.
+const ACCESS_SUBJECTS: &[&str] =
+    &["name", "role", "permission", "action", "priority", "user", "client_id", "topic_eq"];
 /// Most characters of a request's path, and of its subject, in a line.
 const CHARS_MAX: usize = 1_000;
 
@@ -72,9 +75,12 @@ fn subject(body: &[u8]) -> Option<String> {
     let field = |name: &&str| match &body[*name] {
         Value::String(text) => Some(format!("{name}={text}")),
         value @ (Value::Number(_) | Value::Bool(_)) => Some(format!("{name}={value}")),
+        Value::Array(values) if !values.is_empty() && values.iter().all(Value::is_string) => {
+            Some(format!("{name}={}", body[*name]))
+        }
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     };
-    let fields: Vec<String> = SUBJECTS.iter().filter_map(field).collect();
+    let fields: Vec<String> = ACCESS_SUBJECTS.iter().chain(SUBJECTS).filter_map(field).collect();
     (!fields.is_empty()).then(|| shortened(&fields.join(" ")))
 }
 

@@ -22,7 +22,9 @@ use super::logins::Accounts;
 use super::openapi::{Routes, serve};
 use super::{State, origin};
 use crate::broker::{DrainOrder, DrainReport};
-use crate::cluster::{Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod};
+use crate::cluster::{
+    AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod,
+};
 
 /// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +33,10 @@ pub struct Changes {
     pub allowed: bool,
     /// The token and the users. Their rights do not depend on `allowed`.
     pub accounts: Accounts,
+    /// The users, rules and keys of the API; `None` where nothing would put them in force.
+    pub access: Option<Arc<AccessRegistry>>,
+    /// Whether those are stored.
+    pub has_data_dir: bool,
     /// The configuration in force.
     pub configuration: Configuration,
     /// Cancelled when the node is to leave.
@@ -99,7 +105,7 @@ pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
     }
     if !state.changes.allowed {
         let error = "changes over HTTP are not allowed here: http.allow_changes is false, the default unless http.bind \
-                     is loopback; with the token of http.token_file they are (--token-file)";
+                     is loopback; with the token of http.token_file they are (--token-file), and with an operator's API key";
         return Err(Refusal(StatusCode::FORBIDDEN, error.to_owned()));
     }
     if origin::is_foreign(headers) {

@@ -1,4 +1,5 @@
-//! Identifies the sender of a request: by the token of `http.token_file`, or as a user of `http.users_file`.
+//! Identifies the sender of a request: by the token of `http.token_file`, by an API key, or as a user of
+//! `http.users_file`.
 //!
 //! Tokens are too long to be guessed, so a right one is accepted even from an address that is locked out. The
 //! passwords of such an address are not looked at, because any answer would continue the guessing.
@@ -20,6 +21,7 @@ use super::answer::refuse;
 use super::failed_logins::{FAILURES_MAX, FailedLogins};
 use super::token::{self, Claim, Token, credentials};
 use crate::auth::http_users::{User, Users};
+use crate::auth::managed::{ApiKeys, KEY_PREFIX};
 use crate::metrics::{Metrics, ReasonLabel};
 use crate::net::clock;
 use crate::net::places::Source;
@@ -29,9 +31,9 @@ use crate::tasks::Tasks;
 /// failures while another is being checked.
 const PASSWORD_CHECKS_MAX: usize = 1;
 
-/// The token and the users that the server accepts. Clones share them, so a renewal reaches all.
+/// The token, the users and the keys that the server accepts. Clones share them, so a renewal reaches all.
 #[derive(Clone, Debug, Default)]
-pub struct Accounts(Arc<ArcSwap<Known>>);
+pub struct Accounts(Arc<ArcSwap<Known>>, Arc<ArcSwap<ApiKeys>>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -45,6 +47,11 @@ impl Accounts {
         self.0.store(Arc::new(Known { token, users: users.map(Arc::new) }));
     }
 
+    /// Replaces the API keys, from the next request on. Keys never make a login necessary.
+    pub fn renew_keys(&self, keys: ApiKeys) {
+        self.1.store(Arc::new(keys));
+    }
+
     /// Whether requests need a login.
     pub(super) fn has_users(&self) -> bool {
         self.0.load().users.is_some()
@@ -52,7 +59,7 @@ impl Accounts {
 
     /// Whether credentials can allow changes.
     pub(super) fn has_any(&self) -> bool {
-        self.has_users() || self.0.load().token.is_some()
+        self.has_users() || self.0.load().token.is_some() || self.1.load().has_operator(clock::unix_ms())
     }
 }
 
@@ -63,7 +70,7 @@ pub(super) enum Caller {
     Anonymous,
     /// A holder of the token of `http.token_file`.
     TokenHolder,
-    /// A user of `http.users_file`.
+    /// A user of `http.users_file`, or the holder of an API key.
     User(User),
 }
 
@@ -74,6 +81,8 @@ pub(super) enum Denial {
     Missing,
     /// The token is wrong, on a node without users.
     WrongToken,
+    /// The API key is unknown, revoked or expired.
+    WrongKey,
     /// The user, password or token is wrong.
     Wrong,
     /// The address has failed too often, and may try again after this time.
@@ -101,7 +110,13 @@ impl Logins {
     pub(super) async fn identify(&self, address: IpAddr, headers: &HeaderMap) -> Result<Caller, Denial> {
         let source = Source::of(address);
         let known = self.accounts.0.load_full();
-        let users = match (token::claim(known.token.as_ref(), headers), &known.users) {
+        let claim = token::claim(known.token.as_ref(), headers);
+        let key = credentials(headers, "Bearer").filter(|token| token.starts_with(KEY_PREFIX.as_bytes()));
+        if let Some(key) = key.filter(|_| claim != Claim::Proven) {
+            let holder = self.accounts.1.load().check(key, clock::unix_ms()).cloned();
+            return holder.map(Caller::User).ok_or_else(|| self.on_failure(source, Denial::WrongKey));
+        }
+        let users = match (claim, &known.users) {
             (Claim::Proven, _) => return Ok(Caller::TokenHolder),
             (Claim::None, None) => return Ok(Caller::Anonymous),
             (Claim::Wrong, None) => return Err(self.on_failure(source, Denial::WrongToken)),
@@ -190,6 +205,7 @@ impl IntoResponse for Denial {
                 "this node needs a login: a user of http.users_file (--user NAME) or a token (--token-file FILE)",
             ),
             Self::WrongToken => challenge("Bearer", "the token is not that of http.token_file"),
+            Self::WrongKey => challenge("Bearer", "the API key is unknown, revoked or expired"),
             Self::Wrong => challenge(basic, "the user, password or token is wrong"),
             Self::LockedOut(left) => {
                 let seconds = left.as_secs() + 1;

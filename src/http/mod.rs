@@ -1,6 +1,7 @@
 //! The node's HTTP server: health, metrics, cluster status, delivery explanations, cluster-wide listings of
 //! clients, sessions, subscriptions and retained messages, and a few administrative changes.
 
+mod access;
 mod answer;
 mod audit;
 mod bans;

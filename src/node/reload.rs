@@ -28,7 +28,7 @@ use crate::tasks::Tasks;
 use crate::tls::{Certificates, Loaded};
 
 /// Number of clients rechecked before yielding.
-const CLIENTS_AT_ONCE: usize = 200;
+pub(super) const CLIENTS_AT_ONCE: usize = 200;
 const STOPPING: &str = "the node is stopping";
 
 /// The process around a node, which has the sources of the configuration and the log.
@@ -113,18 +113,18 @@ impl Parts {
         *self.in_force.lock() = config;
         (Reloaded { users, http_users, applied, needs_restart, warnings }, changed_users)
     }
+}
 
-    /// Applies the new users and rules to the connected clients.
-    async fn recheck_clients(&self, mut changed_users: ChangedUsers) {
-        let access = &self.broker.admin().access_reload;
-        for clients in self.broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
-            let mut burst = Burst::default();
-            for client in clients {
-                access.hold_to_access(clock::now(), client, &mut changed_users, &mut burst);
-            }
-            self.broker.flush(&mut burst);
-            tokio::task::yield_now().await;
+/// Applies the new users and rules to the connected clients.
+pub(super) async fn recheck_clients(broker: &Broker, mut changed_users: ChangedUsers) {
+    let access = &broker.admin().access_reload;
+    for clients in broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
+        let mut burst = Burst::default();
+        for client in clients {
+            access.hold_to_access(clock::now(), client, &mut changed_users, &mut burst);
         }
+        broker.flush(&mut burst);
+        tokio::task::yield_now().await;
     }
 }
 
@@ -176,7 +176,7 @@ impl Reloader {
             error.to_string()
         })?;
         let (reloaded, changed_users) = self.parts.apply(prepared);
-        self.parts.recheck_clients(changed_users).await;
+        recheck_clients(&self.parts.broker, changed_users).await;
         info!(
             users = reloaded.users,
             http_users = reloaded.http_users,

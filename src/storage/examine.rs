@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Moment;
+use super::access_file::AccessFile;
 use super::copy::{Salvaged, StoreCopy};
 use super::disk::{MARK_FILE, MARK_KEY, Opened, STORE_DIRECTORY, acknowledged_commit};
 use super::engine::EngineError;
@@ -59,6 +60,9 @@ pub struct Findings {
     /// The node that owns the store; `None` if its identity cannot be read.
     #[serde(skip)]
     pub(super) identity: Option<Incarnation>,
+    /// The body of the file `access`, if there is a sound one.
+    #[serde(skip)]
+    pub(super) access: Option<Vec<u8>>,
 }
 
 impl Findings {
@@ -98,6 +102,10 @@ pub(super) fn examine(
     let mut findings = Findings { acknowledged_commit: acknowledged_commit(data_dir), ..Findings::default() };
     match lock.identity() {
         Ok(identity) => findings.identity = identity,
+        Err(error) => findings.report(error.to_string()),
+    }
+    match AccessFile::open(data_dir) {
+        Ok((_, body)) => findings.access = body,
         Err(error) => findings.report(error.to_string()),
     }
     let copy = StoreCopy::of(data_dir);

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Moment;
+use super::access_file::AccessFile;
 use super::batch::Batch;
 use super::disk::{Disk, MARK_FILE, STORE_DIRECTORY};
 use super::engine::{Engine as _, EngineError};
@@ -50,6 +51,9 @@ struct Last {
     /// 32 hexadecimal digits; none when the identity could not be read.
     node: Option<String>,
     incarnation: Option<u64>,
+    /// The body of the file `access` in Base64, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    access: Option<String>,
 }
 
 /// Reports the contents and damage of a data directory's store, without modifying it.
@@ -76,6 +80,7 @@ pub fn export(data_dir: &Path, moment: Moment, out: &mut dyn Write) -> Result<Fi
         entries: findings.entries,
         node: findings.identity.map(|it| format!("{:032x}", it.node)),
         incarnation: findings.identity.map(|it| it.incarnation),
+        access: findings.access.as_ref().map(|body| BASE64_STANDARD.encode(body)),
     };
     write_line(out, &last).map_err(failed)?;
     out.flush().map_err(failed)?;
@@ -102,6 +107,9 @@ pub fn import(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result
         }
     }
     let imported = fill(data_dir, moment, text).and_then(|last| {
+        if let Some(body) = &last.access {
+            import_access(data_dir, body)?;
+        }
         let node = last.node.and_then(|node| u128::from_str_radix(&node, 16).ok());
         if let (Some(node), None) = (node, lock.identity().map_err(in_words)?) {
             lock.next_incarnation(node, last.incarnation.unwrap_or_default()).map_err(in_words)?;
@@ -114,6 +122,15 @@ pub fn import(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result
         _ = fs::remove_file(data_dir.join(MARK_FILE));
     }
     imported
+}
+
+/// Writes the file `access`, unless the directory has one.
+fn import_access(data_dir: &Path, body: &str) -> Result<(), EngineError> {
+    let body =
+        BASE64_STANDARD.decode(body).map_err(|error| EngineError(format!("the last line: {error}")))?;
+    let (mut file, None) = AccessFile::open(data_dir)? else { return Ok(()) };
+    file.replace(&body)
+        .map_err(|error| EngineError(format!("cannot write {}: {error}", file.path().display())))
 }
 
 fn fill(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result<Last, EngineError> {

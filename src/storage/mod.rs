@@ -4,6 +4,7 @@
 //! arrived while it was busy into one commit of an [`Engine`]. docs/internals/storage-format.md describes the
 //! format.
 
+mod access_file;
 mod backlog;
 mod batch;
 mod bodies;
@@ -34,6 +35,7 @@ mod wills;
 mod writer;
 
 pub use crate::session_log::{Away, Head, Later, Spooled, Stamp};
+pub use access_file::AccessFile;
 pub use batch::Batch;
 pub use disk::{Disk, unreadable};
 pub use engine::{Condition, Engine, EngineError, Memory};

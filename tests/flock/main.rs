@@ -42,6 +42,7 @@ mod lifecycle;
 mod listeners;
 mod listings;
 mod live_config;
+mod managed_access;
 mod matrix;
 mod mutual_tls;
 mod network;

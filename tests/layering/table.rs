@@ -120,7 +120,14 @@ pub(crate) const TABLE: &[Row] = &[
     ),
     row(
         "http",
-        &[all("broker"), only("auth", &["http_users", "managed"]), all("cluster"), all("topic"), all("tls"), all("net")],
+        &[
+            all("broker"),
+            only("auth", &["http_users", "managed"]),
+            all("cluster"),
+            all("topic"),
+            all("tls"),
+            all("net"),
+        ],
         true,
     ),
     row(

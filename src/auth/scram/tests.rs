@@ -31,7 +31,10 @@ fn credentials() -> Arc<Credentials> {
 }
 
 fn server() -> Server {
-    Server { credentials: credentials(), state: State::First { nonce: SERVER_NONCE.to_owned() } }
+    Server {
+        credentials: Sources { file: Some(credentials()), managed: None },
+        state: State::First { nonce: SERVER_NONCE.to_owned() },
+    }
 }
 
 fn continued(step: Step) -> String {

@@ -5,15 +5,17 @@
 
 mod ownership;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
+use parking_lot::Mutex;
 use tracing::debug;
 
 use super::clients::{Client, Clients};
 use super::context::Context;
 use super::topics::{Destination, TopicRules};
-use crate::auth::{Authenticator, Authorizer, Rights, RulesSettings};
+use crate::auth::managed::{ManagedUsers, RuleId};
+use crate::auth::{Authenticator, Authorizer, Rights, RuleSettings, RulesSettings};
 use crate::codec::ReasonCode;
 use crate::message::Publication;
 use crate::metrics::{Arrival, DropReason, ReasonLabel};
@@ -27,6 +29,10 @@ pub(super) struct Access {
     topics: Arc<TopicRules>,
     authenticator: ArcSwap<Authenticator>,
     authorizer: ArcSwap<Authorizer>,
+    /// The users of the API, which every authenticator gets.
+    managed_users: OnceLock<Arc<ManagedUsers>>,
+    /// The two sources of the authorizer: the rules of the configuration and those of the API.
+    rules: Mutex<(RulesSettings, Vec<(RuleId, RuleSettings)>)>,
 }
 
 impl Access {
@@ -42,6 +48,8 @@ impl Access {
             topics: Arc::clone(topics),
             authenticator: ArcSwap::from_pointee(authenticator),
             authorizer: ArcSwap::default(),
+            managed_users: OnceLock::new(),
+            rules: Mutex::default(),
         }
     }
 
@@ -165,12 +173,34 @@ impl Access {
         self.authorizer.load()
     }
 
-    pub(super) fn set_authenticator(&self, authenticator: Authenticator) {
+    pub(super) fn set_authenticator(&self, mut authenticator: Authenticator) {
+        if let Some(users) = self.managed_users.get() {
+            authenticator.add_managed(users);
+        }
         self.authenticator.store(Arc::new(authenticator));
     }
 
+    /// Sets the users of the API, once, before the node takes clients.
+    pub(super) fn set_managed_users(&self, users: &Arc<ManagedUsers>) {
+        self.managed_users.get_or_init(|| Arc::clone(users));
+        self.set_authenticator(Authenticator::clone(&self.authenticator.load()));
+    }
+
     pub(super) fn set_rules(&self, rules: RulesSettings) {
-        self.authorizer.store(Arc::new(Authorizer::new(rules)));
+        let mut both = self.rules.lock();
+        both.0 = rules;
+        self.authorizer.store(Arc::new(Authorizer::new(both.0.behind(&both.1))));
+    }
+
+    pub(super) fn set_managed_rules(&self, rules: Vec<(RuleId, RuleSettings)>) {
+        let mut both = self.rules.lock();
+        both.1 = rules;
+        self.authorizer.store(Arc::new(Authorizer::new(both.0.behind(&both.1))));
+    }
+
+    /// Reads the rules of the configuration.
+    pub(super) fn with_configured_rules<T>(&self, read: impl FnOnce(&RulesSettings) -> T) -> T {
+        read(&self.rules.lock().0)
     }
 }
 

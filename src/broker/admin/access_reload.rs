@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::auth::{Authenticator, RulesSettings};
+use crate::auth::managed::{ManagedUsers, RuleId};
+use crate::auth::{Authenticator, RuleSettings, RulesSettings};
 use crate::broker::access::Access;
 use crate::broker::clients::{Burst, Client};
 use crate::broker::subscribe::SubscribeHandler;
@@ -22,6 +23,21 @@ pub struct ChangedUsers {
     by_listener: BTreeMap<Option<Arc<str>>, BTreeSet<String>>,
 }
 
+/// The part of a node's configuration that the users and rules of the API combine with.
+#[derive(Clone, Copy, Debug)]
+pub struct ConfiguredAccess {
+    /// The number of users in `auth.password_file`; `None` without one.
+    pub file_users: Option<usize>,
+    /// `auth.allow_anonymous`.
+    pub allows_anonymous: bool,
+    /// The number of `[[auth.rule]]`.
+    pub file_rules: usize,
+    /// Whether there is an `auth.acl_file`.
+    pub has_acl_file: bool,
+    /// Whether an action that no rule matches is allowed.
+    pub allows_unmatched: bool,
+}
+
 impl AccessReload {
     pub(in crate::broker) fn new(access: &Arc<Access>, subscribe: &Arc<SubscribeHandler>) -> Self {
         Self { access: Arc::clone(access), subscribe: Arc::clone(subscribe) }
@@ -34,6 +50,56 @@ impl AccessReload {
         self.access.set_authenticator(authenticator);
         self.access.set_rules(rules);
         ChangedUsers { earlier, by_listener: BTreeMap::new() }
+    }
+
+    /// Sets the users of the API, once, before the node takes clients.
+    pub fn set_managed_users(&self, users: &Arc<ManagedUsers>) {
+        self.access.set_managed_users(users);
+    }
+
+    /// Replaces the rules of the API. [`AccessReload::hold_to_access`] applies them to connected clients.
+    pub fn set_managed_rules(&self, rules: Vec<(RuleId, RuleSettings)>) -> ChangedUsers {
+        self.access.set_managed_rules(rules);
+        let authenticator = Arc::clone(&self.access.authenticator());
+        let by_listener = BTreeMap::new();
+        ChangedUsers { earlier: authenticator, by_listener }
+    }
+
+    /// Disconnects a client whose user of the API has been removed, or is among the `changed` ones.
+    pub fn hold_to_managed_users(&self, client: &Arc<Client>, changed: &BTreeSet<String>) {
+        let known = client.with_state(|state| {
+            let user = state.session.user().filter(|_| state.is_connected())?;
+            Some((state.generation, Arc::clone(user), state.session.settings().listener.clone()))
+        });
+        let Some((generation, user, listener)) = known else { return };
+        let all = self.access.authenticator();
+        let authenticator = all.of(listener.as_deref());
+        let detail = match &*user {
+            user if !authenticator.is_managed(user) => return,
+            user if !authenticator.knows(Some(user)) => "its user has been removed",
+            user if changed.contains(user) => "its user has another password now",
+            _ => return,
+        };
+        client.close_because(generation, ReasonCode::NotAuthorized, &detail);
+    }
+
+    /// Whether `auth.password_file` has this user.
+    #[must_use]
+    pub fn is_in_file(&self, user: &str) -> bool {
+        self.access.authenticator().is_in_file(user)
+    }
+
+    /// The users and rules of the configuration, in numbers.
+    #[must_use]
+    pub fn configured(&self) -> ConfiguredAccess {
+        let authenticator = self.access.authenticator();
+        self.access.with_configured_rules(|rules| ConfiguredAccess {
+            file_users: authenticator.users(),
+            allows_anonymous: authenticator.takes_anonymous(),
+            file_rules: rules.configured(),
+            has_acl_file: rules.has_acl_file(),
+            allows_unmatched: rules.allows_unmatched(),
+        })
     }
 
     /// Applies the current credentials and rules to a connected client: disconnects it if it would now be

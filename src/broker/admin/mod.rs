@@ -12,7 +12,7 @@ mod sys;
 use std::sync::Arc;
 
 use super::publish::Tap;
-pub use access_reload::{AccessReload, ChangedUsers};
+pub use access_reload::{AccessReload, ChangedUsers, ConfiguredAccess};
 pub use admin_publish::{AdminPublisher, Announced, Announcement, AnnouncementError, Properties, Refused};
 pub use backlogs::Backlogs;
 pub use drain::{Drain, DrainOrder, DrainReport, Remains};

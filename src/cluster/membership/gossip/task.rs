@@ -11,6 +11,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 
 use super::{Advertised, Member, Membership, RECENT_BYTES_MAX, RECENT_MAX};
+use crate::cluster::access::driver::AccessDriver;
 use crate::cluster::context::Context;
 use crate::cluster::frame::ControlFrame;
 use crate::cluster::membership::driver::MembershipDriver;
@@ -35,6 +36,7 @@ pub(in crate::cluster) struct Rounds {
     membership: Arc<MembershipDriver>,
     routing: Arc<RoutingDriver>,
     retained: Arc<RetainedDriver>,
+    access: Arc<AccessDriver>,
     gossip: Arc<dyn Membership>,
     /// Seeds other than this node, with their addresses once they are resolved.
     seeds: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
@@ -46,11 +48,13 @@ pub(in crate::cluster) struct Rounds {
 }
 
 impl Rounds {
+    #[expect(clippy::too_many_arguments, reason = "a round calls each of these features")]
     pub(in crate::cluster) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
         retained: &Arc<RetainedDriver>,
+        access: &Arc<AccessDriver>,
         gossip: Arc<dyn Membership>,
         local_addr: SocketAddr,
         address: &str,
@@ -68,6 +72,7 @@ impl Rounds {
             membership: Arc::clone(membership),
             routing: Arc::clone(routing),
             retained: Arc::clone(retained),
+            access: Arc::clone(access),
             gossip,
             seeds_are_known: AtomicBool::new(seeds.is_empty()),
             has_complained: AtomicBool::new(false),
@@ -87,10 +92,11 @@ impl Rounds {
         advertised
     }
 
-    /// Whether this node has caught up with its seeds, their routes and the retained messages.
+    /// Whether this node has caught up with its seeds, their routes, retained messages, users and rules.
     pub(in crate::cluster) fn is_caught_up(&self) -> bool {
-        self.membership
-            .is_ready(self.seeds_are_known(), |grace_is_over| self.retained.has_retained(grace_is_over))
+        self.membership.is_ready(self.seeds_are_known(), |grace_is_over| {
+            self.retained.has_retained(grace_is_over) && self.access.is_caught_up(grace_is_over)
+        })
     }
 
     /// Empty until it is set.

@@ -1,5 +1,6 @@
 //! A frame of any feature, for the tests that concern all of them.
 
+use crate::cluster::access::frame::AccessFrame;
 use crate::cluster::admin::remote_query::frame::QueryFrame;
 use crate::cluster::bans::frame::BanFrame;
 use crate::cluster::forwarding::frame::ForwardData;
@@ -40,6 +41,7 @@ any_frame!(Control, decode_control, CONTROL_FRAME_LEN_MAX, {
     Retained(RetainedFrame),
     Shared(SharedFrame),
     Bans(BanFrame),
+    Access(AccessFrame),
     Session(SessionFrame),
     Directory(RegistryFrame),
     Will(WillFrame),
@@ -62,6 +64,7 @@ impl Control {
             Self::Retained(frame) => frame.encode(out),
             Self::Shared(frame) => frame.encode(out),
             Self::Bans(frame) => frame.encode(out),
+            Self::Access(frame) => frame.encode(out),
             Self::Standby(frame) => frame.encode(out),
             Self::Session(frame) => frame.encode(out),
             Self::Directory(frame) => frame.encode(out),

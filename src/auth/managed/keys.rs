@@ -1,0 +1,136 @@
+//! API keys: bearer tokens for the HTTP API, each with a name, a role and perhaps an end.
+//!
+//! A token has 256 random bits and cannot be guessed, so its hash is one SHA-256.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+
+use super::{KEY, entry_key};
+use crate::auth::http_users::{Role, User};
+use crate::auth::user_name::UserName;
+use crate::auth::verifier::{Hash, decode_hash};
+
+/// Most keys that can be created. A token is compared with all of them.
+pub const API_KEYS_MAX: usize = 1_000;
+/// The beginning of a key's token, which tells it from the tokens of the files.
+pub const KEY_PREFIX: &str = "flockmq-key-";
+const NAME_BYTES_MAX: usize = 64;
+
+/// The stored form of a key. A node refuses a key with a field that it does not know, which may be a restriction.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApiKey {
+    /// `viewer` or `operator`.
+    pub role: String,
+    /// The end of the key, in milliseconds since 1970.
+    pub expires_ms: Option<u64>,
+    /// The SHA-256 of the token, in Base64.
+    digest: String,
+}
+
+impl ApiKey {
+    /// Makes a token of `random`, and returns it with its stored form.
+    #[must_use]
+    pub fn new(role: Role, expires_ms: Option<u64>, random: [u8; 32]) -> (String, Self) {
+        let token = format!("{KEY_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(random));
+        let digest = BASE64_STANDARD.encode(Sha256::digest(&token));
+        (token, Self { role: role.to_string(), expires_ms, digest })
+    }
+
+    /// Reads the text of an entry.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        serde_json::from_str(text).ok()
+    }
+
+    /// The text of the entry.
+    #[must_use]
+    pub fn text(&self) -> String {
+        // Serializing texts and numbers cannot fail.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// Whether the key has ended at this time.
+    #[must_use]
+    pub fn is_expired(&self, unix_ms: u64) -> bool {
+        self.expires_ms.is_some_and(|end| end <= unix_ms)
+    }
+}
+
+/// Checks the name of a new key.
+///
+/// # Errors
+/// The rule that the name breaks.
+pub fn check_key_name(name: &str) -> Result<(), String> {
+    let is_fit = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_fit) {
+        return Ok(());
+    }
+    Err(format!("a key's name has 1 to {NAME_BYTES_MAX} letters, digits and the signs - _ . @"))
+}
+
+/// The keys in force. `Debug` shows only their number.
+#[derive(Default)]
+pub struct ApiKeys(Vec<(Hash, User, ApiKey)>);
+
+impl ApiKeys {
+    /// Collects keys by their names, and leaves out those that this release cannot read.
+    #[must_use]
+    pub fn new<'a>(keys: impl IntoIterator<Item = (&'a String, &'a ApiKey)>) -> Self {
+        let read = |(name, key): (&String, &ApiKey)| {
+            // The name of an HTTP user has no colon, so the audit log cannot confuse the two.
+            let user =
+                User { name: UserName::parse(&entry_key(KEY, name)).ok()?, role: key.role.parse().ok()? };
+            Some((decode_hash(&key.digest)?, user, key.clone()))
+        };
+        Self(keys.into_iter().filter_map(read).collect())
+    }
+
+    /// The holder of a token that is valid at this time. The duration does not depend on the token.
+    #[must_use]
+    pub fn check(&self, token: &[u8], unix_ms: u64) -> Option<&User> {
+        let said: Hash = Sha256::digest(token).into();
+        let mut holder = None;
+        for (digest, user, key) in &self.0 {
+            if bool::from(digest.ct_eq(&said)) && !key.is_expired(unix_ms) {
+                holder = Some(user);
+            }
+        }
+        holder
+    }
+
+    /// Whether some key may make changes at this time.
+    #[must_use]
+    pub fn has_operator(&self, unix_ms: u64) -> bool {
+        self.0.iter().any(|(_, user, key)| user.role == Role::Operator && !key.is_expired(unix_ms))
+    }
+}
+
+impl fmt::Debug for ApiKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ApiKeys").field("keys", &self.0.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_valid_until_its_key_expires_and_its_stored_form_is_no_token() {
+        let (token, key) = ApiKey::new(Role::Operator, Some(1_000), [1; 32]);
+        assert!(!key.text().contains(&token[KEY_PREFIX.len()..]));
+        let keys = ApiKeys::new([(&"deploy".to_owned(), &ApiKey::parse(&key.text()).unwrap())]);
+        assert_eq!(keys.check(token.as_bytes(), 999).unwrap().name.as_str(), "key:deploy");
+        assert_eq!((keys.has_operator(999), keys.has_operator(1_000)), (true, false));
+        assert_eq!(keys.check(token.as_bytes(), 1_000), None);
+        for wrong in ["", KEY_PREFIX, &token[1..], &key.digest] {
+            assert_eq!(keys.check(wrong.as_bytes(), 0), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! `flockmq users`: lists, adds, changes and removes the MQTT users of all nodes.
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{date, report};
+use crate::auth::managed::hashes_of_file;
+use crate::cli::api::{Target, delete, get, parse, post};
+use crate::cli::console::{Failure, Progress, complain, say_json, say_list};
+use crate::cli::listing::path;
+use crate::cli::passwd::read_password;
+use crate::cli::serve::runtime;
+
+const USERS: &str = "/api/v1/users";
+/// Rows requested per page.
+const PAGE_ROWS: usize = 5_000;
+/// Bytes of users in one request of an import, below the limit of a request's body.
+const IMPORT_BYTES: usize = 60 << 10;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  flockmq users --match 'meter-*'
+  flockmq users add fin
+  flockmq users remove fin
+
+The users of auth.password_file are not listed; `flockmq passwd` changes those.")]
+pub(in crate::cli) struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// List only the names that contain this text, or match it if it has * or ?
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// List at most this many users
+    #[arg(long, value_name = "N", default_value = "1000")]
+    limit: NonZeroUsize,
+    /// Print JSON instead of text
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Add a user on all nodes; the password is asked for, or read from stdin
+    #[command(after_help = "Examples:
+  flockmq users add fin
+  pwgen 20 1 | tee fin.txt | flockmq users add fin")]
+    Add {
+        /// The user name
+        name: String,
+    },
+    /// Set a user's password on all nodes, and disconnect the user's clients
+    #[command(after_help = "Examples:
+  flockmq users passwd fin
+  flockmq users passwd fin < fin.txt")]
+    Passwd {
+        /// The user name
+        name: String,
+    },
+    /// Remove a user from all nodes, and disconnect the user's clients
+    #[command(after_help = "Examples:
+  flockmq users remove fin")]
+    Remove {
+        /// The user name
+        name: String,
+    },
+    /// Add or replace the users of a password file on all nodes
+    #[command(after_help = "Examples:
+  flockmq users import /etc/flockmq/passwords
+
+The users keep their passwords. An import that was interrupted can be repeated.")]
+    Import {
+        /// A file that `flockmq passwd` has written
+        file: PathBuf,
+    },
+}
+
+#[derive(Deserialize)]
+struct User {
+    name: String,
+    created_ms: u64,
+    changed_ms: u64,
+    in_file: bool,
+}
+
+pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let address = arguments.target.address()?;
+    let with_password =
+        |name: &str| read_password().map(|password| json!({ "name": name, "password": password.expose() }));
+    runtime()?.block_on(async {
+        let (answer, done) = match &arguments.command {
+            None => return list(&address, arguments).await,
+            Some(Command::Add { name }) => {
+                (post(&address, USERS, &with_password(name)?).await?, format!("{name}: added"))
+            }
+            Some(Command::Passwd { name }) => {
+                let answer = post(&address, "/api/v1/users/password", &with_password(name)?).await?;
+                (answer, format!("{name}: changed"))
+            }
+            Some(Command::Remove { name }) => {
+                (delete(&address, &path(USERS, &[("name", name)])).await?, format!("{name}: removed"))
+            }
+            Some(Command::Import { file }) => {
+                let answer = import(&address, file).await?;
+                let done = format!("{} users imported", answer["imported"]);
+                (answer, done)
+            }
+        };
+        report(&address, answer, &done, arguments.json)
+    })
+}
+
+async fn list(address: &str, arguments: &Arguments) -> Result<(), Failure> {
+    let (mut rows, mut after) = (Vec::<Value>::new(), None::<String>);
+    let mut answer = loop {
+        let limit = arguments.limit.get().saturating_sub(rows.len()).clamp(1, PAGE_ROWS).to_string();
+        let mut parameters = vec![("limit", limit.as_str())];
+        parameters.extend(arguments.pattern.as_deref().map(|pattern| ("name", pattern)));
+        parameters.extend(after.as_deref().map(|after| ("after", after)));
+        let answer = get(address, &path(USERS, &parameters)).await?;
+        rows.extend(parse::<Vec<Value>>(address, answer["users"].clone())?);
+        after = answer["next"].as_str().map(str::to_owned);
+        if after.is_none() || arguments.limit.get() <= rows.len() {
+            break answer;
+        }
+    };
+    if arguments.json {
+        answer["users"] = rows.into();
+        return say_json(&answer);
+    }
+    let row = |user: User| {
+        let note = if user.in_file { "auth.password_file wins" } else { "" };
+        vec![user.name, date(user.created_ms), date(user.changed_ms), note.to_owned()]
+    };
+    let rows = parse::<Vec<User>>(address, rows.into())?.into_iter().map(row).collect();
+    say_list(&["user", "added", "password set", "note"], rows, "there are no such users")?;
+    if after.is_some() {
+        complain("there are more users than these; --limit N lists up to N");
+    }
+    if let Some(count) = answer["file_users"].as_u64().filter(|count| 0 < *count) {
+        complain(&format!("auth.password_file has {count} users, which are not listed"));
+    }
+    Ok(())
+}
+
+/// Sends the users in several requests. Returns the last answer, which holds for all, with the whole count.
+async fn import(address: &str, file: &Path) -> Result<Value, Failure> {
+    let name = file.display();
+    let text =
+        std::fs::read_to_string(file).map_err(|it| Failure::new(format!("cannot read {name}: {it}")))?;
+    let users =
+        hashes_of_file(&text).map_err(|(line, error)| Failure::new(format!("{name}:{line}: {error}")))?;
+    let (mut rest, mut progress) = (users.iter().peekable(), Progress::new());
+    let mut warnings = Vec::new();
+    loop {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some((name, hash)) = rest.next_if(|_| bytes < IMPORT_BYTES) {
+            let user = json!({ "name": name, "hash": hash });
+            bytes += user.to_string().len() + 1;
+            batch.push(user);
+        }
+        let mut answer = post(address, "/api/v1/users/import", &json!({ "users": batch })).await?;
+        for warning in parse::<Vec<String>>(address, answer["warnings"].clone())? {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+        if rest.peek().is_none() {
+            (answer["imported"], answer["warnings"]) = (users.len().into(), warnings.into());
+            return Ok(answer);
+        }
+        progress.show(&format!("{} of {} users", users.len() - rest.len(), users.len()));
+    }
+}

@@ -1,0 +1,195 @@
+//! `/api/v1/users`, `/api/v1/rules` and `/api/v1/keys`. The entries are replicated to every node, so one node answers
+//! for the cluster. The answer to a change names the nodes that have it and those that do not.
+
+mod keys;
+mod rules;
+mod users;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::State;
+use super::changes::Refusal;
+use super::openapi::Routes;
+use super::query::Query;
+use crate::cluster::{AccessEdit, AccessEntry, AccessRegistry, Confirmation, NodeId, NodeStatus, TableFull};
+use crate::net::clock;
+
+/// Time that a change waits for the nodes that are present; shorter than the timeout of the caller.
+const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(3);
+/// Time that a change waits for a starting node to catch up.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(4);
+/// Number of entries that a listing reads under the registry's lock.
+const ENTRIES_AT_ONCE: usize = 1_024;
+
+pub(super) fn register(routes: &mut Routes) {
+    users::register(routes);
+    rules::register(routes);
+    keys::register(routes);
+}
+
+/// The nodes that a change has reached.
+#[derive(Debug, Default, Serialize, ToSchema)]
+struct AccessSpread {
+    /// The nodes on which the change is in force, and stored if they have a data directory.
+    applied: Vec<AppliedNode>,
+    /// The nodes that have not confirmed the change.
+    pending: Vec<PendingNode>,
+    /// Sentences about settings of the answering node that limit the effect of the change.
+    warnings: Vec<String>,
+}
+
+/// A node that has a change.
+#[derive(Debug, Serialize, ToSchema)]
+struct AppliedNode {
+    /// The node's id.
+    id: NodeId,
+    /// The node's name.
+    name: String,
+}
+
+/// A node that has not confirmed a change.
+#[derive(Debug, Serialize, ToSchema)]
+struct PendingNode {
+    /// The node's id.
+    id: NodeId,
+    /// The node's name.
+    name: String,
+    /// False for a node of an earlier release, which never gets the change.
+    supported: bool,
+    /// The reason, as a sentence.
+    reason: String,
+}
+
+fn registry(state: &State) -> Result<&Arc<AccessRegistry>, Refusal> {
+    let none = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "this node keeps no users, rules or keys");
+    state.changes.access.as_ref().ok_or_else(none)
+}
+
+/// Makes a change, and waits until the present nodes have confirmed it or the time is up.
+async fn change<T>(
+    state: &State,
+    edit: impl FnOnce(&mut AccessEdit<'_>) -> Result<T, Refusal>,
+) -> Result<(T, AccessSpread), Refusal> {
+    let registry = registry(state)?;
+    // A starting node would take an existing name for a new one.
+    if tokio::time::timeout(CATCH_UP_TIME_MAX, state.broker.caught_up()).await.is_err() {
+        let error = "this node has not caught up with its peers yet: try again, or ask another node";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
+    }
+    let mut progress = registry.watch();
+    let (result, number) = registry.edit(edit);
+    let result = result?;
+    let nodes = state.cluster.as_ref().map(|cluster| cluster.admin().status().nodes).unwrap_or_default();
+    let peers: Vec<NodeStatus> = nodes.into_iter().filter(|node| !node.is_self).collect();
+    let confirmation = |peer: &NodeStatus| {
+        state.cluster.as_ref().map_or(Confirmation::Awaited, |it| it.access().confirmation(peer.id, number))
+    };
+    let is_awaited = |peer| !is_gone(peer) && confirmation(peer) == Confirmation::Awaited;
+    let until = clock::now() + CONFIRMATION_TIME_MAX;
+    while registry.settled() < number || peers.iter().any(is_awaited) {
+        if clock::now() >= until || tokio::time::timeout_at(until.into(), progress.changed()).await.is_err() {
+            break;
+        }
+    }
+
+    let mut spread = AccessSpread::default();
+    let own_obstacle = (registry.settled() < number).then(|| match registry.store_error() {
+        Some(error) => format!("it has the change in memory only, and keeps trying: {error}"),
+        None => "it is still applying or storing the change".to_owned(),
+    });
+    spread.add(state.identity.id, &state.identity.name, true, own_obstacle);
+    for peer in &peers {
+        let confirmation = confirmation(peer);
+        spread.add(
+            peer.id,
+            &peer.name,
+            confirmation != Confirmation::Unsupported,
+            obstacle(peer, confirmation),
+        );
+    }
+    if !state.changes.has_data_dir {
+        let warning = "this node has no data_dir: a restart loses the change, unless a peer still has it";
+        spread.warnings.push(warning.to_owned());
+    }
+    Ok((result, spread))
+}
+
+impl AccessSpread {
+    fn add(&mut self, id: NodeId, name: &str, supported: bool, obstacle: Option<String>) {
+        let name = name.to_owned();
+        match obstacle {
+            None => self.applied.push(AppliedNode { id, name }),
+            Some(reason) => self.pending.push(PendingNode { id, name, supported, reason }),
+        }
+    }
+
+    fn warn_if(&mut self, is_so: bool, warning: &str) {
+        self.warnings.extend(is_so.then(|| warning.to_owned()));
+    }
+}
+
+fn is_gone(peer: &NodeStatus) -> bool {
+    matches!(peer.state, "down" | "left")
+}
+
+/// The reason why a peer has not confirmed a change.
+fn obstacle(peer: &NodeStatus, confirmation: Confirmation) -> Option<String> {
+    Some(match (confirmation, peer.state) {
+        (Confirmation::Given, _) => return None,
+        (Confirmation::Unsupported, _) => {
+            "it runs an earlier release, which never gets users, rules or keys \
+                                           from the API: upgrade it"
+                .to_owned()
+        }
+        (Confirmation::Awaited, "down") => "it is down, and gets the change when it returns".to_owned(),
+        (Confirmation::Awaited, "left") => "it has left, and gets the change if it returns".to_owned(),
+        (Confirmation::Awaited, _) => format!(
+            "it has not confirmed within {} s: it is slow, cut off or cannot write, and gets the change later",
+            CONFIRMATION_TIME_MAX.as_secs()
+        ),
+    })
+}
+
+/// Removes an entry. `missing` is the error if there is none.
+async fn remove_entry(state: &State, key: &str, missing: String) -> Result<AccessSpread, Refusal> {
+    let removed = change(state, |edit| match edit.has(key) {
+        true => edit.write(key, None).map_err(full),
+        false => Err(Refusal::new(StatusCode::NOT_FOUND, missing)),
+    });
+    Ok(removed.await?.1)
+}
+
+/// Refuses `more` entries of a kind beyond its limit.
+fn check_room(edit: &AccessEdit<'_>, kind: &str, more: usize, max: usize) -> Result<(), Refusal> {
+    if more == 0 || edit.count(kind) + more <= max {
+        return Ok(());
+    }
+    Err(Refusal::new(StatusCode::INSUFFICIENT_STORAGE, format!("the API keeps at most {max} {kind}s")))
+}
+
+fn full(error: TableFull) -> Refusal {
+    Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
+}
+
+/// The entries of a kind behind the name `after`, without tombstones: each with its name and its text.
+fn entries<'a>(
+    registry: &'a AccessRegistry,
+    kind: &'a str,
+    after: &str,
+) -> impl Iterator<Item = (String, String, Arc<AccessEntry>)> + use<'a> {
+    let name = move |entry: &AccessEntry| entry.key.get(kind.len() + 1..).unwrap_or_default().to_owned();
+    let first = registry.list(kind, after, ENTRIES_AT_ONCE);
+    let chunks = std::iter::successors(Some(first), move |chunk| {
+        Some(registry.list(kind, &name(chunk.last()?), ENTRIES_AT_ONCE))
+    });
+    chunks.flatten().filter_map(move |entry| Some((name(&entry), entry.value.clone()?, entry)))
+}
+
+fn parse_query(query: Option<&str>, names: &[&str]) -> Result<Query, Refusal> {
+    Query::parse(query.unwrap_or_default(), names).map_err(Refusal::wrong)
+}

@@ -1,0 +1,249 @@
+//! Puts the users, rules and API keys of the registry in force, and keeps them in the data directory.
+//!
+//! Two tasks follow the registry, so a slow disk does not delay a removal.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tracing::{error, info};
+
+use super::reload::{CLIENTS_AT_ONCE, recheck_clients};
+use crate::auth::RuleSettings;
+use crate::auth::managed::{
+    ApiKey, ApiKeys, DECOY_SEED, KEY, ManagedRule, ManagedUsers, RULE, RuleId, USER, UserName, Verifier,
+    split_key,
+};
+use crate::broker::Broker;
+use crate::cluster::{AccessEntry, AccessRegistry, NodeId, Stamp};
+use crate::http::Accounts;
+use crate::net::clock;
+use crate::storage::{AccessFile, EngineError};
+use crate::tasks::Tasks;
+
+/// Number of entries applied before yielding.
+const ENTRIES_AT_ONCE: usize = 512;
+/// Number of replaced entries that the file may have in addition to one for each current entry.
+const REPLACED_MAX: usize = 1_024;
+/// Pause after a failed write.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Time after which clients are checked once more for removed users. A client that had proven its password just
+/// before the removal may still have been waiting for its session.
+const SECOND_CHECK_AFTER: Duration = Duration::from_secs(15);
+
+/// The registry of a starting node, and its file.
+pub(super) struct ManagedAccess {
+    pub(super) registry: Arc<AccessRegistry>,
+    file: Option<Stored>,
+}
+
+impl ManagedAccess {
+    /// Reads the entries of the data directory, if there is one.
+    pub(super) fn read(node: NodeId, data_dir: Option<&Path>) -> Result<Self, EngineError> {
+        let (mut file, mut entries) = (None, Vec::new());
+        if let Some(data_dir) = data_dir {
+            let (opened, body) = AccessFile::open(data_dir)?;
+            let decoded = AccessEntry::decode_all(&body.unwrap_or_default());
+            entries = decoded.ok_or_else(|| opened.damaged("an entry is malformed"))?;
+            file = Some(Stored { file: opened, entries: entries.len() });
+        }
+        Ok(Self { registry: Arc::new(AccessRegistry::new(node, entries)), file })
+    }
+
+    /// Puts the stored entries in force, and starts the tasks that follow all changes.
+    pub(super) async fn start(self, broker: &Arc<Broker>, accounts: &Accounts, tasks: &Tasks) {
+        let Self { registry, file } = self;
+        let users = Arc::new(ManagedUsers::new(rand::random()));
+        broker.admin().access_reload.set_managed_users(&users);
+        let mut in_force = InForce {
+            registry: Arc::clone(&registry),
+            broker: Arc::clone(broker),
+            accounts: accounts.clone(),
+            users,
+            rules: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            applied: 0,
+            second_check_at: None,
+        };
+        in_force.catch_up().await;
+        if 0 < registry.size() {
+            let [users, rules, keys] = [USER, RULE, KEY].map(|kind| registry.count(kind));
+            info!(users, rules, keys, "users, rules and keys of the API read");
+        }
+        tasks.spawn_essential("access", in_force.run(tasks.clone()));
+        tasks.spawn_essential("access-file", store(registry, file, tasks.clone()));
+    }
+}
+
+/// The entries in the forms that clients and requests are checked against.
+struct InForce {
+    registry: Arc<AccessRegistry>,
+    broker: Arc<Broker>,
+    accounts: Accounts,
+    users: Arc<ManagedUsers>,
+    /// Each rule with its priority and age, which give the order.
+    rules: BTreeMap<RuleId, ((u16, Stamp), RuleSettings)>,
+    keys: BTreeMap<String, ApiKey>,
+    /// The last change that was read from the registry.
+    applied: u64,
+    second_check_at: Option<Instant>,
+}
+
+/// The effects of a run of changes.
+#[derive(Default)]
+struct Changed {
+    /// The users whose earlier passwords are not valid any more.
+    users: BTreeSet<String>,
+    has_rules: bool,
+    has_keys: bool,
+}
+
+impl InForce {
+    async fn run(mut self, tasks: Tasks) {
+        let mut progress = self.registry.watch();
+        loop {
+            self.catch_up().await;
+            let check_at = self.second_check_at;
+            tokio::select! {
+                _ = progress.changed() => {}
+                () = tokio::time::sleep_until(check_at.unwrap_or_else(clock::now).into()), if check_at.is_some() => {
+                    self.second_check_at = None;
+                    self.disconnect(&BTreeSet::new()).await;
+                }
+                () = tasks.stopping().cancelled() => return,
+            }
+        }
+    }
+
+    /// Applies all changes up to the registry's last one, also to connected clients.
+    async fn catch_up(&mut self) {
+        let (before, mut changed) = (self.applied, Changed::default());
+        loop {
+            let (entries, through) = self.registry.since(self.applied, ENTRIES_AT_ONCE);
+            entries.iter().for_each(|entry| self.apply(entry, &mut changed));
+            self.applied = through;
+            if entries.len() < ENTRIES_AT_ONCE {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        if changed.has_keys {
+            self.accounts.renew_keys(ApiKeys::new(&self.keys));
+        }
+        if !changed.users.is_empty() {
+            self.disconnect(&changed.users).await;
+            self.second_check_at = Some(clock::now() + SECOND_CHECK_AFTER);
+        }
+        if changed.has_rules {
+            let mut rules: Vec<_> = self.rules.iter().collect();
+            rules.sort_by_key(|(_, (order, _))| *order);
+            let rules = rules.into_iter().map(|(id, (_, rule))| (*id, rule.clone())).collect();
+            recheck_clients(&self.broker, self.broker.admin().access_reload.set_managed_rules(rules)).await;
+        }
+        if before != self.applied {
+            self.registry.on_applied(self.applied);
+        }
+    }
+
+    /// Takes one entry. A user or key that this release cannot read counts as removed.
+    fn apply(&mut self, entry: &AccessEntry, changed: &mut Changed) {
+        let value = entry.value.as_deref();
+        match split_key(&entry.key) {
+            (USER, name) => {
+                let verifier = value.and_then(|text| Verifier::parse(text).ok());
+                if UserName::parse(name).is_ok_and(|name| self.users.set(name, verifier)) {
+                    changed.users.insert(name.to_owned());
+                }
+            }
+            (RULE, id) => {
+                let Ok(id) = id.parse() else { return };
+                let rule = value.and_then(|text| match ManagedRule::compile(text) {
+                    Ok(rule) => Some(rule),
+                    Err(substitute) => {
+                        let denies_everything = substitute.is_some();
+                        error!(rule = %id, denies_everything, "a rule is of a later release: upgrade this node");
+                        substitute.map(|rule| *rule)
+                    }
+                });
+                let old = self.rules.remove(&id);
+                changed.has_rules |= old.is_some() || rule.is_some();
+                self.rules.extend(rule.map(|(priority, rule)| (id, ((priority, entry.since), rule))));
+            }
+            (KEY, name) => {
+                self.keys.remove(name);
+                self.keys.extend(value.and_then(ApiKey::parse).map(|key| (name.to_owned(), key)));
+                changed.has_keys = true;
+            }
+            _ if entry.key == DECOY_SEED => {
+                value.into_iter().for_each(|seed| self.users.set_decoy_seed(seed))
+            }
+            _ => {}
+        }
+    }
+
+    /// Disconnects the clients of removed users, and of the `changed` ones.
+    async fn disconnect(&self, changed: &BTreeSet<String>) {
+        let access = &self.broker.admin().access_reload;
+        for clients in self.broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
+            clients.iter().for_each(|client| access.hold_to_managed_users(client, changed));
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// The file and the number of entries in it, replaced ones included.
+struct Stored {
+    file: AccessFile,
+    entries: usize,
+}
+
+impl Stored {
+    /// Writes the changes that are not stored yet, and returns the number of the last. Blocks.
+    ///
+    /// The file is written anew only when half of it is out of date, so a change costs a constant on average.
+    fn write(&mut self, registry: &AccessRegistry) -> Result<u64, String> {
+        let (mut entries, mut through) = registry.since(registry.stored(), usize::MAX);
+        let appends =
+            self.file.can_append() && self.entries + entries.len() <= 2 * registry.size() + REPLACED_MAX;
+        if !appends {
+            (entries, through) = registry.since(0, usize::MAX);
+        }
+        let bytes = AccessEntry::encode_all(entries.iter().map(Arc::as_ref)).map_err(|it| it.to_string())?;
+        let written = if appends { self.file.append(&bytes) } else { self.file.replace(&bytes) };
+        written.map_err(|error| format!("cannot write {}: {error}", self.file.path().display()))?;
+        self.entries = entries.len() + if appends { self.entries } else { 0 };
+        Ok(through)
+    }
+}
+
+/// Stores every change, and those that are left when the node stops. Without a file, a change counts as stored at once.
+async fn store(registry: Arc<AccessRegistry>, mut file: Option<Stored>, tasks: Tasks) {
+    let mut progress = registry.watch();
+    loop {
+        let (is_stopping, last) = (tasks.stopping().is_cancelled(), registry.last());
+        let mut has_failed = false;
+        if registry.stored() < last {
+            let mut outcome = Ok(last);
+            if let Some(mut stored) = file.take() {
+                let registry = Arc::clone(&registry);
+                let write = move || (stored.write(&registry), Some(stored));
+                let Some(written) = tasks.compute("access-file", write).await else { return };
+                (outcome, file) = written;
+            }
+            if let (Err(error), None) = (&outcome, registry.store_error()) {
+                error!(%error, "changed users, rules or keys are in force, but not stored");
+            }
+            has_failed = outcome.is_err();
+            registry.on_stored(outcome);
+        }
+        if is_stopping {
+            return;
+        }
+        tokio::select! {
+            _ = progress.changed(), if !has_failed => {}
+            () = tokio::time::sleep(RETRY_PAUSE), if has_failed => {}
+            () = tasks.stopping().cancelled() => {}
+        }
+    }
+}

@@ -374,9 +374,10 @@ mod tests {
                 assert!(below, "{} -> {}", row.module, arrow.to);
             }
         }
-        // A leaf may import other leaves, and `simulated`, which is not part of a normal build.
+        // A leaf may import other leaves, the clock, and `simulated`, which is not part of a normal build.
         let is_below = |name: &str| name == "simulated" || LEAVES.contains(&name);
-        let is_leaf = |row: &Row| row.may_import.iter().all(|arrow| is_below(arrow.to));
+        let is_leaf =
+            |row: &Row| row.may_import.iter().all(|it| is_below(it.to) || it.only == Some(&["clock"]));
         for module in LEAVES.iter().chain(NOT_FOR_SANS_IO) {
             assert!(TABLE.iter().any(|row| row.module == *module && is_leaf(row)), "{module}");
         }

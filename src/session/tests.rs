@@ -559,14 +559,9 @@ fn a_shared_encoding_carries_each_clients_own_identifier() {
     let topic = "t".repeat(200); // A remaining length of two bytes.
     let now = peers[0].now;
     let publication = Publication {
-        topic: TopicRef::parse(&topic).unwrap(),
-        payload: b"payload",
-        qos: Qos::ExactlyOnce,
         retain: true,
         properties: &[0x01, 0x01],
-        expires_at: None,
-        publisher: None,
-        tag: Tag::NONE,
+        ..publication(&topic, Qos::ExactlyOnce, b"payload")
     };
     let mut copies = Copies::new(publication, now, 6);
     let mut lines = Vec::new();
@@ -776,16 +771,7 @@ fn a_large_payload_is_copied_once_for_all_and_a_small_one_for_each() {
         let mut peers = [V5, V5, V311].map(|version| {
             Peer::connected(&connect(version, true, ConnectProperties::default()), Settings::default())
         });
-        let publication = Publication {
-            topic: TopicRef::parse("t").unwrap(),
-            payload: &payload,
-            qos: Qos::AtMostOnce,
-            retain: false,
-            properties: &[],
-            expires_at: None,
-            publisher: None,
-            tag: Tag::NONE,
-        };
+        let publication = publication("t", Qos::AtMostOnce, &payload);
         let mut copies = Copies::new(publication, peers[0].now, peers.len());
         let delivery = Delivery {
             qos_max: Qos::AtMostOnce,

@@ -194,7 +194,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("codec", &[], false),
     row("tls", &[all("net")], true),
     row("metrics", &[all("black_box"), all("incidents")], false),
-    row("black_box", &[all("net")], false),
+    row("black_box", &[only("net", &["clock"])], false),
     row("net", &[all("simulated")], false),
     row("incidents", &[], false),
     row("visible", &[], false),

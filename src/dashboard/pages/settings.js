@@ -35,7 +35,7 @@ function compare({ nodes }) {
       values.set(value, [...(values.get(value) ?? []), node]);
     }
     const sources = [...new Set(byNode.flatMap(({ settings }) => settings.get(key)?.from ?? []))];
-    return { key, values, sources, differs: values.size > 1 && !OWN.test(key), isSet: sources.some((from) => !/default/.test(from)) };
+    return { key, values, sources, differs: values.size > 1 && !OWN.test(key), isSet: sources.some((from) => !/^(default|chosen for this machine)/.test(from)) };
   });
 }
 
@@ -44,7 +44,7 @@ const settingRow = ({ key, values, sources, differs }) => [
   h("span", { class: differs ? "differs" : null }, name(key)),
   [...values].map(([value, nodes]) => h("div", name(value), values.size > 1 && h("span", { class: "ink2" }, " at ", names(nodes)))),
   differs ? marked("warning", "differs") : values.size > 1 && h("span", { class: "ink2" }, "each its own"),
-  h("span", { title: sources.join("\n") }, sources.join(", ")),
+  h("span", { title: sources.join("\n") }, [...new Set(sources.map((from) => from.replace(/^.*\//, "")))].join(", ")),
 ];
 
 /**

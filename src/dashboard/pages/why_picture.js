@@ -42,7 +42,7 @@ function copyRow(copy) {
       : (tone === "warn" || tone === "down") && h("a", { href: to("clients", { client }) }, "Look at the client");
   const link = clientLink(client);
   link.classList.add("cut");
-  const text = h("span", { class: "reason", title: why }, isLost(copy) && reason && [h("code", reason), ": "], why.replace(/^waits: /, ""));
+  const text = h("span", { class: "reason", title: why }, isLost(copy) && reason && [h("code", reason), ": "], why.replace(/^(waits|its queue is full): /, ""));
   return { line: { move: "move dashed", ink2: "ink2 thin" }[tone] ?? tone, breaks: isLost(copy), cells: [link, marked(outcome), text, remedy] };
 }
 
@@ -109,7 +109,7 @@ function lineTo({ line, breaks }, x, y, endX, endY) {
 export function picture({ publisher, refused, stops }, width, wanted) {
   const groups = stops.map((stop) => ({ stop, rows: rowsOf(stop, wanted) }));
   const rowCount = groups.flatMap(({ rows }) => rows).length;
-  const rowHeight = rowCount < 3 ? 140 / rowCount : rowCount <= 7 ? 64 : 44;
+  const rowHeight = rowCount < 3 ? 170 / rowCount : rowCount <= 7 ? 68 : 44;
   const endX = width * (width < 1100 ? 0.4 : 0.45);
   const [originX, originY, nodeX] = [Math.max(176, endX * 0.36), (Math.min(rowCount, 12) * rowHeight) / 2, endX - Math.max(84, endX * 0.21)];
   /** @type {(side: string, x: number, y: number, ...children: Child[]) => HTMLElement} */
@@ -140,7 +140,7 @@ export function picture({ publisher, refused, stops }, width, wanted) {
   const list = groups.map(({ stop, rows }) => {
     const icon = svg("svg", { width: 32, height: 32, "aria-hidden": true }, swarm(stop, 16, 16, 14));
     const head = h("div", { class: "stop" }, icon, h("span", name(stop.name), " ", h("span", { class: "ink2" }, WAYS[stop.way][1])));
-    return h("li", head, h("ul", rows.map((row) => h("li", { class: "fate", style: rowStyle }, row.cells))));
+    return h("li", head, h("ul", rows.map((row) => h("li", { class: "fate", "data-way": row.line, style: rowStyle }, row.cells))));
   });
   const label = `The way of the message over ${count(stops.length, "node")}. The list that follows has the same.`;
   return [svg("svg", { width: endX, height: top, role: "img", "aria-label": label }, shapes), tags, h("ul", { class: "fates", style: listStyle }, list)];

@@ -15,7 +15,7 @@ export const VIEWS = [
   ["clients", { find: "lamp-3", client: "lamp-3-07" }, "td", "glass/3/lamp/07/set"],
   ["topics", { topic: CLIMATE, live: "glass/3/#" }, "[aria-selected=true]", "temperature"],
   ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".levels", "Set"],
-  ["sharing", { client: "l" }, "td", "$share/log/glass/3/lamp/#"],
+  ["sharing", { client: "l" }, "td", "$share/log/glass/+/lamp/all/#"],
   ["alarms", {}, "td", "heron"],
   ["traces", {}, "h1", /trace runs/],
   ["access", { tab: "bans" }, "h1", /Nobody is banned/],
@@ -34,6 +34,7 @@ export const CHECKS = {
     await page.locator(".plots").focus();
     await page.keyboard.press("ArrowLeft");
     await sees(page, ".readout h2", /\d\d:\d\d:\d\d/);
+    await page.keyboard.press("Escape");
     await page.keyboard.press("v");
     await page.waitForURL(/tables=1/);
     await page.getByLabel("Time span").selectOption("24h");
@@ -197,15 +198,15 @@ export const CHECKS = {
     const watcher = await page.context().newPage();
     await watcher.goto(doomed.url);
     await sees(watcher, "h1", /nodes live/);
-    await visit(page, "flock");
+    await visit(page, "flock", { span: "2m" });
     await sees(page, "h1", `All ${nodes.length} nodes live.`);
     doomed.process.kill("SIGKILL");
     await sees(watcher, ".banner", /plover does not answer.*Ask heron/);
     await watcher.close();
     await sees(page, "h1", new RegExp(`${nodes.length - 1} of ${nodes.length} nodes live. All .*back`));
     await sees(page, ".key", "that came from plover");
-    await sees(page, ".events", "plover is down");
-    await photograph("flock");
+    await sees(page, "[aria-label=Events] td", "plover is down");
+    await photograph("flock", 25);
     await visit(page, "alarms");
     await sees(page, ".alarm", /critical.*plover/);
     await visit(page, "clients");
@@ -217,7 +218,7 @@ export const CHECKS = {
     await sees(page, "h1", `All ${nodes.length - 1} nodes live.`);
   },
 
-  async "a node joins, and another is drained"({ page, nodes, all }) {
+  async "a node joins, and another is drained"({ page, nodes, all, isThorough, photograph }) {
     const spare = all.start("dunlin", { cluster: "" });
     await spare.ready();
     await visit(page, "node", { node: "heron" });
@@ -226,10 +227,12 @@ export const CHECKS = {
     await visit(page, "node", { node: "wren" });
     await sees(page, "h1", "wren is live");
     await confirm(page, "Drain…");
+    // A small node is drained before its progress can be seen.
+    if (isThorough) await sees(page, ".progress", "Clients").then(() => photograph("drain"));
     await until("the drained node has stopped", () => nodes[1].process.exitCode === 0);
     await sees(page, "h1", "wren left");
     await visit(page, "flock");
-    await sees(page, ".events", "wren drained");
+    await sees(page, "[aria-label=Events] td", "wren drained");
   },
 
   async "behind a proxy and a login, a viewer changes nothing until it gives a token"({ browser, all }) {

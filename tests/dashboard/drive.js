@@ -23,6 +23,8 @@ const { values: options } = parseArgs({
     program: { type: "string", default: "target/debug/flockmq" },
     ports: { type: "string" },
     size: { type: "string", default: "small" },
+    // A regular expression for the names of the checks to run.
+    only: { type: "string", default: "" },
     // The folder for screenshots of all pages.
     images: { type: "string" },
     // Seconds for which the flock runs without any check, for a person to look at.
@@ -56,9 +58,11 @@ async function setStage() {
   /**
    * Saves the present view in light and dark and on a phone, if screenshots are wanted.
    * @param {string} name
+   * @param {number} [seconds] The time for which the charts run on before.
    */
-  async function photograph(name) {
+  async function photograph(name, seconds = 0) {
     if (!options.images) return;
+    await sleep(1000 * seconds);
     mkdirSync(options.images, { recursive: true });
     for (const look of ["phone", "dark", "light"]) {
       await page.setViewportSize(look === "phone" ? PHONE : DESKTOP);
@@ -105,7 +109,9 @@ try {
     process.exit(0);
   }
   if (options.images) await step("screenshots", () => photographViews(ready));
-  for (const [name, check] of Object.entries(CHECKS)) await step(name, () => check(ready));
+  for (const [name, check] of Object.entries(CHECKS)) {
+    if (new RegExp(options.only).test(name)) await step(name, () => check(ready));
+  }
   await ready.browser.close();
   process.exit(0);
 } catch (error) {

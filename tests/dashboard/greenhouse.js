@@ -66,12 +66,12 @@ export async function populate(nodes, size) {
 
   const cast = {
     panel,
-    wall: new Client("wall-panel-1", first, { filters: ["glass/3/lamp/#", "hello/#"] }),
+    wall: new Client("wall-panel-1", first, { filters: ["glass/+/lamp/all/#", "hello/#"] }),
     slow: new Client("lamp-3-07", first, { filters: [SCENE, "glass/3/lamp/07/set", "all/clock"], acknowledges: false }),
     away: new Client("lamp-3-13", from(1), { filters: [SCENE, "glass/3/lamp/13/set"] }),
     elsewhere: new Client("lamp-2-07", from(1), { filters: ["glass/2/lamp/07/set", "glass/+/lamp/07/set", "glass/+/lamp/all/Set"] }),
-    loggerA: new Client("logger-a", from(1), { filters: ["$share/log/glass/3/lamp/#"] }),
-    loggerB: new Client("logger-b", from(2), { filters: ["$share/log/glass/3/lamp/#"] }),
+    loggerA: new Client("logger-a", from(1), { filters: ["$share/log/glass/+/lamp/all/#"] }),
+    loggerB: new Client("logger-b", from(2), { filters: ["$share/log/glass/+/lamp/all/#"] }),
     hostile: new Client(HOSTILE, first, { filters: [HOSTILE_TOPIC, `$share/<b>x/${HOSTILE_TOPIC}`] }),
   };
   /** @type {Client[]} */

@@ -7,8 +7,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-/** The longest wait for any condition. An overloaded machine needs much of it. */
-export const PATIENCE_MS = 120_000;
+/** The longest wait for any condition. An overloaded machine needs much of it. The variable overrides it. */
+export const PATIENCE_MS = Number(process.env.PATIENCE_MS ?? 120_000);
 
 /**
  * Waits until a check returns something true, and returns that.

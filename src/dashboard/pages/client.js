@@ -115,7 +115,7 @@ function matches(filter, topic) {
 function perMinute(sample, counts, nowMs) {
   const coveredMs = sample.length < SAMPLE ? 60_000 : Math.min(60_000, Math.max(100, nowMs - (sample.at(-1)?.at_ms ?? 0)));
   const recent = sample.filter(({ topic, at_ms: atMs }) => topic !== null && (atMs ?? 0) >= nowMs - coveredMs && counts(topic));
-  return figure((recent.length * 60_000) / coveredMs);
+  return (recent.length > 0 && coveredMs < 60_000 ? "~" : "") + figure((recent.length * 60_000) / coveredMs);
 }
 
 /** @param {Client} client */

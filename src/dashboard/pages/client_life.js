@@ -82,7 +82,7 @@ export function life(signal) {
   const [title, asTable] = [h("div"), h("div", { class: "as-table" })];
   const strip = h("div", { class: "life", role: "img" });
   const queue = chart(signal, { hasTimeAxis: true, isLow: true });
-  const element = h("section", title, strip, hint("Messages that wait"), queue.element, asTable);
+  const element = h("section", title, strip, hint("Messages that wait: the most of each 5 min"), queue.element, asTable);
 
   /**
    * @param {ClientHistory | null} history
@@ -103,10 +103,11 @@ export function life(signal) {
     const width = strip.clientWidth;
     show(strip, bars(stays, (ms) => ((ms - startMs) / (nowMs - startMs)) * width, width));
 
-    const longest = new Map(history.queue.map((slot) => [slot.at_ms, slot.longest]));
-    const slots = [startMs, ...history.queue.flatMap(({ at_ms: atMs }) => [atMs, atMs + QUEUE_SLOT_MS])];
-    const times = [...new Set(slots)].filter((ms) => ms < nowMs).sort((a, b) => a - b);
-    const valueAt = (/** @type {number} */ ms) => longest.get(ms - (ms % QUEUE_SLOT_MS)) ?? longest.get(ms) ?? 0;
+    const firstMs = stays[0]?.from ?? startMs;
+    const edges = history.queue.flatMap(({ at_ms: atMs }) => [atMs, atMs + QUEUE_SLOT_MS]);
+    const times = [firstMs, ...new Set(edges.filter((ms) => ms > firstMs && ms < nowMs))].sort((a, b) => a - b);
+    const valueAt = (/** @type {number} */ ms) =>
+      history.queue.findLast(({ at_ms: atMs }) => atMs <= ms && ms < atMs + QUEUE_SLOT_MS)?.longest ?? 0;
     const values = [...times.map(valueAt), session?.queued ?? 0];
     queue.update({
       summary: `At most ${number(Math.max(...values))} messages waited.`,

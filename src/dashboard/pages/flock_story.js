@@ -58,7 +58,7 @@ function lossStory(nodes, silent, facts) {
   const who = names(silent.map((node) => node.name));
   return [
     isDown
-      ? sentence(`${members.filter(isServing).length} of ${members.length} nodes live. `, whoIsBack(nodes, silent))
+      ? sentence(`${members.filter(isServing).length} of ${members.length} nodes live. `, h("span", whoIsBack(nodes, silent)))
       : sentence("Partition suspected: ", who, isOne ? " is" : " are", " out of reach."),
     facts,
     note(
@@ -78,7 +78,7 @@ function alarmNote() {
   if (!first) return null;
   return [
     note(first.severity === "critical" ? "down" : "warn", h("strong", prose(first.text)), " ", prose(first.remedy)),
-    h("a", { href: to("alarms") }, others.length ? `Show all ${others.length + 1} alarms` : "Show the alarm"),
+    h("a", { href: to("alarms") }, others.length ? "Show all alarms" : "Show the alarm"),
   ];
 }
 
@@ -116,5 +116,5 @@ export function story(status, nodes) {
   }
   const alarms = flock.alarms?.alarms.length;
   const verdict = alarms ? `${count(alarms, "alarm needs", "alarms need")} a look.` : alarms === 0 && "All is well.";
-  return [sentence(`All ${members.length} nodes live. `, verdict), facts, alarmNote() ?? joinButton];
+  return [sentence(`All ${members.length} nodes live. `, h("span", verdict)), facts, alarmNote() ?? joinButton];
 }

@@ -60,7 +60,9 @@ export function topicTree(signal, changed) {
     const pages = await Promise.all([null, ...(open.get(under) ?? [])].map(page));
     const children = new Map(pages.flatMap((each) => each.children).map((twig) => [twig.topic, twig]));
     const { next, rest } = pages[pages.length - 1];
-    return { ...pages[0], next, rest, children: [...children.values()] };
+    // The nodes' own topics come after the users'.
+    const isOwn = (/** @type {Twig} */ twig) => Number(twig.topic.startsWith("$"));
+    return { ...pages[0], next, rest, children: [...children.values()].sort((a, b) => isOwn(a) - isOwn(b)) };
   }
 
   /** Loads the open branches one after the other, because each makes a node count its topics. */

@@ -31,6 +31,12 @@ function ceiling(value) {
   return power * (steps.find((step) => step * power >= value) ?? 10);
 }
 
+/** The pixels at the end of the time axis that the word "now" needs. */
+const NOW_WIDTH = 60;
+
+/** @type {(plot: uPlot, time: number) => number} */
+const roomAfter = ({ width, scales: { x } }, time) => (width * ((x.max ?? 0) - time)) / ((x.max ?? 1) - (x.min ?? 0));
+
 /**
  * @param {Series} series
  * @returns {uPlot.Series}
@@ -84,7 +90,7 @@ export function chart(signal, { hasTimeAxis = false, isLow = false, floats = fal
     const rule = { stroke: token("line"), width: 1 };
     /** @type {uPlot.Axis.DynamicValues} */
     const times = (drawn, ticks, _axis, _space, step) =>
-      ticks.map((time) => (drawn.valToPos(time, "x") > drawn.over.clientWidth - 60 ? "" : tick(time * 1000, step)));
+      ticks.map((time) => (roomAfter(drawn, time) < NOW_WIDTH ? "" : tick(time * 1000, step)));
     return [
       { ...common, show: hasTimeAxis, size: 26, space: 90, grid: { show: false }, ticks: { ...rule, size: 4 }, values: times },
       {

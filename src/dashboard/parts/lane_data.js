@@ -105,7 +105,7 @@ export function milestones({ events, now_ms: nowMs }, span) {
     const when = isDrained ? `in ${duration(to - from)}` : clock(from * 1000);
     // A suspicion that ended in a death is told by the death.
     const isTold = event.kind === "node_suspect" && later.find(({ kind }) => kind in EVENTS)?.kind === "node_down";
-    return to < span[0] || isTold ? [] : [{ state, rank, words, when, from: Math.max(from, span[0]), to: Math.min(to, span[1]) }];
+    return to < span[0] || isTold ? [] : [{ state, rank, words, when, begun: from, from: Math.max(from, span[0]), to: Math.min(to, span[1]) }];
   });
   return all.map((it) => ({ ...it, from: Math.min(it.from, it.to) })).sort((a, b) => a.rank - b.rank || b.from - a.from);
 }

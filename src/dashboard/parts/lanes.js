@@ -63,7 +63,7 @@ const eventLines = (events) => (plot, context) => {
   for (const { state, from, to } of events.filter(({ rank }) => rank <= 3)) {
     Object.assign(context, { strokeStyle: token(toneOf(state)), lineWidth: 1.2 });
     context.setLineDash(state === "down" ? [] : [2, 3]);
-    const bottom = plot.over.clientHeight + (plot.axes[0].show ? 0 : 9);
+    const bottom = plot.bbox.height / devicePixelRatio + (plot.axes[0].show ? 0 : 9);
     for (const time of new Set([from, to])) context.stroke(new Path2D(`M${plot.valToPos(time, "x")} -9V${bottom}`));
   }
 };
@@ -89,6 +89,22 @@ const bandNames = (bands, times) => (plot, context) => {
       break;
     }
   }
+};
+
+/**
+ * Names the largest bar of messages that were lost because something broke.
+ * @param {Prepared} data
+ * @returns {NonNullable<Picture["annotate"]>}
+ */
+const worstLoss = ({ lost, losses }) => (plot, context) => {
+  const worst = lost.find(({ reason }) => lossTone(reason) === "down");
+  if (!worst) return;
+  const messages = Math.max(...worst.bars);
+  const x = plot.valToPos(losses.times[worst.bars.indexOf(messages)], "x");
+  const text = `${count(messages, "message")} lost: ${worst.reason}`;
+  const isBefore = x > context.measureText(text).width + 12;
+  Object.assign(context, { fillStyle: token("ink2"), textAlign: isBefore ? "right" : "left" });
+  if (x >= 0) context.fillText(text, x + (isBefore ? -12 : 12), 12);
 };
 
 /**
@@ -142,7 +158,7 @@ function tables({ times, span, delivered, received, queued, connected, events, l
   });
   /** @type {[string, string][]} */
   const columns = ["Delivered/s", "Received/s", "In queues", "Clients"].map((title) => [title, "right"]);
-  const told = events.toSorted((a, b) => a.from - b.from).map(({ from, words }) => [clock(from * 1000), words]);
+  const told = events.toSorted((a, b) => a.begun - b.begun).map(({ begun, words }) => [clock(begun * 1000), words]);
   return [
     heading("The lanes as tables"),
     table("Messages and clients", [["Time"], ...columns], rows),
@@ -204,6 +220,7 @@ export function lanes(signal, nodeId) {
     const history = spanSeconds() > RECENT_SECONDS ? minutes.value : flock.history;
     if (!history) return;
     data = prepare(history, nodeId());
+    const worst = worstLoss(data);
     const { times, span, events, clients, losses, delivered, received } = data;
     const lines = eventLines(events);
     const common = { times, span, format: short, annotate: lines };
@@ -220,7 +237,7 @@ export function lanes(signal, nodeId) {
       annotate: (plot, context) => (bandNames(clients.bands, times)(plot, context), lines(plot, context)),
     });
     const summary = `Losses: ${count(sum(data.lost.map(({ all }) => all)), "message")}.`;
-    charts[2].update({ ...common, summary, times: losses.times, series: losses.series });
+    charts[2].update({ ...common, summary, times: losses.times, series: losses.series, annotate: (plot, context) => (lines(plot, context), worst(plot, context)) });
     show(eventLane, eventLabels(events, span, eventLane.clientWidth));
     show(asTables, tables(data));
     if (cursor.keys !== null) moveCursor(cursor.keys);
@@ -236,7 +253,7 @@ export function lanes(signal, nodeId) {
 
   /** @param {KeyboardEvent} event */
   function onkeydown(event) {
-    if (event.key === "Escape") moveCursor(null);
+    if (event.key === "Escape" && cursor.keys !== null) return event.preventDefault(), moveCursor(null);
     if (!data || (event.key !== "ArrowLeft" && event.key !== "ArrowRight")) return;
     event.preventDefault();
     const steps = (event.key === "ArrowLeft" ? -1 : 1) * (event.shiftKey ? 20 : 1);

@@ -16,10 +16,18 @@ export const PHONE = { width: 390, height: 844 };
 export const complaints = [];
 
 export function launch() {
-  const executablePath = (process.env.PATH ?? "").split(delimiter).map((folder) => join(folder, "chromium")).find(existsSync);
+  const executablePath = (process.env.PATH ?? "")
+    .split(delimiter)
+    .map((folder) => join(folder, "chromium"))
+    .find(existsSync);
   assert(executablePath, "chromium is not on PATH: run scripts/setup-tests");
   // The browser resolves no name, so it reaches nothing but the nodes.
-  const args = ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
+  const args = [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ];
   return chromium.launch({ executablePath, args, timeout: PATIENCE_MS });
 }
 
@@ -35,11 +43,14 @@ export async function openTab(browser, url, options) {
   page.on("pageerror", (error) => complaints.push(`${page.url()}: ${error.stack}`));
   page.on("console", (message) => {
     // The browser logs each refused request, and some checks provoke one. A missing file is a fault.
-    const isRefusal = message.text().startsWith("Failed to load resource") && message.location().url.includes("/api/v1/");
-    if (["error", "warning"].includes(message.type()) && !isRefusal) complaints.push(`${page.url()}: ${message.text()}`);
+    const isRefusal =
+      message.text().startsWith("Failed to load resource") && message.location().url.includes("/api/v1/");
+    if (["error", "warning"].includes(message.type()) && !isRefusal)
+      complaints.push(`${page.url()}: ${message.text()}`);
   });
   page.on("response", (response) => {
-    if ([400, 405, 415, 422, 500].includes(response.status())) complaints.push(`${response.url()}: ${response.status()}`);
+    if ([400, 405, 415, 422, 500].includes(response.status()))
+      complaints.push(`${response.url()}: ${response.status()}`);
   });
   page.on("request", (request) => {
     if (!/^(blob:)?http:\/\/127\.0\.0\.1:/.test(request.url())) complaints.push(`a request to ${request.url()}`);
@@ -63,7 +74,8 @@ export const visit = (page, view, parameters = {}) =>
  * @param {string} selector
  * @param {string | RegExp} text
  */
-export const sees = (page, selector, text) => page.locator(selector, { hasText: text }).filter({ visible: true }).first().waitFor();
+export const sees = (page, selector, text) =>
+  page.locator(selector, { hasText: text }).filter({ visible: true }).first().waitFor();
 
 /**
  * Presses a button of the page, fills the dialog that it opens, and confirms.
@@ -74,7 +86,8 @@ export const sees = (page, selector, text) => page.locator(selector, { hasText: 
 export async function confirm(page, button, values = {}) {
   await page.getByRole("button", { name: button, exact: true }).first().click();
   const form = page.locator("dialog form");
-  for (const [label, value] of Object.entries(values)) await form.getByRole("textbox", { name: label, exact: true }).fill(value);
+  for (const [label, value] of Object.entries(values))
+    await form.getByRole("textbox", { name: label, exact: true }).fill(value);
   await form.locator("button.main").click();
   await form.waitFor({ state: "detached" });
 }

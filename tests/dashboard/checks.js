@@ -28,7 +28,11 @@ export const CHECKS = {
     await sees(page, "h1", `All ${nodes.length} nodes live.`);
     assert.equal(await page.locator(".swarms a").count(), nodes.length);
     await sees(page, ".readout", /received[1-9]/);
-    const drawing = () => page.locator(".plot canvas").first().evaluate((/** @type {HTMLCanvasElement} */ canvas) => canvas.toDataURL());
+    const drawing = () =>
+      page
+        .locator(".plot canvas")
+        .first()
+        .evaluate((/** @type {HTMLCanvasElement} */ canvas) => canvas.toDataURL());
     const before = await drawing();
     await until("the chart moves", async () => (await drawing()) !== before);
     await page.locator(".plots").focus();
@@ -135,7 +139,8 @@ export const CHECKS = {
   async "Why not? tells each fate, now and from the black box"({ page, cast }) {
     await visit(page, "why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" });
     await sees(page, "h1", /lamp-3-13 does not: its queue is full/);
-    for (const fate of [/wall-panel-1sent/, /lamp-3-07waits/, /lamp-3-13droppedqueue_full/, /logger-.passed over/]) await sees(page, ".fate", fate);
+    for (const fate of [/wall-panel-1sent/, /lamp-3-07waits/, /lamp-3-13droppedqueue_full/, /logger-.passed over/])
+      await sees(page, ".fate", fate);
     await sees(page, ".levels .parts", /^Set$/);
     cast.panel.publish(SCENE, "night", { qos: 1 });
     await page.getByRole("table", { name: "Past messages" }).getByRole("link").first().click();
@@ -172,7 +177,10 @@ export const CHECKS = {
     await page.getByRole("button", { name: "Change level…" }).click();
     await page.getByRole("combobox", { name: "Level" }).selectOption("warn");
     await page.getByRole("button", { name: "Set level" }).click();
-    await until("the level holds", async () => (await last.get("log?scope=node")).nodes[0].overrides[0].level === "warn");
+    await until(
+      "the level holds",
+      async () => (await last.get("log?scope=node")).nodes[0].overrides[0].level === "warn",
+    );
     await confirm(page, "Reset…");
     /** @type {[string, string, Record<string, string>, string][]} */
     const entries = [
@@ -243,10 +251,15 @@ export const CHECKS = {
     // The proxy adds a prefix, and replaces the header Host.
     const proxy = createServer((asked, answer) => {
       const target = new URL(asked.url?.replace(/^\/mqtt\//, "") ?? "", node.url);
-      if (!asked.url?.startsWith("/mqtt/") || target.origin !== new URL(node.url).origin) return void answer.writeHead(500).end();
-      const forwarded = request(target, { method: asked.method, headers: { ...asked.headers, host: target.host } }, (reply) => {
-        reply.pipe(answer.writeHead(reply.statusCode ?? 502, reply.headers));
-      });
+      if (!asked.url?.startsWith("/mqtt/") || target.origin !== new URL(node.url).origin)
+        return void answer.writeHead(500).end();
+      const forwarded = request(
+        target,
+        { method: asked.method, headers: { ...asked.headers, host: target.host } },
+        (reply) => {
+          reply.pipe(answer.writeHead(reply.statusCode ?? 502, reply.headers));
+        },
+      );
       asked.pipe(forwarded.on("error", () => answer.destroy()));
     });
     await new Promise((listening) => proxy.listen(0, "127.0.0.1", () => listening(null)));

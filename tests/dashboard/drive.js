@@ -46,7 +46,10 @@ async function startFlock() {
   });
   for (const node of nodes) {
     const isLive = (/** @type {{state: string}} */ { state }) => state === "live";
-    await until(`${node.name} sees all nodes`, async () => (await node.get("cluster")).nodes.filter(isLive).length === nodes.length);
+    await until(
+      `${node.name} sees all nodes`,
+      async () => (await node.get("cluster")).nodes.filter(isLive).length === nodes.length,
+    );
   }
   return { nodes, cast: await populate(nodes, size) };
 }
@@ -101,7 +104,10 @@ async function step(name, work) {
 /** @type {Stage | undefined} */
 let stage;
 try {
-  const ready = (stage = await step(`${size.names.length} nodes have ${size.clients} clients and ${size.topics} retained topics`, setStage));
+  const ready = (stage = await step(
+    `${size.names.length} nodes have ${size.clients} clients and ${size.topics} retained topics`,
+    setStage,
+  ));
   if (options.look) {
     await ready.browser.close();
     console.log(`Open ${ready.nodes[0].url}. The node plover is process ${ready.nodes[2].process.pid}.`);
@@ -116,6 +122,12 @@ try {
   process.exit(0);
 } catch (error) {
   console.error(error, complaints, `\n${all.logs()}`);
-  console.error(stage?.page.url(), await stage?.page.locator("body").innerText({ timeout: 5000 }).then((text) => text.slice(0, 3000), String));
+  console.error(
+    stage?.page.url(),
+    await stage?.page
+      .locator("body")
+      .innerText({ timeout: 5000 })
+      .then((text) => text.slice(0, 3000), String),
+  );
   process.exit(1);
 }

@@ -8,12 +8,23 @@ const markup = ["innerHTML", "outerHTML", "insertAdjacentHTML", "setHTMLUnsafe",
 export default [
   { ignores: ["src/dashboard/vendor/"] },
   js.configs.recommended,
-  { rules: { eqeqeq: "error", "prefer-const": "error", "no-var": "error", "no-eval": "error", "max-lines": ["error", 500] } },
+  {
+    rules: {
+      eqeqeq: "error",
+      "prefer-const": "error",
+      "no-var": "error",
+      "no-eval": "error",
+      "max-lines": ["error", 500],
+    },
+  },
   {
     files: ["src/dashboard/**"],
     languageOptions: { globals: globals.browser },
     rules: {
-      "no-restricted-properties": ["error", ...markup.map((property) => ({ property, message: "Users' text must stay text." }))],
+      "no-restricted-properties": [
+        "error",
+        ...markup.map((property) => ({ property, message: "Users' text must stay text." })),
+      ],
     },
   },
   { files: ["tests/dashboard/**"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },

@@ -30,7 +30,11 @@ async function retainValues(publisher, topics) {
   const retain = /** @type {const} */ ({ qos: 1, retain: true });
   for (let index = 0; index < topics; index++) {
     const [house, bed, probe] = [1 + Math.floor(index / 20_000), Math.floor(index / 125) % 160, index % 125];
-    publisher.publish(`glass/${house}/bed/${twoDigits(bed)}/${String(probe).padStart(3, "0")}`, `{"moisture":${30 + (index % 17)}}`, retain);
+    publisher.publish(
+      `glass/${house}/bed/${twoDigits(bed)}/${String(probe).padStart(3, "0")}`,
+      `{"moisture":${30 + (index % 17)}}`,
+      retain,
+    );
     if (index % BATCH === 0) await until("a batch is retained", () => publisher.unacknowledged <= BATCH);
   }
   const named = {
@@ -69,7 +73,9 @@ export async function populate(nodes, size) {
     wall: new Client("wall-panel-1", first, { filters: ["glass/+/lamp/all/#", "hello/#"] }),
     slow: new Client("lamp-3-07", first, { filters: [SCENE, "glass/3/lamp/07/set", "all/clock"], acknowledges: false }),
     away: new Client("lamp-3-13", from(1), { filters: [SCENE, "glass/3/lamp/13/set"] }),
-    elsewhere: new Client("lamp-2-07", from(1), { filters: ["glass/2/lamp/07/set", "glass/+/lamp/07/set", "glass/+/lamp/all/Set"] }),
+    elsewhere: new Client("lamp-2-07", from(1), {
+      filters: ["glass/2/lamp/07/set", "glass/+/lamp/07/set", "glass/+/lamp/all/Set"],
+    }),
     loggerA: new Client("logger-a", from(1), { filters: ["$share/log/glass/+/lamp/all/#"] }),
     loggerB: new Client("logger-b", from(2), { filters: ["$share/log/glass/+/lamp/all/#"] }),
     hostile: new Client(HOSTILE, first, { filters: [HOSTILE_TOPIC, `$share/<b>x/${HOSTILE_TOPIC}`] }),
@@ -80,10 +86,18 @@ export async function populate(nodes, size) {
     const index = devices.length;
     const [kind, house, unit] = [KINDS[index % 4], 1 + (Math.floor(index / 4) % 5), 20 + Math.floor(index / 20)];
     const filters = index % 50 === 0 ? ["all/clock", `glass/${house}/bed/+/soil`] : [];
-    devices.push(new Client(`${kind}-${house}-${unit}`, from(index + Math.floor(index / 20)), { filters, pauseMs: 200 + size.clients }));
-    if (index % BATCH === BATCH - 1) await until("a batch is connected", () => devices.slice(-BATCH).every((it) => it.isReady));
+    devices.push(
+      new Client(`${kind}-${house}-${unit}`, from(index + Math.floor(index / 20)), {
+        filters,
+        pauseMs: 200 + size.clients,
+      }),
+    );
+    if (index % BATCH === BATCH - 1)
+      await until("a batch is connected", () => devices.slice(-BATCH).every((it) => it.isReady));
   }
-  await until("all clients are connected", () => [...devices, ...Object.values(cast)].every((client) => client.isReady));
+  await until("all clients are connected", () =>
+    [...devices, ...Object.values(cast)].every((client) => client.isReady),
+  );
 
   cast.away.leave();
   await until("a client is away", async () => (await nodes[0].get("sessions?connected=false")).sessions.length === 1);
@@ -107,10 +121,14 @@ async function talk(panel, devices, perSecond) {
     for (let sent = 0; sent < (perSecond / 10) * (0.9 + 0.1 * Math.sin(turn / 90)); sent++) {
       const device = devices[Math.floor(Math.random() * devices.length)];
       const [kind, house, unit] = device.id.split("-");
-      const topic = kind === "sensor" && sent % 8 === 0 ? `bed/${unit}/soil` : `${kind === "lamp" ? "light" : kind}/${unit}/state`;
+      const topic =
+        kind === "sensor" && sent % 8 === 0 ? `bed/${unit}/soil` : `${kind === "lamp" ? "light" : kind}/${unit}/state`;
       device.publish(`glass/${house}/${topic}`, `{"value":${(30 + 15 * Math.random()).toFixed(1)}}`);
     }
     const celsius = (22.4 + Math.sin(turn / 70) + Math.random() / 8).toFixed(1);
-    if (turn % 10 === 0) panel.publish(CLIMATE, `{"c":${celsius},"min":17.8,"max":26.1,"unit":"celsius","calibrated":true}`, { retain: true });
+    if (turn % 10 === 0)
+      panel.publish(CLIMATE, `{"c":${celsius},"min":17.8,"max":26.1,"unit":"celsius","calibrated":true}`, {
+        retain: true,
+      });
   }
 }

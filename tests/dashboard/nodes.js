@@ -87,7 +87,10 @@ export class Nodes {
     ];
     writeFileSync(file, sections.join("\n"));
     const log = openSync(join(this.directory, `${name}.log`), "w");
-    const child = spawn(this.program, ["serve", "--config", file], { cwd: this.directory, stdio: ["ignore", log, log] });
+    const child = spawn(this.program, ["serve", "--config", file], {
+      cwd: this.directory,
+      stdio: ["ignore", log, log],
+    });
     const url = `http://127.0.0.1:${httpPort}/`;
     /** @type {(path: string) => Promise<any>} */
     const get = async (path) => (await fetch(`${url}api/v1/${path}`)).json();
@@ -108,7 +111,10 @@ export class Nodes {
 
   /** The last lines of each node's log. */
   logs() {
-    const tail = (/** @type {string} */ name) => readFileSync(join(this.directory, `${name}.log`), "utf8").split("\n").slice(-6);
+    const tail = (/** @type {string} */ name) =>
+      readFileSync(join(this.directory, `${name}.log`), "utf8")
+        .split("\n")
+        .slice(-6);
     return this.started.map(({ name }) => [`--- ${name}`, ...tail(name)].join("\n")).join("\n");
   }
 }

@@ -60,7 +60,10 @@ async function send(path, query, options) {
   const token = sessionStorage.getItem(TOKEN_KEY);
   const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...options.headers };
   // `fetch` refuses a relative address if the page's own has a name and password in it.
-  const url = new URL(`api/v1/${path}${pairs.length ? "?" : ""}${pairs.join("&")}`, location.origin + location.pathname);
+  const url = new URL(
+    `api/v1/${path}${pairs.length ? "?" : ""}${pairs.join("&")}`,
+    location.origin + location.pathname,
+  );
   const response = await fetch(url, { ...options, headers }).catch(() => {
     throw new Failure(0, "the node does not answer");
   });

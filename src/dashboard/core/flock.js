@@ -74,7 +74,7 @@ export async function start(signal) {
     Object.assign(flock, { ownId: own.id, rights });
     flock.status ??= own;
     const path = at(parameter("at"), "cluster");
-    return path === "cluster" ? own : /** @type {Status} */ (await get(path).catch(nullIfMissing)) ?? own;
+    return path === "cluster" ? own : (/** @type {Status} */ (await get(path).catch(nullIfMissing)) ?? own);
   };
   await new Promise((loaded) => {
     const status = watch(signal, 1000, loadStatus, () => {

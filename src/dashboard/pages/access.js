@@ -22,7 +22,11 @@ const users = (answer, done) => ({
   said: `${count(answer.total, "user is", "users are")} managed here.`,
   about: [
     answer.file_users !== null && `The password file has ${count(answer.file_users, "more user")}. `,
-    prose(answer.allow_anonymous ? "Clients may also connect without a name: see `auth.allow_anonymous`." : "Clients must log in."),
+    prose(
+      answer.allow_anonymous
+        ? "Clients may also connect without a name: see `auth.allow_anonymous`."
+        : "Clients must log in.",
+    ),
   ],
   add: action("Add a user…", () => addUser(done), "main"),
   rows: [
@@ -43,9 +47,20 @@ const users = (answer, done) => ({
 
 /** @param {Rule} rule */
 function conditions(rule) {
-  const lists = { topic: rule.topic, "exact topic": rule.topic_eq, user: rule.user, client: rule.client_id, address: rule.address, QoS: rule.qos.map(String) };
-  const parts = Object.entries({ ...lists, retain: rule.retain === null ? [] : [String(rule.retain)] }).filter(([, list]) => list.length > 0);
-  return parts.length ? parts.map(([label, list]) => h("div", h("span", { class: "ink2" }, `${label} `), names(list))) : "everything";
+  const lists = {
+    topic: rule.topic,
+    "exact topic": rule.topic_eq,
+    user: rule.user,
+    client: rule.client_id,
+    address: rule.address,
+    QoS: rule.qos.map(String),
+  };
+  const parts = Object.entries({ ...lists, retain: rule.retain === null ? [] : [String(rule.retain)] }).filter(
+    ([, list]) => list.length > 0,
+  );
+  return parts.length
+    ? parts.map(([label, list]) => h("div", h("span", { class: "ink2" }, `${label} `), names(list)))
+    : "everything";
 }
 
 /** @type {(answer: {rules: Rule[], file_rules: number, no_match: string}, done: Done) => View} */
@@ -55,7 +70,12 @@ const rules = (answer, done) => ({
   add: action("Add a rule…", () => addRule(done), "main"),
   rows: table(
     "Rules",
-    [["Priority", "w1 right wide-only"], ["Verdict", "w3"], ["Applies to", "wrap"], ["Remove", "w2 right"]],
+    [
+      ["Priority", "w1 right wide-only"],
+      ["Verdict", "w3"],
+      ["Applies to", "wrap"],
+      ["Remove", "w2 right"],
+    ],
     answer.rules.map((rule) => [
       rule.priority,
       marked(rule.permission === "allow" ? "healthy" : "refused", `${rule.permission} ${rule.action}`),
@@ -95,7 +115,12 @@ const bans = (answer, done) => ({
     answer.bans
       .filter(({ who }) => who.includes(parameter("find")))
       .slice(0, 500)
-      .map(({ who, seconds_left: left, reason }) => [name(who), left === null ? "never" : duration(left), h("bdi", reason), action("Lift…", () => liftBan(who, done), "small")]),
+      .map(({ who, seconds_left: left, reason }) => [
+        name(who),
+        left === null ? "never" : duration(left),
+        h("bdi", reason),
+        action("Lift…", () => liftBan(who, done), "small"),
+      ]),
     "No bans.",
   ),
 });
@@ -111,14 +136,37 @@ export function mount(root, signal) {
   const search = field(signal, "find", { placeholder: "A part of a name", "aria-label": "Find a name" }, ["after"]);
   const load = async () => {
     const tab = currentTab();
-    return { tab, answer: await get(tab, tab === "users" ? { name: parameter("find") || null, after: parameter("after") || null } : {}) };
+    return {
+      tab,
+      answer: await get(
+        tab,
+        tab === "users" ? { name: parameter("find") || null, after: parameter("after") || null } : {},
+      ),
+    };
   };
   const loaded = watch(signal, 5000, load, render);
 
   function render() {
     const view = loaded.value && VIEWS.get(loaded.value.tab)?.(loaded.value.answer, loaded.refresh);
-    show(top, h("div", { class: "title" }, h("div", sentence(view?.said ?? "Access"), hint(view?.about ?? "\u00a0")), view?.add), problem(loaded.failure));
-    show(choices, tabs("tab", [[parameter("tab") === "users" ? "users" : "", "Users"], ["rules", "Rules"], ["keys", "API keys"], ["bans", "Bans"]]));
+    show(
+      top,
+      h(
+        "div",
+        { class: "title" },
+        h("div", sentence(view?.said ?? "Access"), hint(view?.about ?? "\u00a0")),
+        view?.add,
+      ),
+      problem(loaded.failure),
+    );
+    show(
+      choices,
+      tabs("tab", [
+        [parameter("tab") === "users" ? "users" : "", "Users"],
+        ["rules", "Rules"],
+        ["keys", "API keys"],
+        ["bans", "Bans"],
+      ]),
+    );
     search.hidden = currentTab() === "rules" || currentTab() === "keys";
     show(list, view?.rows);
   }

@@ -22,7 +22,12 @@ function report({ applied, pending, warnings }, done, extra) {
   const outcome = `The change is in force at ${count(applied.length, "node")}.`;
   if (!extra && pending.length + warnings.length === 0) return outcome;
   const lacking = pending.map((node) => note("warn", name(node.name), `: ${node.reason}.`));
-  tell(outcome, extra, lacking, warnings.map((warning) => note("warn", capital(warning))));
+  tell(
+    outcome,
+    extra,
+    lacking,
+    warnings.map((warning) => note("warn", capital(warning))),
+  );
   return null;
 }
 
@@ -53,8 +58,23 @@ export const addRule = (done) =>
     title: "Add an access rule",
     text: "An empty field matches everything. The first rule that matches decides.",
     fields: [
-      { name: "permission", label: "Permission", options: [["deny", "deny"], ["allow", "allow"]] },
-      { name: "action", label: "Action", options: [["all", "publish and subscribe"], ["publish", "publish"], ["subscribe", "subscribe"]] },
+      {
+        name: "permission",
+        label: "Permission",
+        options: [
+          ["deny", "deny"],
+          ["allow", "allow"],
+        ],
+      },
+      {
+        name: "action",
+        label: "Action",
+        options: [
+          ["all", "publish and subscribe"],
+          ["publish", "publish"],
+          ["subscribe", "subscribe"],
+        ],
+      },
       { name: "topic", label: "Topic filter", example: "sensors/#" },
       { name: "user", label: "User" },
       { name: "client_id", label: "Client" },
@@ -65,7 +85,10 @@ export const addRule = (done) =>
     async run({ permission, action, priority, ...conditions }) {
       if (!/^\d+$/.test(priority)) throw new Error("the priority is a whole number");
       const lists = Object.entries(conditions).map(([key, value]) => [key, value ? [value] : []]);
-      return report(await post("rules", { permission, action, priority: Number(priority), ...Object.fromEntries(lists) }), done);
+      return report(
+        await post("rules", { permission, action, priority: Number(priority), ...Object.fromEntries(lists) }),
+        done,
+      );
     },
   });
 
@@ -75,13 +98,32 @@ export const addKey = (done) =>
     title: "Create an API key",
     fields: [
       { name: "name", label: "Name", example: "grafana", required: true },
-      { name: "role", label: "Role", options: [["viewer", "viewer"], ["operator", "operator"]] },
-      { name: "seconds", label: "Duration", options: [["", "until revoked"], ["86400", "1 day"], ["2592000", "30 days"], ["31536000", "1 year"]] },
+      {
+        name: "role",
+        label: "Role",
+        options: [
+          ["viewer", "viewer"],
+          ["operator", "operator"],
+        ],
+      },
+      {
+        name: "seconds",
+        label: "Duration",
+        options: [
+          ["", "until revoked"],
+          ["86400", "1 day"],
+          ["2592000", "30 days"],
+          ["31536000", "1 year"],
+        ],
+      },
     ],
     verb: "Create key",
     async run({ seconds, ...values }) {
       const answer = await post("keys", { ...values, ...lasting(seconds) });
-      return report(answer, done, [hint("Copy the token now. It is not shown again."), h("pre", { class: "command" }, answer.token)]);
+      return report(answer, done, [
+        hint("Copy the token now. It is not shown again."),
+        h("pre", { class: "command" }, answer.token),
+      ]);
     },
   });
 

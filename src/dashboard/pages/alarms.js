@@ -29,7 +29,8 @@ const EVENT_MARKS = {
  * @param {Alarm} alarm
  */
 function lead(alarm) {
-  if (alarm.name === "slow_subscribers") return h("a", { href: to("clients", { state: "slow" }) }, "Show the slow clients");
+  if (alarm.name === "slow_subscribers")
+    return h("a", { href: to("clients", { state: "slow" }) }, "Show the slow clients");
   if (alarm.name === "restart_needed") return h("a", { href: to("settings") }, "Show the settings");
   return h("a", { href: to("node", { node: alarm.node_id }) }, "Show ", h("bdi", alarm.node));
 }
@@ -41,7 +42,12 @@ function alarmItem(alarm) {
     "li",
     { class: "alarm", "data-key": `${alarm.name} ${alarm.node_id} ${alarm.subject}` },
     marked(alarm.severity),
-    h("div", h("h2", prose(alarm.text)), h("p", prose(alarm.remedy)), hint(name(alarm.name), " · ", since, names(alarm.seen_by), ".")),
+    h(
+      "div",
+      h("h2", prose(alarm.text)),
+      h("p", prose(alarm.remedy)),
+      hint(name(alarm.name), " · ", since, names(alarm.seen_by), "."),
+    ),
     lead(alarm),
   );
 }
@@ -62,16 +68,41 @@ export function mount(root, signal) {
   function render() {
     const alarms = flock.alarms?.alarms;
     const events = day.value?.events.slice(-100).reverse();
-    const rows = events?.map(({ at_ms: atMs, kind, text }) => [clock(local(atMs)), marked(EVENT_MARKS[kind] ?? "healthy", words(kind)), prose(text)]);
-    const about = hint("Each node checks its peers, disk, certificates, limits and losses. An alarm ends by itself when its cause does.");
+    const rows = events?.map(({ at_ms: atMs, kind, text }) => [
+      clock(local(atMs)),
+      marked(EVENT_MARKS[kind] ?? "healthy", words(kind)),
+      prose(text),
+    ]);
+    const about = hint(
+      "Each node checks its peers, disk, certificates, limits and losses. An alarm ends by itself when its cause does.",
+    );
     show(
       root,
-      h("div", { class: "sky stack" }, h("div", { class: "title" }, h("div", sentence(alarms ? verdict(alarms) : "Alarms"), about)), missing(flock.alarms?.unreachable, "own alarms")),
+      h(
+        "div",
+        { class: "sky stack" },
+        h("div", { class: "title" }, h("div", sentence(alarms ? verdict(alarms) : "Alarms"), about)),
+        missing(flock.alarms?.unreachable, "own alarms"),
+      ),
       h(
         "div",
         { class: "paper stack" },
         h("ul", alarms?.map(alarmItem)),
-        h("section", heading("The last 24 hours"), problem(day.failure), table("Events", [["Time", "w2 ink2"], ["Event", "w3 wide-only"], ["What happened", "wrap"]], rows, "No events.")),
+        h(
+          "section",
+          heading("The last 24 hours"),
+          problem(day.failure),
+          table(
+            "Events",
+            [
+              ["Time", "w2 ink2"],
+              ["Event", "w3 wide-only"],
+              ["What happened", "wrap"],
+            ],
+            rows,
+            "No events.",
+          ),
+        ),
       ),
     );
   }

@@ -25,23 +25,33 @@ async function load(client) {
   // A node that is down makes the answer 502 if no other has the client.
   const orNothing = (/** @type {unknown} */ error) => (failureOf(error).status === 502 ? null : nullIfMissing(error));
   const recorded = (/** @type {Record<string, string>} */ query) =>
-    get("messages", { ...query, limit: SAMPLE }).then((answer) => /** @type {Recorded[]} */ (answer.messages), () => []);
+    get("messages", { ...query, limit: SAMPLE }).then(
+      (answer) => /** @type {Recorded[]} */ (answer.messages),
+      () => [],
+    );
   // A pattern without a wildcard would also match all longer names.
   const pattern = `${[...client].slice(0, -1).join("")}?`;
   const [found, history, listed, banned, received, sent] = await Promise.all([
     get(path).catch(orNothing),
     get(`${path}/history`),
-    get("subscriptions", { client: pattern.length > 60 ? `${[...client].slice(0, 60).join("")}*` : pattern, limit: 2000 }),
+    get("subscriptions", {
+      client: pattern.length > 60 ? `${[...client].slice(0, 60).join("")}*` : pattern,
+      limit: 2000,
+    }),
     get("bans"),
     recorded({ subscriber: client }),
     recorded({ publisher: client }),
   ]);
   return {
     client,
-    sessions: /** @type {Session[]} */ (found?.clients ?? []).toSorted((a, b) => Number(b.connected) - Number(a.connected)),
+    sessions: /** @type {Session[]} */ (found?.clients ?? []).toSorted(
+      (a, b) => Number(b.connected) - Number(a.connected),
+    ),
     history: /** @type {ClientHistory} */ (history),
     subscriptions: /** @type {Subscription[]} */ (listed.subscriptions).filter((row) => row.client === client),
-    ban: /** @type {{who: string, seconds_left: number | null, reason: string}[]} */ (banned.bans).find(({ who }) => who === `client:${client}`),
+    ban: /** @type {{who: string, seconds_left: number | null, reason: string}[]} */ (banned.bans).find(
+      ({ who }) => who === `client:${client}`,
+    ),
     received,
     sent,
   };
@@ -59,24 +69,43 @@ function verdict({ sessions: [session], history }) {
     const last = history.events.at(-1);
     if (!last) return [" is not known.", "No node that answers has a session of this name, or remembers one."];
     const when = `${duration((history.now_ms - last.at_ms) / 1000)} ago`;
-    return [last.kind === "refused" ? ` was refused ${when}.` : ` was last seen ${when}.`, "No node that answers has a session for it."];
+    return [
+      last.kind === "refused" ? ` was refused ${when}.` : ` was last seen ${when}.`,
+      "No node that answers has a session for it.",
+    ];
   }
   const { queued, queued_max: queuedMax, in_flight: inFlight, slow_seconds: slowSeconds } = session;
   const waiting = `${count(queued, "message waits", "messages wait")} for it.`;
   const full = queued >= queuedMax && prose("Its queue is full, so messages are dropped: see `mqtt.max_queue`.");
   if (!session.connected) {
-    const expiry = session.expires_in_seconds === null ? "does not expire" : `ends in ${duration(session.expires_in_seconds)}`;
-    return [` has been away for ${duration(session.away_seconds ?? 0)}.`, [queued > 0 && waiting, ` Its session ${expiry}. `, full]];
+    const expiry =
+      session.expires_in_seconds === null ? "does not expire" : `ends in ${duration(session.expires_in_seconds)}`;
+    return [
+      ` has been away for ${duration(session.away_seconds ?? 0)}.`,
+      [queued > 0 && waiting, ` Its session ${expiry}. `, full],
+    ];
   }
   if (typeof slowSeconds === "number") {
     const behind = `It has been behind for ${duration(slowSeconds)}, with ${count(inFlight, "message")} not acknowledged. `;
-    return [queued ? ` is slow: ${waiting}` : " is slow.", [behind, full || "The next ones are sent as soon as it takes more."]];
+    return [
+      queued ? ` is slow: ${waiting}` : " is slow.",
+      [behind, full || "The next ones are sent as soon as it takes more."],
+    ];
   }
   return [[" is connected at ", name(session.node), "."], full || (queued ? waiting : "No message waits for it.")];
 }
 
 /** @param {Session} session */
-function factsOf({ node, node_id: nodeId, user, connection, in_flight: inFlight, expiry_seconds: expiry, queued, queued_max: queuedMax }) {
+function factsOf({
+  node,
+  node_id: nodeId,
+  user,
+  connection,
+  in_flight: inFlight,
+  expiry_seconds: expiry,
+  queued,
+  queued_max: queuedMax,
+}) {
   /** @type {[string, Child][]} */
   const pairs = [
     ["Node", nodeLink(node, nodeId)],
@@ -113,8 +142,11 @@ function matches(filter, topic) {
  * @param {number} nowMs
  */
 function perMinute(sample, counts, nowMs) {
-  const coveredMs = sample.length < SAMPLE ? 60_000 : Math.min(60_000, Math.max(100, nowMs - (sample.at(-1)?.at_ms ?? 0)));
-  const recent = sample.filter(({ topic, at_ms: atMs }) => topic !== null && (atMs ?? 0) >= nowMs - coveredMs && counts(topic));
+  const coveredMs =
+    sample.length < SAMPLE ? 60_000 : Math.min(60_000, Math.max(100, nowMs - (sample.at(-1)?.at_ms ?? 0)));
+  const recent = sample.filter(
+    ({ topic, at_ms: atMs }) => topic !== null && (atMs ?? 0) >= nowMs - coveredMs && counts(topic),
+  );
   return (recent.length > 0 && coveredMs < 60_000 ? "~" : "") + figure((recent.length * 60_000) / coveredMs);
 }
 
@@ -133,7 +165,12 @@ function traffic({ client, subscriptions, received, sent, history: { now_ms: now
   const messages = received.slice(0, 8).map(({ id, at_ms: atMs, topic, subscribers }) => {
     const fate = subscribers.find((subscriber) => subscriber.client === client);
     const time = h("code", { class: "ink2" }, atMs ? clock(local(atMs), true) : "–");
-    return [time, h("a", { class: "quiet", href: to("why", { message: id, client }) }, name(topic ?? id)), marked(fate?.state ?? "unknown"), fate?.text];
+    return [
+      time,
+      h("a", { class: "quiet", href: to("why", { message: id, client }) }, name(topic ?? id)),
+      marked(fate?.state ?? "unknown"),
+      fate?.text,
+    ];
   });
   return [
     h(
@@ -141,15 +178,37 @@ function traffic({ client, subscriptions, received, sent, history: { now_ms: now
       { class: "halves" },
       h(
         "section",
-        heading("Wants", subscriptions.length > 100 && h("a", { href: to("sharing", { client }) }, "All subscriptions")),
-        table("Subscriptions", [["Subscription"], ["QoS", "w1 right"], ["Last match", "w2 wide-only"], ["Per min", "w1 right"]], wants, "No subscriptions."),
+        heading(
+          "Wants",
+          subscriptions.length > 100 && h("a", { href: to("sharing", { client }) }, "All subscriptions"),
+        ),
+        table(
+          "Subscriptions",
+          [["Subscription"], ["QoS", "w1 right"], ["Last match", "w2 wide-only"], ["Per min", "w1 right"]],
+          wants,
+          "No subscriptions.",
+        ),
       ),
-      h("section", heading("Sends"), table("Topics that it sends", [["Topic"], ["Per min", "w1 right"]], sends, "The black box has no message from it.")),
+      h(
+        "section",
+        heading("Sends"),
+        table(
+          "Topics that it sends",
+          [["Topic"], ["Per min", "w1 right"]],
+          sends,
+          "The black box has no message from it.",
+        ),
+      ),
     ),
     h(
       "section",
       heading("The last messages for it"),
-      table("Last messages", [["Time", "w2"], ["Topic"], ["State", "w2"], ["Why", "ink2 wide-only"]], messages, "The black box has no message for it."),
+      table(
+        "Last messages",
+        [["Time", "w2"], ["Topic"], ["State", "w2"], ["Why", "ink2 wide-only"]],
+        messages,
+        "The black box has no message for it.",
+      ),
     ),
   ];
 }
@@ -168,13 +227,21 @@ function top(loaded, changed) {
     { class: "actions" },
     action("Trace for 5 min", trace),
     session && action(session.connected ? "Disconnect…" : "End session…", () => kick(session, changed)),
-    banned ? action("Lift ban…", () => liftBan(banned.who, changed)) : action("Ban…", () => ban(`client:${client}`, changed), "danger"),
+    banned
+      ? action("Lift ban…", () => liftBan(banned.who, changed))
+      : action("Ban…", () => ban(`client:${client}`, changed), "danger"),
   );
   const term = banned?.seconds_left ? `for another ${duration(banned.seconds_left)}` : "until the ban is lifted";
   return [
     h("div", { class: "title" }, h("div", sentence(name(client), end), hint(explanation)), actions),
     banned && note("down", h("strong", `It is banned ${term}. `), h("bdi", banned.reason)),
-    sessions.length > 1 && note("warn", "It has sessions at ", names(sessions.map(({ node }) => node)), ". They merge when those nodes reach each other."),
+    sessions.length > 1 &&
+      note(
+        "warn",
+        "It has sessions at ",
+        names(sessions.map(({ node }) => node)),
+        ". They merge when those nodes reach each other.",
+      ),
     session && factsOf(session),
   ];
 }
@@ -184,7 +251,11 @@ const refusalNote = ({ at_ms: atMs, node, reason, detail, remedy }) =>
   note(
     "warn",
     h("strong", `Last refusal: ${clock(local(atMs))}, by `, name(node), `, “${words(reason)}”. `),
-    h("span", { class: "ink2" }, [detail, remedy].filter(Boolean).map((text) => [prose(capital(text)), " "])),
+    h(
+      "span",
+      { class: "ink2" },
+      [detail, remedy].filter(Boolean).map((text) => [prose(capital(text)), " "]),
+    ),
   );
 
 /**

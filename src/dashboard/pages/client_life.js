@@ -50,7 +50,12 @@ function staysOf({ events, now_ms: nowMs }, session) {
   }
   stays.forEach((stay, index) => (stay.to = Math.min(stay.to, stays[index + 1]?.from ?? nowMs)));
   if (session?.connection && stays.at(-1)?.reason !== null) {
-    stays.push({ node: session.node, from: nowMs - 1000 * (session.connection.connected_seconds ?? 0), to: nowMs, reason: null });
+    stays.push({
+      node: session.node,
+      from: nowMs - 1000 * (session.connection.connected_seconds ?? 0),
+      to: nowMs,
+      reason: null,
+    });
   }
   return stays;
 }
@@ -65,7 +70,11 @@ function bars(stays, xOf, width) {
   return stays.toReversed().map((stay) => {
     const [left, right] = [Math.min(xOf(stay.from), width - 3), xOf(stay.to)];
     const style = { left: `${left}px`, width: `${right - left}px` };
-    const bar = h("code", { class: classes("stay", stay.reason === "node_down" && "lost"), style, title: stay.node }, right - left > 48 && stay.node);
+    const bar = h(
+      "code",
+      { class: classes("stay", stay.reason === "node_down" && "lost"), style, title: stay.node },
+      right - left > 48 && stay.node,
+    );
     if (stay.reason === null || right + 8 > free) return bar;
     const [state, text] = endOf(stay);
     const length = text.length * LETTER_WIDTH + 16;
@@ -82,7 +91,14 @@ export function life(signal) {
   const [title, asTable] = [h("div"), h("div", { class: "as-table" })];
   const strip = h("div", { class: "life", role: "img" });
   const queue = chart(signal, { hasTimeAxis: true, isLow: true });
-  const element = h("section", title, strip, hint("Messages that wait: the most of each 5 min"), queue.element, asTable);
+  const element = h(
+    "section",
+    title,
+    strip,
+    hint("Messages that wait: the most of each 5 min"),
+    queue.element,
+    asTable,
+  );
 
   /**
    * @param {ClientHistory | null} history
@@ -95,13 +111,18 @@ export function life(signal) {
     const nowMs = history.now_ms;
     const seconds = SPANS.find((span) => nowMs - all[0].from < span * 1000) ?? 86_400;
     const startMs = nowMs - seconds * 1000;
-    const stays = all.filter((stay) => stay.to > startMs).map((stay) => ({ ...stay, from: Math.max(stay.from, startMs) }));
+    const stays = all
+      .filter((stay) => stay.to > startMs)
+      .map((stay) => ({ ...stay, from: Math.max(stay.from, startMs) }));
     const connected = duration(sum(stays.map((stay) => stay.to - stay.from)) / 1000);
     const summary = `connected ${connected}, at ${count(new Set(stays.map((stay) => stay.node)).size, "node")}`;
     show(title, heading(`Its last ${seconds === 86_400 ? "24 hours" : duration(seconds)}`, summary));
     strip.setAttribute("aria-label", `The client was ${summary}.`);
     const width = strip.clientWidth;
-    show(strip, bars(stays, (ms) => ((ms - startMs) / (nowMs - startMs)) * width, width));
+    show(
+      strip,
+      bars(stays, (ms) => ((ms - startMs) / (nowMs - startMs)) * width, width),
+    );
 
     const firstMs = stays[0]?.from ?? startMs;
     const edges = history.queue.flatMap(({ at_ms: atMs }) => [atMs, atMs + QUEUE_SLOT_MS]);
@@ -116,7 +137,11 @@ export function life(signal) {
       span: [local(startMs) / 1000, local(nowMs) / 1000],
       format: short,
     });
-    const rows = stays.map((stay) => [name(stay.node), clock(local(stay.from)), stay.reason === null ? "–" : `${clock(local(stay.to))}, ${endOf(stay)[1]}`]);
+    const rows = stays.map((stay) => [
+      name(stay.node),
+      clock(local(stay.from)),
+      stay.reason === null ? "–" : `${clock(local(stay.to))}, ${endOf(stay)[1]}`,
+    ]);
     show(asTable, table("Stays at nodes", [["Node"], ["From"], ["Until"]], rows));
   }
 

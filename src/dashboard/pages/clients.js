@@ -63,14 +63,20 @@ function summary(found) {
   const { connected, away, slow, refused } = found.counts;
   if (found.total === 0 && refused === 0) {
     const command = `flockmq sub -h ${location.hostname}:1883 -t 'hello/#'`;
-    return [sentence("No client is connected yet."), hint("Connect a first one:"), h("pre", { class: "command" }, command)];
+    return [
+      sentence("No client is connected yet."),
+      hint("Connect a first one:"),
+      h("pre", { class: "command" }, command),
+    ];
   }
   const which = parameter("find") && [" with ", name(parameter("find"))];
   return [
     sentence(count(connected, "client"), which, ` ${connected === 1 ? "is" : "are"} connected, ${number(away)} away.`),
     hint(
       slow ? `${count(slow, "is", "are")} slow. ` : "None is slow. ",
-      refused ? `${count(refused, "was", "were")} refused in the last 10 min. ` : "None was refused in the last 10 min. ",
+      refused
+        ? `${count(refused, "was", "were")} refused in the last 10 min. `
+        : "None was refused in the last 10 min. ",
       "Choose a client to see what has happened to it.",
     ),
   ];
@@ -78,7 +84,12 @@ function summary(found) {
 
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
-  const input = field(signal, "find", { "aria-label": "Find a client", placeholder: "A part of a client's name", "data-item": true }, ["after"]);
+  const input = field(
+    signal,
+    "find",
+    { "aria-label": "Find a client", placeholder: "A part of a client's name", "data-item": true },
+    ["after"],
+  );
   const tally = h("span");
   const filters = h("div");
   const rows = h("div", { class: "rows" });
@@ -95,7 +106,12 @@ export function mount(root, signal) {
     h("span", { class: "waiting" }, "Waiting"),
   );
   const side = h("div", { class: "side", "data-list": true }, top, head, rows);
-  const split = h("div", { class: "split" }, side, h("div", { class: "detail stack", tabindex: 0 }, back, overview, client));
+  const split = h(
+    "div",
+    { class: "split" },
+    side,
+    h("div", { class: "detail stack", tabindex: 0 }, back, overview, client),
+  );
 
   function render() {
     const { value, failure } = found;
@@ -103,15 +119,30 @@ export function mount(root, signal) {
     split.classList.toggle("chosen", isChosen);
     show(tally, value && `${number(value.counts.all)} of ${number(value.total)}`);
     /** @type {[string, string][]} */
-    const states = STATES.map((title) => [title.toLowerCase(), `${title} ${value ? number(value.counts[title.toLowerCase()]) : ""}`]);
+    const states = STATES.map((title) => [
+      title.toLowerCase(),
+      `${title} ${value ? number(value.counts[title.toLowerCase()]) : ""}`,
+    ]);
     show(filters, tabs("state", [["", "All"], ...states]), problem(failure), missing(value?.unreachable, "clients"));
     show(
       rows,
-      h("ul", { class: "client-rows", "aria-label": "Clients" }, value?.clients.map(rowOf) ?? Array.from({ length: 12 }, () => h("li"))),
+      h(
+        "ul",
+        { class: "client-rows", "aria-label": "Clients" },
+        value?.clients.map(rowOf) ?? Array.from({ length: 12 }, () => h("li")),
+      ),
       value?.clients.length === 0 && hint(value.total ? "No client matches." : "No clients."),
       pager(value?.next),
     );
-    show(back, isChosen && h("a", { class: "back", href: here({ client: null }) }, `‹ ${value ? count(value.counts.all, "client") : "Clients"}`));
+    show(
+      back,
+      isChosen &&
+        h(
+          "a",
+          { class: "back", href: here({ client: null }) },
+          `‹ ${value ? count(value.counts.all, "client") : "Clients"}`,
+        ),
+    );
     show(overview, !isChosen && summary(value));
   }
 

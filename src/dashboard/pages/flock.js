@@ -41,7 +41,8 @@ function key(nodes, perDot) {
     "div",
     { class: "key" },
     h("span", mark("live"), count(perDot, "client")),
-    sources.length > 0 && h("span", { class: "newcomer" }, mark("live"), `${number(perDot)} that came from `, names(sources)),
+    sources.length > 0 &&
+      h("span", { class: "newcomer" }, mark("live"), `${number(perDot)} that came from `, names(sources)),
   );
 }
 
@@ -49,10 +50,26 @@ function key(nodes, perDot) {
 const nodeTable = (nodes) =>
   table(
     "Nodes",
-    [["Node"], ["State"], ["Link"], ["Clients", "right"], ["Received", "right"], ["Routes behind", "right"], ["Kept for it", "right"]],
+    [
+      ["Node"],
+      ["State"],
+      ["Link"],
+      ["Clients", "right"],
+      ["Received", "right"],
+      ["Routes behind", "right"],
+      ["Kept for it", "right"],
+    ],
     nodes.map((node) => {
       const { link, lag, unacked } = node.status;
-      return [name(node.name), marked(node.state), link, figure(isServing(node) ? node.clients : 0), rate(isServing(node) ? node.rate : 0), figure(lag), figure(unacked)];
+      return [
+        name(node.name),
+        marked(node.state),
+        link,
+        figure(isServing(node) ? node.clients : 0),
+        rate(isServing(node) ? node.rate : 0),
+        figure(lag),
+        figure(unacked),
+      ];
     }),
   );
 

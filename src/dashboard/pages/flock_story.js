@@ -14,7 +14,11 @@ import { hint, name, names, note, prose, sentence } from "../parts/text.js";
 
 /** @param {NodeSummary} node */
 const showNode = (node) =>
-  h("a", { class: "button main", href: to("node", { node: node.id }) }, h("span", { class: "cut" }, "Show ", h("bdi", node.name)));
+  h(
+    "a",
+    { class: "button main", href: to("node", { node: node.id }) },
+    h("span", { class: "cut" }, "Show ", h("bdi", node.name)),
+  );
 
 /**
  * Tells how many clients of the silent nodes have connected elsewhere.
@@ -38,7 +42,8 @@ export function whoIsBack(nodes, silent) {
 export function drainProgress(node) {
   const left = node.drain?.connections ?? node.clients ?? 0;
   if (left === 0) return `${count(node.drain?.sessions ?? 0, "session")} to hand over.`;
-  const recent = flock.history?.nodes.find(({ id }) => id === node.id)?.connected.filter((value) => value !== null) ?? [];
+  const recent =
+    flock.history?.nodes.find(({ id }) => id === node.id)?.connected.filter((value) => value !== null) ?? [];
   const perSecond = ((recent.at(-6) ?? left) - left) / 5;
   return `${count(left, "client")} to go${perSecond > 0 ? `, about ${duration(left / perSecond)}` : ""}.`;
 }
@@ -58,7 +63,10 @@ function lossStory(nodes, silent, facts) {
   const who = names(silent.map((node) => node.name));
   return [
     isDown
-      ? sentence(`${members.filter(isServing).length} of ${members.length} nodes live. `, h("span", whoIsBack(nodes, silent)))
+      ? sentence(
+          `${members.filter(isServing).length} of ${members.length} nodes live. `,
+          h("span", whoIsBack(nodes, silent)),
+        )
       : sentence("Partition suspected: ", who, isOne ? " is" : " are", " out of reach."),
     facts,
     note(
@@ -90,10 +98,14 @@ export function story(status, nodes) {
   const members = nodes.filter((node) => node.state !== "left");
   const serving = nodes.filter(isServing);
   const clients = `${count(sum(serving.map((node) => node.clients)), "client")} connected. `;
-  const agreement = status.converged ? "All live nodes agree on who wants what." : "The nodes are still exchanging routes.";
+  const agreement = status.converged
+    ? "All live nodes agree on who wants what."
+    : "The nodes are still exchanging routes.";
   const facts = hint(flock.history && clients, serving.length > 1 && agreement);
   const silent = nodes.filter(isSilent);
-  const [draining, joining, forgotten] = ["draining", "joining", "forgotten"].map((state) => nodes.find((node) => node.state === state));
+  const [draining, joining, forgotten] = ["draining", "joining", "forgotten"].map((state) =>
+    nodes.find((node) => node.state === state),
+  );
 
   if (forgotten) return [sentence("The flock has forgotten ", name(forgotten.name), "."), alarmNote()];
   if (silent.length) return lossStory(nodes, silent, facts);
@@ -110,9 +122,20 @@ export function story(status, nodes) {
   const joinButton = status.cluster !== "" && h("div", { class: "actions" }, action("Join a node…", join));
   if (members.length === 1) {
     const advice = status.cluster
-      ? ["Start a second one with ", name(members[0].status.address), prose(" in `cluster.node_address`, and it appears here.")]
-      : prose("To add a second one, give both a `[cluster]` section with the same `secret`, and this one's address in `cluster.node_address`.");
-    return [sentence(`One node, alone and ${status.ready ? "ready" : "not ready"}.`), hint(advice), alarmNote(), joinButton];
+      ? [
+          "Start a second one with ",
+          name(members[0].status.address),
+          prose(" in `cluster.node_address`, and it appears here."),
+        ]
+      : prose(
+          "To add a second one, give both a `[cluster]` section with the same `secret`, and this one's address in `cluster.node_address`.",
+        );
+    return [
+      sentence(`One node, alone and ${status.ready ? "ready" : "not ready"}.`),
+      hint(advice),
+      alarmNote(),
+      joinButton,
+    ];
   }
   const alarms = flock.alarms?.alarms.length;
   const verdict = alarms ? `${count(alarms, "alarm needs", "alarms need")} a look.` : alarms === 0 && "All is well.";

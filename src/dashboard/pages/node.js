@@ -26,7 +26,8 @@ function verdict(node, nodes) {
   const { state, status } = node;
   if (state === "draining") return ` drains: ${drainProgress(node)}`;
   if (state === "live") return ` is live, with ${count(node.clients ?? 0, "client")}.`;
-  if (state === "down") return ` has been silent for ${duration(status.seen_ms_ago / 1000)}. ${whoIsBack(nodes, [node])}`;
+  if (state === "down")
+    return ` has been silent for ${duration(status.seen_ms_ago / 1000)}. ${whoIsBack(nodes, [node])}`;
   if (state === "left") return ` left ${duration(status.state_for_ms / 1000)} ago.`;
   return ` has been ${state} for ${duration(status.state_for_ms / 1000)}.`;
 }
@@ -42,7 +43,11 @@ function progress({ state, status, drain: report, peak }) {
   const remains = (label, rest) => step(label, rest === 0, `${number(rest)} left`);
   const steps =
     state === "joining"
-      ? [step("Known by gossip", true, ""), step("Link", status.link === "up", "opening"), remains("Routes", status.lag)]
+      ? [
+          step("Known by gossip", true, ""),
+          step("Link", status.link === "up", "opening"),
+          remains("Routes", status.lag),
+        ]
       : state === "draining" && report
         ? [
             remains("Clients", report.connections),
@@ -74,7 +79,9 @@ function describe(node, nodes) {
   const said = h("div", sentence(name(node.name), verdict(node, nodes)), status.reason && hint(capital(status.reason)));
   return [
     h("div", { class: "title" }, said, actions),
-    alarms.map((alarm) => note(alarm.severity === "critical" ? "down" : "warn", h("strong", prose(alarm.text)), " ", prose(alarm.remedy))),
+    alarms.map((alarm) =>
+      note(alarm.severity === "critical" ? "down" : "warn", h("strong", prose(alarm.text)), " ", prose(alarm.remedy)),
+    ),
     progress(node),
     facts([
       ["State", marked(node.state)],

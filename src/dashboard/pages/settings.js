@@ -17,7 +17,8 @@ import { hint, missing, name, names, note, problem, sentence } from "../parts/te
 /** @typedef {{nodes: {node: string, configured: string, file: string | null, overrides: Override[]}[], modules: string[]}} Logs */
 
 /** Keys that name a node or its places, and so are expected to differ. */
-const OWN = /^(node\.name|data_dir|log\.file|cluster\.(listen|advertise|node_address)|http\.(bind|host_names)|listener.*\.bind)$/;
+const OWN =
+  /^(node\.name|data_dir|log\.file|cluster\.(listen|advertise|node_address)|http\.(bind|host_names)|listener.*\.bind)$/;
 const LEVELS = ["off", "error", "warn", "info", "debug", "trace"];
 
 /**
@@ -25,7 +26,10 @@ const LEVELS = ["off", "error", "warn", "info", "debug", "trace"];
  * @param {Configuration} configuration
  */
 function compare({ nodes }) {
-  const byNode = nodes.map(({ node, settings }) => ({ node, settings: new Map(settings.map((setting) => [setting.key, setting])) }));
+  const byNode = nodes.map(({ node, settings }) => ({
+    node,
+    settings: new Map(settings.map((setting) => [setting.key, setting])),
+  }));
   const keys = [...new Set(byNode.flatMap(({ settings }) => [...settings.keys()]))];
   return keys.map((key) => {
     /** @type {Map<string, string[]>} */
@@ -35,14 +39,22 @@ function compare({ nodes }) {
       values.set(value, [...(values.get(value) ?? []), node]);
     }
     const sources = [...new Set(byNode.flatMap(({ settings }) => settings.get(key)?.from ?? []))];
-    return { key, values, sources, differs: values.size > 1 && !OWN.test(key), isSet: sources.some((from) => !/^(default|chosen for this machine)/.test(from)) };
+    return {
+      key,
+      values,
+      sources,
+      differs: values.size > 1 && !OWN.test(key),
+      isSet: sources.some((from) => !/^(default|chosen for this machine)/.test(from)),
+    };
   });
 }
 
 /** @param {ReturnType<typeof compare>[0]} setting */
 const settingRow = ({ key, values, sources, differs }) => [
   h("span", { class: differs ? "differs" : null }, name(key)),
-  [...values].map(([value, nodes]) => h("div", name(value), values.size > 1 && h("span", { class: "ink2" }, " at ", names(nodes)))),
+  [...values].map(([value, nodes]) =>
+    h("div", name(value), values.size > 1 && h("span", { class: "ink2" }, " at ", names(nodes))),
+  ),
   differs ? marked("warning", "differs") : values.size > 1 && h("span", { class: "ink2" }, "each its own"),
   h("span", { title: sources.join("\n") }, [...new Set(sources.map((from) => from.replace(/^.*\//, "")))].join(", ")),
 ];
@@ -58,19 +70,36 @@ const setLevel = (modules, done) =>
     fields: [
       { name: "level", label: "Level", value: "debug", options: LEVELS.map((level) => [level, level]) },
       { name: "module", label: "Module", options: ["", ...modules].map((module) => [module, module || "all modules"]) },
-      { name: "seconds", label: "Duration", value: "600", options: [["600", "10 min"], ["3600", "1 hour"], ["", "until reset"]] },
+      {
+        name: "seconds",
+        label: "Duration",
+        value: "600",
+        options: [
+          ["600", "10 min"],
+          ["3600", "1 hour"],
+          ["", "until reset"],
+        ],
+      },
     ],
     verb: "Set level",
     async run({ level, module, seconds }) {
       const { unreachable } = await post("log", { level, ...(module && { module }), ...lasting(seconds) });
       done();
-      return ["The log level is set.", unreachable.length > 0 && ` ${count(unreachable.length, "node")} did not answer.`];
+      return [
+        "The log level is set.",
+        unreachable.length > 0 && ` ${count(unreachable.length, "node")} did not answer.`,
+      ];
     },
   });
 
 /** @param {() => unknown} done */
 const resetLevels = (done) =>
-  ask({ title: "Reset the log levels?", text: "All nodes return to their configured level.", verb: "Reset", run: async () => void (await remove("log"), done()) });
+  ask({
+    title: "Reset the log levels?",
+    text: "All nodes return to their configured level.",
+    verb: "Reset",
+    run: async () => void (await remove("log"), done()),
+  });
 
 /**
  * @param {string} node
@@ -94,15 +123,38 @@ const reload = (node, done) =>
  */
 function logSection(logs, done) {
   const override = (/** @type {Override} */ { module, level, seconds_left: left }) =>
-    h("div", name(level), " for ", module ? name(module) : "all modules", left !== null && `, another ${duration(left)}`);
-  const rows = logs?.nodes.map(({ node, configured, file, overrides }) => [name(node), name(configured), overrides.length ? overrides.map(override) : "–", file ? name(file) : "–"]);
+    h(
+      "div",
+      name(level),
+      " for ",
+      module ? name(module) : "all modules",
+      left !== null && `, another ${duration(left)}`,
+    );
+  const rows = logs?.nodes.map(({ node, configured, file, overrides }) => [
+    name(node),
+    name(configured),
+    overrides.length ? overrides.map(override) : "–",
+    file ? name(file) : "–",
+  ]);
   const actions = h(
     "div",
     { class: "actions" },
     logs?.nodes.some(({ overrides }) => overrides.length > 0) && action("Reset…", () => resetLevels(done)),
     action("Change level…", () => setLevel(logs?.modules ?? [], done)),
   );
-  return [heading("Log levels", actions), table("Log levels", [["Node", "w2"], ["Configured", "w2"], ["For now", "wrap"], ["File", "wide-only"]], rows)];
+  return [
+    heading("Log levels", actions),
+    table(
+      "Log levels",
+      [
+        ["Node", "w2"],
+        ["Configured", "w2"],
+        ["For now", "wrap"],
+        ["File", "wide-only"],
+      ],
+      rows,
+    ),
+  ];
 }
 
 /** @type {import("../main.js").Page["mount"]} */
@@ -116,31 +168,78 @@ export function mount(root, signal) {
     const all = value ? compare(value) : [];
     const differing = all.filter(({ differs }) => differs);
     const nodes = value?.nodes.length ?? 0;
-    const alike = nodes === 1 ? `${count(all.length, "setting is", "settings are")} in force.` : `All ${nodes} nodes have the same settings.`;
-    const said = differing.length ? ["The nodes differ in ", differing.length === 1 ? name(differing[0].key) : count(differing.length, "setting"), "."] : alike;
+    const alike =
+      nodes === 1
+        ? `${count(all.length, "setting is", "settings are")} in force.`
+        : `All ${nodes} nodes have the same settings.`;
+    const said = differing.length
+      ? [
+          "The nodes differ in ",
+          differing.length === 1 ? name(differing[0].key) : count(differing.length, "setting"),
+          ".",
+        ]
+      : alike;
     const waiting = value?.nodes.filter((node) => node.needs_restart.length > 0) ?? [];
     show(
       top,
       h(
         "div",
         { class: "title" },
-        h("div", sentence(value ? said : "Settings"), hint("Names, addresses and directories are each node's own, and do not count. Secrets are not shown.")),
+        h(
+          "div",
+          sentence(value ? said : "Settings"),
+          hint("Names, addresses and directories are each node's own, and do not count. Secrets are not shown."),
+        ),
         value && action("Reload…", () => reload(value.name, configuration.refresh)),
       ),
-      waiting.map(({ node, needs_restart: keys }) => note("warn", name(node), " needs a restart for ", names(keys), ".")),
+      waiting.map(({ node, needs_restart: keys }) =>
+        note("warn", name(node), " needs a restart for ", names(keys), "."),
+      ),
       problem(failure),
       missing(value?.unreachable, "settings"),
     );
     show(log, logSection(logs.value, logs.refresh), problem(logs.failure));
     const set = all.filter(({ isSet }) => isSet);
-    show(views, tabs("show", [["", `All ${all.length}`], ["differ", `Differ ${differing.length}`], ["set", `Not default ${set.length}`]]));
-    const shown = (parameter("show") === "differ" ? differing : parameter("show") === "set" ? set : all).filter(({ key }) => key.includes(parameter("find")));
+    show(
+      views,
+      tabs("show", [
+        ["", `All ${all.length}`],
+        ["differ", `Differ ${differing.length}`],
+        ["set", `Not default ${set.length}`],
+      ]),
+    );
+    const shown = (parameter("show") === "differ" ? differing : parameter("show") === "set" ? set : all).filter(
+      ({ key }) => key.includes(parameter("find")),
+    );
     const rows = value && shown.toSorted((a, b) => Number(b.differs) - Number(a.differs)).map(settingRow);
-    show(list, table("Settings", [["Key", "wrap"], ["Value", "wrap"], ["Nodes", "w2 wide-only"], ["From", "ink2 wide-only"]], rows, "No key matches."));
+    show(
+      list,
+      table(
+        "Settings",
+        [
+          ["Key", "wrap"],
+          ["Value", "wrap"],
+          ["Nodes", "w2 wide-only"],
+          ["From", "ink2 wide-only"],
+        ],
+        rows,
+        "No key matches.",
+      ),
+    );
   }
 
   const search = field(signal, "find", { placeholder: "A part of a key", "aria-label": "Find a key" });
-  root.append(top, h("div", { class: "paper stack" }, log, heading("Configuration in force"), h("div", { class: "filters" }, search, views), list));
+  root.append(
+    top,
+    h(
+      "div",
+      { class: "paper stack" },
+      log,
+      heading("Configuration in force"),
+      h("div", { class: "filters" }, search, views),
+      list,
+    ),
+  );
   onAddress(signal, [], render);
   render();
 }

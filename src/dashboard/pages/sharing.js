@@ -21,7 +21,10 @@ const FILTERS = [
 
 /** @returns {Promise<Listed>} */
 const loadPage = () =>
-  get("subscriptions", Object.fromEntries([...FILTERS.map(([key]) => key), "after"].map((key) => [key, parameter(key) || null])));
+  get(
+    "subscriptions",
+    Object.fromEntries([...FILTERS.map(([key]) => key), "after"].map((key) => [key, parameter(key) || null])),
+  );
 
 /** Loads the members of `$share/…` and `$queue/…`, grouped by their filter. */
 async function loadGroups() {
@@ -39,12 +42,25 @@ async function loadGroups() {
 function groupRow(members) {
   const [{ share, filter }] = members;
   const nodes = [...new Set(members.map(({ node }) => node))].sort();
-  const spread = nodes.map((node, index) => [index > 0 && " · ", name(node), ` ${number(members.filter((member) => member.node === node).length)}`]);
+  const spread = nodes.map((node, index) => [
+    index > 0 && " · ",
+    name(node),
+    ` ${number(members.filter((member) => member.node === node).length)}`,
+  ]);
   return [h("a", { href: here({ share, after: null }) }, name(share)), name(filter), number(members.length), spread];
 }
 
 /** @param {Subscription} subscription */
-function subscriptionRow({ client, filter, qos, node, node_id: nodeId, no_local: noLocal, retain_as_published: asPublished, exclusive }) {
+function subscriptionRow({
+  client,
+  filter,
+  qos,
+  node,
+  node_id: nodeId,
+  no_local: noLocal,
+  retain_as_published: asPublished,
+  exclusive,
+}) {
   const options = [noLocal && "no local", asPublished && "retain as published", exclusive && "exclusive"];
   return [clientLink(client), name(filter), qos, nodeLink(node, nodeId), options.filter(Boolean).join(", ") || "–"];
 }
@@ -58,20 +74,63 @@ export function mount(root, signal) {
   function render() {
     const groups = shared.value?.groups;
     const members = `${shared.value?.isComplete ? "" : "more than "}${count(groups?.flat().length ?? 0, "member")}`;
-    const said = groups?.length ? `${count(groups.length, "group shares", "groups share")} messages among ${members}.` : "No subscription is shared.";
-    const advice = ["Clients that subscribe to ", name("$share/GROUP/FILTER"), " form a group. Each message goes to one member, at whichever node."];
-    show(top, h("div", { class: "title" }, h("div", sentence(groups ? said : "Sharing"), hint(advice))), problem(shared.failure), missing(listed.value?.unreachable, "subscriptions"));
+    const said = groups?.length
+      ? `${count(groups.length, "group shares", "groups share")} messages among ${members}.`
+      : "No subscription is shared.";
+    const advice = [
+      "Clients that subscribe to ",
+      name("$share/GROUP/FILTER"),
+      " form a group. Each message goes to one member, at whichever node.",
+    ];
+    show(
+      top,
+      h("div", { class: "title" }, h("div", sentence(groups ? said : "Sharing"), hint(advice))),
+      problem(shared.failure),
+      missing(listed.value?.unreachable, "subscriptions"),
+    );
     show(
       groupList,
-      groups?.length ? [heading("Groups"), table("Groups", [["Group", "w3"], ["Filter"], ["Members", "w2 right"], ["At nodes", "wide-only"]], groups.slice(0, 100).map(groupRow))] : null,
+      groups?.length
+        ? [
+            heading("Groups"),
+            table(
+              "Groups",
+              [["Group", "w3"], ["Filter"], ["Members", "w2 right"], ["At nodes", "wide-only"]],
+              groups.slice(0, 100).map(groupRow),
+            ),
+          ]
+        : null,
     );
     /** @type {[string, string?][]} */
-    const columns = [["Client"], ["Filter"], ["QoS", "w1 right"], ["Node", "w3 wide-only"], ["Options", "w3 ink2 wide-only"]];
-    show(list, problem(listed.failure), table("Subscriptions", columns, listed.value?.subscriptions.map(subscriptionRow), "No subscription matches."), pager(listed.value?.next));
+    const columns = [
+      ["Client"],
+      ["Filter"],
+      ["QoS", "w1 right"],
+      ["Node", "w3 wide-only"],
+      ["Options", "w3 ink2 wide-only"],
+    ];
+    show(
+      list,
+      problem(listed.failure),
+      table("Subscriptions", columns, listed.value?.subscriptions.map(subscriptionRow), "No subscription matches."),
+      pager(listed.value?.next),
+    );
   }
 
-  const fields = FILTERS.map(([key, label]) => field(signal, key, { placeholder: label, "aria-label": label }, ["after"]));
-  root.append(top, h("div", { class: "paper stack" }, groupList, heading("Subscriptions"), h("div", { class: "filters" }, fields), list));
+  const fields = FILTERS.map(([key, label]) =>
+    field(signal, key, { placeholder: label, "aria-label": label }, ["after"]),
+  );
+  root.append(
+    top,
+    h(
+      "div",
+      { class: "paper stack" },
+      groupList,
+      heading("Subscriptions"),
+      h("div", { class: "filters" }, fields),
+      list,
+    ),
+  );
   onAddress(signal, [], listed.refresh);
   render();
 }

@@ -63,9 +63,18 @@ export function liveMessages(signal, seen) {
     input.placeholder = filter();
     show(status, isPaused ? "Paused" : flowText(flow));
     if (!flock.rights.may_change) return show(body, hint(prose(capital(flock.rights.reason ?? ""))));
-    show(pause, button(isPaused ? "Resume" : "Pause", () => ((isPaused = !isPaused), connect())));
+    show(
+      pause,
+      button(isPaused ? "Resume" : "Pause", () => ((isPaused = !isPaused), connect())),
+    );
     /** @type {[string, string?][]} */
-    const columns = [["Time", "w2 ink2 wide-only"], ["Topic"], ["Payload"], ["From", "w2 ink2 wide-only"], ["QoS", "w1 right wide-only"]];
+    const columns = [
+      ["Time", "w2 ink2 wide-only"],
+      ["Topic"],
+      ["Payload"],
+      ["From", "w2 ink2 wide-only"],
+      ["QoS", "w1 right wide-only"],
+    ];
     const rows = table("Live messages", columns, messages.map(cells), "Messages appear here as they are published.");
     show(body, problem(failure), missing(flow?.unreachable, "messages"), rows);
   }
@@ -86,7 +95,13 @@ export function liveMessages(signal, seen) {
       }
       timer ||= window.setTimeout(render, DRAW_PAUSE_MS);
     };
-    void follow("live", { filter: filter() }, AbortSignal.any([signal, stream.signal]), received, (error) => ((failure = error), render()));
+    void follow(
+      "live",
+      { filter: filter() },
+      AbortSignal.any([signal, stream.signal]),
+      received,
+      (error) => ((failure = error), render()),
+    );
   }
 
   let watched = filter();

@@ -31,7 +31,11 @@ const ancestors = (topic) => [...topic.matchAll(/\//g)].map(({ index }) => topic
 async function listMatches(text, after) {
   const filter = /[+#]/.test(text) ? text : `${text.replace(/\/$/, "")}/#`;
   /** @type {{retained: (Payload & {topic: string})[], next: string | null, unreachable: Unreachable[]}} */
-  const { retained, next, unreachable } = await get("retained", { filter, after, payload: flock.rights.may_change ? VALUE_BYTES : null });
+  const { retained, next, unreachable } = await get("retained", {
+    filter,
+    after,
+    payload: flock.rights.may_change ? VALUE_BYTES : null,
+  });
   const children = retained.map((message) => ({ level: message.topic, topic: message.topic, below: 0, message }));
   return { topics: retained.length, bytes: 0, children, next, rest: null, unreachable };
 }
@@ -70,7 +74,8 @@ export function topicTree(signal, changed) {
     /** @type {Map<string | null, Branch>} */
     const loaded = new Map();
     for (const under of parameter("find") ? [null] : [...open.keys()]) {
-      if (under === null || ancestors(under).every((above) => open.has(above))) loaded.set(under, await loadBranch(under));
+      if (under === null || ancestors(under).every((above) => open.has(above)))
+        loaded.set(under, await loadBranch(under));
     }
     return loaded;
   }
@@ -80,7 +85,10 @@ export function topicTree(signal, changed) {
   async function expand(under) {
     if (!open.has(under)) open.set(under, []);
     render();
-    await loadBranch(under).then((branch) => branches.value?.set(under, branch), () => null);
+    await loadBranch(under).then(
+      (branch) => branches.value?.set(under, branch),
+      () => null,
+    );
     render();
     await branches.refresh();
   }
@@ -93,7 +101,10 @@ export function topicTree(signal, changed) {
     if (branch.next === null) return own;
     const { rest, next } = branch;
     const level = rest ? `${rest.first} to ${rest.last}` : "more";
-    return [...own, { level, topic: `${parent}/#`, below: rest?.topics ?? 0, message: null, depth, parent, after: next }];
+    return [
+      ...own,
+      { level, topic: `${parent}/#`, below: rest?.topics ?? 0, message: null, depth, parent, after: next },
+    ];
   }
 
   /** @param {Row} row */
@@ -120,7 +131,8 @@ export function topicTree(signal, changed) {
     const index = [...tree.children].indexOf(/** @type {Element} */ (event.target));
     const row = rows[index];
     if (!row) return;
-    const focus = (/** @type {number} */ target) => /** @type {HTMLElement | undefined} */ (tree.children[target])?.focus();
+    const focus = (/** @type {number} */ target) =>
+      /** @type {HTMLElement | undefined} */ (tree.children[target])?.focus();
     const isOpen = open.has(row.topic);
     /** @type {Record<string, () => void>} */
     const effects = {
@@ -158,7 +170,11 @@ export function topicTree(signal, changed) {
       Array.from({ length: Math.min(depth, 12) }, () => h("span", { class: "guide" })),
       h("span", { class: "twist" }, opens && mark("chevron")),
       h("code", { class: classes("level cut", !level && "ink2"), title: topic }, level || "(empty)"),
-      h("span", { class: classes("value cut", below > 0 ? "ink2" : "mono") }, below > 0 ? number(below) : message && brief(message)),
+      h(
+        "span",
+        { class: classes("value cut", below > 0 ? "ink2" : "mono") },
+        below > 0 ? number(below) : message && brief(message),
+      ),
       below > 0 ? meter(below / largest, "") : h("span", { class: "meter" }),
     );
   }
@@ -167,18 +183,31 @@ export function topicTree(signal, changed) {
     const top = branches.value?.get(null);
     rows = flatten(null, 0);
     const largest = Math.max(1, ...(top?.children ?? []).map(({ below }) => below));
-    const tabStop = Math.max(0, rows.findIndex(({ topic }) => topic === focused));
+    const tabStop = Math.max(
+      0,
+      rows.findIndex(({ topic }) => topic === focused),
+    );
     const matching = `${count(top?.children.length ?? 0, "topic")}${top?.next ? " and more" : ""}`;
     const total = top && (parameter("find") ? matching : `${count(top.topics, "topic")}, ${bytes(top.bytes)}`);
-    show(head, h("div", { class: "tree-head" }, h("span", "Retained"), h("span", total)), problem(branches.failure), missing(top?.unreachable, "own topics"));
-    show(tree, rows.map((row, index) => item(row, largest, index === tabStop)));
+    show(
+      head,
+      h("div", { class: "tree-head" }, h("span", "Retained"), h("span", total)),
+      problem(branches.failure),
+      missing(top?.unreachable, "own topics"),
+    );
+    show(
+      tree,
+      rows.map((row, index) => item(row, largest, index === tabStop)),
+    );
     tree.hidden = rows.length === 0;
     show(remark, top && tree.hidden && "No retained message matches.");
   }
 
   /** Opens the branches above the chosen topic. */
   function reveal() {
-    const closed = ancestors(parameter("topic")).slice(0, 32).filter((branch) => !open.has(branch));
+    const closed = ancestors(parameter("topic"))
+      .slice(0, 32)
+      .filter((branch) => !open.has(branch));
     for (const branch of closed) open.set(branch, []);
     if (closed.length && branches.value) void branches.refresh();
     render();

@@ -24,7 +24,11 @@ const SAMPLES_MAX = 1200;
 async function loadRetained() {
   const topic = parameter("topic");
   if (!topic) return null;
-  const { retained } = await get("retained", { filter: topic, limit: 1, payload: flock.rights.may_change ? PAYLOAD_BYTES : null });
+  const { retained } = await get("retained", {
+    filter: topic,
+    limit: 1,
+    payload: flock.rights.may_change ? PAYLOAD_BYTES : null,
+  });
   return retained[0]?.topic === topic ? retained[0] : null;
 }
 
@@ -52,13 +56,23 @@ const removeRetained = (topic, done) =>
  */
 function topicTitle(topic, retained, changed) {
   const last = topic.lastIndexOf("/") + 1;
-  const expiry = retained?.expires_in_seconds ? `expires in ${duration(retained.expires_in_seconds)}` : "does not expire";
+  const expiry = retained?.expires_in_seconds
+    ? `expires in ${duration(retained.expires_in_seconds)}`
+    : "does not expire";
   const about = retained
-    ? [`${bytes(retained.payload_bytes)}, QoS ${retained.qos}, `, retained.publisher && ["from ", clientLink(retained.publisher), ", "], expiry]
+    ? [
+        `${bytes(retained.payload_bytes)}, QoS ${retained.qos}, `,
+        retained.publisher && ["from ", clientLink(retained.publisher), ", "],
+        expiry,
+      ]
     : "This topic has no retained message.";
   const preset = { payload: retained?.payload_truncated ? "" : retained?.payload, retain: retained !== null };
   return [
-    h("div", h("h1", { class: "topic" }, h("span", { class: "ink2" }, topic.slice(0, last)), topic.slice(last)), hint(about)),
+    h(
+      "div",
+      h("h1", { class: "topic" }, h("span", { class: "ink2" }, topic.slice(0, last)), topic.slice(last)),
+      hint(about),
+    ),
     h(
       "div",
       { class: "actions" },
@@ -75,7 +89,8 @@ function topicTitle(topic, retained, changed) {
  */
 function overallTitle(top, changed) {
   const advice = "Choose a topic to read its value. A message that you publish with “Retain it” appears in the tree.";
-  const said = top && !parameter("find") ? `${count(top.topics, "topic has", "topics have")} a retained message.` : "Topics";
+  const said =
+    top && !parameter("find") ? `${count(top.topics, "topic has", "topics have")} a retained message.` : "Topics";
   const example = () => publish("hello/world", { payload: '{"c": 22.4}', retain: true }, changed);
   return [h("div", sentence(said), hint(advice)), h("div", { class: "actions" }, action("Publish…", example))];
 }
@@ -94,11 +109,19 @@ export function mount(root, signal) {
   const tree = topicTree(signal, () => render());
   const retained = watch(signal, 1000, loadRetained, () => (sample(retained.value ?? newest), render()));
   const live = liveMessages(signal, (message) => message.topic === parameter("topic") && (newest = message));
-  const search = field(signal, "find", { "aria-label": "Topic or filter", placeholder: "Topic or filter, such as sensors/+/state" });
+  const search = field(signal, "find", {
+    "aria-label": "Topic or filter",
+    placeholder: "Topic or filter, such as sensors/+/state",
+  });
   const toLive = h("a", { class: "phone-only pager", href: to("topics", { live: "#" }) }, "Live messages ›");
   const top = h("div", { class: "top" }, h("div", { class: "search" }, search), toLive, tree.head);
   const detail = h("div", { class: "detail stack", tabindex: 0 }, back, title, trouble, value, live);
-  const split = h("div", { class: "split topics" }, h("div", { class: "side" }, top, h("div", { class: "rows" }, tree.rows)), detail);
+  const split = h(
+    "div",
+    { class: "split topics" },
+    h("div", { class: "side" }, top, h("div", { class: "rows" }, tree.rows)),
+    detail,
+  );
 
   /** @param {Payload | null} message */
   function sample(message) {

@@ -21,16 +21,39 @@ const STEPS_KEPT = 20_000;
 const STEPS_SHOWN = 300;
 const PAGES_AT_ONCE = 10;
 /** The mark of each kind of step. All others get an arrow. @type {Record<string, string>} */
-const MARKS = { dropped: "dropped", closed: "away", queued: "waiting", sent: "sent", acknowledged: "delivered", accepted: "live" };
+const MARKS = {
+  dropped: "dropped",
+  closed: "away",
+  queued: "waiting",
+  sent: "sent",
+  acknowledged: "delivered",
+  accepted: "live",
+};
 
 const askForTrace = () =>
   ask({
     title: "Start a trace",
     text: "A trace records packets and the steps of messages on all nodes, without passwords and payloads.",
     fields: [
-      { name: "kind", label: "Follow", options: [["client", "a client"], ["topic", "a topic filter"]] },
+      {
+        name: "kind",
+        label: "Follow",
+        options: [
+          ["client", "a client"],
+          ["topic", "a topic filter"],
+        ],
+      },
       { name: "subject", label: "Its name", required: true },
-      { name: "seconds", label: "Duration", value: "300", options: [["60", "1 min"], ["300", "5 min"], ["3600", "1 hour"]] },
+      {
+        name: "seconds",
+        label: "Duration",
+        value: "300",
+        options: [
+          ["60", "1 min"],
+          ["300", "5 min"],
+          ["3600", "1 hour"],
+        ],
+      },
     ],
     verb: "Start",
     run: ({ kind, subject, seconds }) => startTrace({ [kind]: subject, seconds: Number(seconds) }),
@@ -84,17 +107,37 @@ function stepRow({ time_us: timeUs, node, kind, packet, client, topic, message, 
  */
 function oneTrace(reading, changed) {
   const { trace, steps, missed, unreachable } = reading;
-  const stop = () => remove(`traces/${segment(trace.id)}`).then(changed, (error) => toast(capital(failureOf(error).message)));
+  const stop = () =>
+    remove(`traces/${segment(trace.id)}`).then(changed, (error) => toast(capital(failureOf(error).message)));
   const state = trace.running ? `The trace runs for another ${duration(trace.seconds_left)}.` : "The trace has ended.";
-  const order = steps.length > STEPS_SHOWN ? ` The newest ${STEPS_SHOWN} steps are shown, newest first. The file has all.` : " The newest step is first.";
+  const order =
+    steps.length > STEPS_SHOWN
+      ? ` The newest ${STEPS_SHOWN} steps are shown, newest first. The file has all.`
+      : " The newest step is first.";
   const title = h(
     "div",
     { class: "title" },
-    h("div", sentence(`${count(steps.length, "step")} of `, name(trace.client ?? trace.topic), "."), hint(state, order)),
-    h("div", { class: "actions" }, button("Save as file", () => save(reading)), trace.running && action("Stop", stop)),
+    h(
+      "div",
+      sentence(`${count(steps.length, "step")} of `, name(trace.client ?? trace.topic), "."),
+      hint(state, order),
+    ),
+    h(
+      "div",
+      { class: "actions" },
+      button("Save as file", () => save(reading)),
+      trace.running && action("Stop", stop),
+    ),
   );
   /** @type {[string, string?][]} */
-  const columns = [["Time", "w2 ink2"], ["Node", "w2 wide-only"], ["Step", "w3"], ["Client or peer", "w3 wide-only"], ["Topic"], ["Detail", "ink2 wide-only"]];
+  const columns = [
+    ["Time", "w2 ink2"],
+    ["Node", "w2 wide-only"],
+    ["Step", "w3"],
+    ["Client or peer", "w3 wide-only"],
+    ["Topic"],
+    ["Detail", "ink2 wide-only"],
+  ];
   return [
     [title, missed > 0 && note("warn", `${count(missed, "older step")} did not fit.`), missing(unreachable, "steps")],
     table("Steps", columns, steps.slice(-STEPS_SHOWN).reverse().map(stepRow), "Nothing has happened yet."),
@@ -104,8 +147,11 @@ function oneTrace(reading, changed) {
 /** @param {Trace[] | undefined} traces */
 function allTraces(traces) {
   const running = traces?.filter((trace) => trace.running).length;
-  const said = running === undefined ? "Traces" : running ? `${count(running, "trace runs", "traces run")}.` : "No trace runs.";
-  const about = flock.rights.may_change ? "A trace follows one client or topic over all nodes. It can be read for an hour after its end." : prose(capital(flock.rights.reason ?? ""));
+  const said =
+    running === undefined ? "Traces" : running ? `${count(running, "trace runs", "traces run")}.` : "No trace runs.";
+  const about = flock.rights.may_change
+    ? "A trace follows one client or topic over all nodes. It can be read for an hour after its end."
+    : prose(capital(flock.rights.reason ?? ""));
   const rows = traces?.map((trace) => [
     h("a", { href: to("traces", { trace: trace.id }) }, name(trace.client ?? trace.topic)),
     trace.running ? marked("live", `${duration(trace.seconds_left)} left`) : marked("left", "ended"),
@@ -114,7 +160,13 @@ function allTraces(traces) {
   ]);
   return [
     h("div", { class: "title" }, h("div", sentence(said), hint(about)), action("Start a trace…", askForTrace, "main")),
-    flock.rights.may_change && table("Traces", [["Client or topic"], ["State", "w3"], ["Started", "w2 wide-only"], ["Steps", "w1 right"]], rows, "No traces."),
+    flock.rights.may_change &&
+      table(
+        "Traces",
+        [["Client or topic"], ["State", "w3"], ["Started", "w2 wide-only"], ["Steps", "w1 right"]],
+        rows,
+        "No traces.",
+      ),
   ];
 }
 
@@ -124,13 +176,26 @@ export function mount(root, signal) {
   const loadList = async () => (parameter("trace") || !flock.rights.may_change ? null : get("traces"));
   const list = watch(signal, 2000, loadList, render);
   /** @type {import("../core/watch.js").Watch<Reading | null>} */
-  const reading = watch(signal, 1000, async () => (parameter("trace") ? readOn(parameter("trace"), reading.value) : null), render);
+  const reading = watch(
+    signal,
+    1000,
+    async () => (parameter("trace") ? readOn(parameter("trace"), reading.value) : null),
+    render,
+  );
 
   function render() {
     const isOne = parameter("trace") !== "";
-    const [top, body] = reading.value ? oneTrace(reading.value, reading.refresh) : isOne ? [sentence("Trace")] : allTraces(list.value?.traces);
+    const [top, body] = reading.value
+      ? oneTrace(reading.value, reading.refresh)
+      : isOne
+        ? [sentence("Trace")]
+        : allTraces(list.value?.traces);
     const back = isOne && h("a", { class: "back", href: to("traces") }, "‹ Traces");
-    show(root, h("div", { class: "sky stack" }, back, top, problem(reading.failure ?? list.failure)), h("div", { class: "paper" }, body));
+    show(
+      root,
+      h("div", { class: "sky stack" }, back, top, problem(reading.failure ?? list.failure)),
+      h("div", { class: "paper" }, body),
+    );
   }
 
   onAddress(signal, ["trace"], () => (reading.reset(), list.refresh()));

@@ -17,7 +17,12 @@ import { isGot, isLost, picture } from "./why_picture.js";
 /** @import { Explained } from "./why_journey.js" */
 
 /** @type {Record<string, string>} */
-const LOSSES = { queue_full: "its queue is full", offline: "it is away", outbox_full: "it does not read", not_authorized: "a rule denies it" };
+const LOSSES = {
+  queue_full: "its queue is full",
+  offline: "it is away",
+  outbox_full: "it does not read",
+  not_authorized: "a rule denies it",
+};
 
 /**
  * Answers the question in one sentence.
@@ -26,10 +31,23 @@ const LOSSES = { queue_full: "its queue is full", offline: "it is away", outbox_
  */
 function verdict({ journey: { refused, stops } }) {
   if (refused) return `Nobody gets it: ${refused}.`;
-  const copies = stops.flatMap((stop) => stop.copies).filter(({ outcome }) => outcome !== "passed_over" && outcome !== "own");
-  const [unknown, kept] = ["unknown", "kept"].map((way) => stops.filter((stop) => stop.way === way).map((stop) => stop.name));
-  const rest = [kept.length > 0 && [" It is kept for ", names(kept), "."], unknown.length > 0 && [" Not known: ", names(unknown), "."]];
-  if (copies.length === 0) return [kept.length + unknown.length ? "Nobody at the nodes that answer gets it." : "Nobody gets it: no subscription matches.", rest];
+  const copies = stops
+    .flatMap((stop) => stop.copies)
+    .filter(({ outcome }) => outcome !== "passed_over" && outcome !== "own");
+  const [unknown, kept] = ["unknown", "kept"].map((way) =>
+    stops.filter((stop) => stop.way === way).map((stop) => stop.name),
+  );
+  const rest = [
+    kept.length > 0 && [" It is kept for ", names(kept), "."],
+    unknown.length > 0 && [" Not known: ", names(unknown), "."],
+  ];
+  if (copies.length === 0)
+    return [
+      kept.length + unknown.length
+        ? "Nobody at the nodes that answer gets it."
+        : "Nobody gets it: no subscription matches.",
+      rest,
+    ];
   const [now, lost] = [copies.filter(isGot).length, copies.filter(isLost)];
   const later = copies.length - now - lost.length;
   const unlisted = sum(stops.map((stop) => stop.unlisted));
@@ -37,8 +55,12 @@ function verdict({ journey: { refused, stops } }) {
   const [first] = lost;
   const cause = first && (LOSSES[first.reason ?? ""] ?? words(first.reason ?? "dropped"));
   return [
-    now === copies.length ? all : `${number(now)} of ${number(copies.length)} ${now === 1 ? "gets" : "get"} it now${later ? `, ${number(later)} later` : ""}.`,
-    lost.length === 1 ? [" ", name(first.client), ` does not: ${cause}.`] : lost.length > 1 && ` ${number(lost.length)} do not.`,
+    now === copies.length
+      ? all
+      : `${number(now)} of ${number(copies.length)} ${now === 1 ? "gets" : "get"} it now${later ? `, ${number(later)} later` : ""}.`,
+    lost.length === 1
+      ? [" ", name(first.client), ` does not: ${cause}.`]
+      : lost.length > 1 && ` ${number(lost.length)} do not.`,
     unlisted > 0 && ` ${number(unlisted)} more match.`,
     rest,
   ];
@@ -51,12 +73,24 @@ function verdict({ journey: { refused, stops } }) {
  * @param {Child} remark
  */
 function levels(filter, topic, remark) {
-  const wanted = filter.replace(/^(\$share\/[^/]+|\$queue|\$exclusive)\//, "").split("/").slice(0, 32);
+  const wanted = filter
+    .replace(/^(\$share\/[^/]+|\$queue|\$exclusive)\//, "")
+    .split("/")
+    .slice(0, 32);
   const given = topic.split("/");
-  const parts = filter === topic ? -1 : wanted.findIndex((level, index) => level !== "#" && (level === "+" ? index >= given.length : level !== given[index]));
+  const parts =
+    filter === topic
+      ? -1
+      : wanted.findIndex(
+          (level, index) => level !== "#" && (level === "+" ? index >= given.length : level !== given[index]),
+        );
   // Levels of one place have one width, so that they stand in columns.
-  const style = (/** @type {number} */ index) => ({ minWidth: `calc(${Math.min(20, given[index]?.length ?? 1)}ch + 22px)` });
-  const boxes = wanted.map((level, index) => h("code", { class: classes(index === parts && "parts"), style: style(index) }, level));
+  const style = (/** @type {number} */ index) => ({
+    minWidth: `calc(${Math.min(20, given[index]?.length ?? 1)}ch + 22px)`,
+  });
+  const boxes = wanted.map((level, index) =>
+    h("code", { class: classes(index === parts && "parts"), style: style(index) }, level),
+  );
   return h("div", { class: "levels" }, boxes, h("span", remark));
 }
 
@@ -69,9 +103,18 @@ function aboutClient({ journey: { topic }, about }) {
   const filters = about.flatMap((answer) => answer.not_matching);
   const notes = about.flatMap((answer) => answer.client?.notes ?? []).map(({ why }) => ` ${capital(why)}`);
   const hasSession = about.some((answer) => answer.client?.session);
-  const none = filters.length ? "No subscription of it matches. The marked level is where each parts from the topic." : "It has no subscriptions.";
+  const none = filters.length
+    ? "No subscription of it matches. The marked level is where each parts from the topic."
+    : "It has no subscriptions.";
   return [
-    hint(copy ? ["It subscribes with ", names(copy.filters), "."] : hasSession ? none : "No node that answers has a session of that name.", notes),
+    hint(
+      copy
+        ? ["It subscribes with ", names(copy.filters), "."]
+        : hasSession
+          ? none
+          : "No node that answers has a session of that name.",
+      notes,
+    ),
     !copy && filters.length > 0 && levels(topic, topic, h("span", { class: "ink2" }, "the topic")),
     !copy && filters.slice(0, 20).map(({ filter, why }) => levels(filter, topic, why)),
   ];
@@ -79,10 +122,17 @@ function aboutClient({ journey: { topic }, about }) {
 
 /** @param {Recorded} message */
 function pastRow({ id, at_ms: atMs, subscribers, counts }) {
-  const marks = subscribers.toSorted((a, b) => a.client.localeCompare(b.client)).slice(0, 10).map(({ state }) => mark(state));
+  const marks = subscribers
+    .toSorted((a, b) => a.client.localeCompare(b.client))
+    .slice(0, 10)
+    .map(({ state }) => mark(state));
   const have = counts.delivered + counts.sent;
   return [
-    h("a", { href: here({ message: id }), "aria-current": id === parameter("message") }, h("code", atMs ? clock(local(atMs), true) : id)),
+    h(
+      "a",
+      { href: here({ message: id }), "aria-current": id === parameter("message") },
+      h("code", atMs ? clock(local(atMs), true) : id),
+    ),
     h("span", { class: "tally" }, marks),
     `${number(have)} ${have === 1 ? "has" : "have"} it`,
   ];
@@ -93,7 +143,10 @@ function pastRow({ id, at_ms: atMs, subscribers, counts }) {
  * @param {Recorded[]} messages
  */
 function suggestions(messages) {
-  const topics = [...new Set(messages.flatMap(({ topic }) => (topic && !topic.startsWith("$") ? topic : [])))].slice(0, 3);
+  const topics = [...new Set(messages.flatMap(({ topic }) => (topic && !topic.startsWith("$") ? topic : [])))].slice(
+    0,
+    3,
+  );
   if (topics.length === 0) return hint("Type a topic above. The answer shows each subscriber at each node.");
   return topics.map((topic) => h("h2", h("a", { href: to("why", { topic }) }, "Who gets ", name(topic), "?")));
 }
@@ -106,14 +159,20 @@ export function mount(root, signal) {
   const loadExplanation = async () => {
     if (!parameter("topic") || parameter("message")) return null;
     const asked = question();
-    const about = { topic: parameter("topic"), qos: parameter("qos") || "1", publisher: parameter("from") || null, client: parameter("client") || null };
+    const about = {
+      topic: parameter("topic"),
+      qos: parameter("qos") || "1",
+      publisher: parameter("from") || null,
+      client: parameter("client") || null,
+    };
     return explain(about, (progress) => asked === question() && !explained.value && ((partial = progress), render()));
   };
   /** @returns {Promise<{messages: Recorded[], unreachable: Unreachable[]} | null>} */
   const loadMessage = async () => (parameter("message") ? get(`messages/${segment(parameter("message"))}`) : null);
   const topic = () => parameter("topic") || recorded.value?.messages[0]?.topic || "";
   /** @returns {Promise<{messages: Recorded[], recorders: {enabled: boolean}[]}>} */
-  const loadPast = () => get("messages", { topic: topic() || null, publisher: parameter("from") || null, limit: topic() ? 6 : 30 });
+  const loadPast = () =>
+    get("messages", { topic: topic() || null, publisher: parameter("from") || null, limit: topic() ? 6 : 30 });
   const explained = watch(signal, 3000, loadExplanation, render);
   const recorded = watch(signal, 3000, loadMessage, () => (past.refresh(), render()));
   const past = watch(signal, 3000, loadPast, render);
@@ -122,14 +181,40 @@ export function mount(root, signal) {
   const form = h(
     "div",
     { class: "question" },
-    h("label", "Who gets", field(signal, "topic", { placeholder: "a topic", "aria-label": "Who gets the topic" }, ["message"])),
+    h(
+      "label",
+      "Who gets",
+      field(signal, "topic", { placeholder: "a topic", "aria-label": "Who gets the topic" }, ["message"]),
+    ),
     h("label", "from", field(signal, "from", { placeholder: "any client" }, ["message"])),
-    h("label", "at QoS", choice(signal, "qos", "at QoS", [["0", "0"], ["", "1"], ["2", "2"]])),
+    h(
+      "label",
+      "at QoS",
+      choice(signal, "qos", "at QoS", [
+        ["0", "0"],
+        ["", "1"],
+        ["2", "2"],
+      ]),
+    ),
     h("label", "published", when),
     h("small", { class: "wide-only" }, "Nothing is published by asking."),
   );
-  const [answer, journey, about, history] = [h("div", { class: "stack" }), h("div", { class: "journey" }), h("div"), h("section")];
-  const client = h("div", { class: "question" }, h("label", h("strong", { class: "ink" }, "And"), field(signal, "client", { placeholder: "which client?", "aria-label": "And which client?" }), h("strong", { class: "ink" }, "?")));
+  const [answer, journey, about, history] = [
+    h("div", { class: "stack" }),
+    h("div", { class: "journey" }),
+    h("div"),
+    h("section"),
+  ];
+  const client = h(
+    "div",
+    { class: "question" },
+    h(
+      "label",
+      h("strong", { class: "ink" }, "And"),
+      field(signal, "client", { placeholder: "which client?", "aria-label": "And which client?" }),
+      h("strong", { class: "ink" }, "?"),
+    ),
+  );
   const below = h("div", { class: "below" }, h("section", { class: "stack" }, client, about), history);
 
   function render() {
@@ -139,33 +224,78 @@ export function mount(root, signal) {
     const failure = explained.failure ?? recorded.failure;
     if (message) {
       const published = message.at_ms && ` at ${clock(local(message.at_ms), true)}`;
-      const text = ["Message ", name(message.id), message.topic && [" to ", name(message.topic)], published, message.payload && [", beginning with ", name(message.payload)]];
+      const text = [
+        "Message ",
+        name(message.id),
+        message.topic && [" to ", name(message.topic)],
+        published,
+        message.payload && [", beginning with ", name(message.payload)],
+      ];
       show(answer, h("div", sentence(message.sentence), hint(text)), missing(recorded.value?.unreachable, "records"));
     } else {
       const isRewritten = now && now.journey.topic !== parameter("topic");
       const delay = now?.delaySeconds ? ` after ${duration(now.delaySeconds)}` : "";
-      const said = now && !failure ? verdict(now) : failure ? "This question has no answer." : topic() || parameter("message") ? "Asking the nodes…" : "Why did a message not arrive?";
-      show(answer, sentence(said), isRewritten && hint("It is published to ", name(now.journey.topic), `${delay}.`), problem(failure));
+      const said =
+        now && !failure
+          ? verdict(now)
+          : failure
+            ? "This question has no answer."
+            : topic() || parameter("message")
+              ? "Asking the nodes…"
+              : "Why did a message not arrive?";
+      show(
+        answer,
+        sentence(said),
+        isRewritten && hint("It is published to ", name(now.journey.topic), `${delay}.`),
+        problem(failure),
+      );
     }
     const shown = message ? recordedJourney(message) : now?.journey;
-    show(journey, shown ? picture(shown, journey.clientWidth, parameter("client")) : !topic() && past.value && h("div", { class: "stack" }, suggestions(messages)));
+    show(
+      journey,
+      shown
+        ? picture(shown, journey.clientWidth, parameter("client"))
+        : !topic() && past.value && h("div", { class: "stack" }, suggestions(messages)),
+    );
 
     below.hidden = !shown;
     const fate = message?.subscribers.find((subscriber) => subscriber.client === parameter("client"));
     const pastFate = hint(fate ? capital(fate.text) : "The black box lists no copy of this message for it.");
-    show(about, parameter("client") ? (now ? aboutClient(now) : pastFate) : hint("Name a client that is missing above, to see where its filters part from the topic."));
+    show(
+      about,
+      parameter("client")
+        ? now
+          ? aboutClient(now)
+          : pastFate
+        : hint("Name a client that is missing above, to see where its filters part from the topic."),
+    );
     const isOff = past.value?.recorders.every(({ enabled }) => !enabled);
     const empty = isOff ? prose("The black box is off: see `black_box.enabled`.") : "The black box has none.";
     const rows = past.value && messages.map(pastRow);
-    show(history, heading("The last messages on this topic"), table("Past messages", [["Time", "w2"], ["Subscribers"], ["Result", "w2 right"]], rows, empty));
+    show(
+      history,
+      heading("The last messages on this topic"),
+      table("Past messages", [["Time", "w2"], ["Subscribers"], ["Result", "w2 right"]], rows, empty),
+    );
 
     if (document.activeElement === when) return;
-    const options = new Map((topic() ? [...messages, ...(message ? [message] : [])] : []).map(({ id, at_ms: atMs }) => [id, atMs ? clock(local(atMs), true) : id]));
-    show(when, [["", "now"], ...options].map(([value, word]) => h("option", { value }, word)));
+    const options = new Map(
+      (topic() ? [...messages, ...(message ? [message] : [])] : []).map(({ id, at_ms: atMs }) => [
+        id,
+        atMs ? clock(local(atMs), true) : id,
+      ]),
+    );
+    show(
+      when,
+      [["", "now"], ...options].map(([value, word]) => h("option", { value }, word)),
+    );
     when.value = message?.id ?? "";
   }
 
-  root.append(h("div", { class: "sky stack" }, form, answer), h("div", { class: "paper stack" }, h("div", journey), below));
+  root.append(
+    h("div", { class: "sky stack" }, form, answer),
+    h("div", { class: "paper stack" }, h("div", journey), below),
+  );
   onAddress(signal, ["topic", "qos", "from", "message", "at"], () => {
     partial = null;
     for (const each of [explained, recorded]) void each.reset();

@@ -86,7 +86,12 @@ export async function explain({ topic, qos, publisher, client }, progressed) {
     if (typeof answer === "string") return { ...stop, way: "unknown", why: `not known: ${answer}` };
     const copies = answer.copies.map((copy) => asForwarded(first, hop, copy));
     const isMissed = copies.some(({ outcome }) => outcome === "not_sent");
-    return { ...stop, way: hop.forwarded ? "reached" : isMissed ? "dropped" : "skipped", copies, unlisted: answer.unlisted };
+    return {
+      ...stop,
+      way: hop.forwarded ? "reached" : isMissed ? "dropped" : "skipped",
+      copies,
+      unlisted: answer.unlisted,
+    };
   };
   const result = () => {
     /** @type {Stop} */
@@ -124,18 +129,37 @@ const WAYS = { accepted: "origin", refused: "origin", received: "reached", waiti
  */
 export function recordedJourney({ topic, publisher, nodes, subscribers }) {
   // A session may have moved to a node that the message itself never passed.
-  const places = new Map([...subscribers.map((fate) => ({ ...fate, state: "received", text: "" })), ...nodes].map((fate) => [fate.node_id, fate]));
+  const places = new Map(
+    [...subscribers.map((fate) => ({ ...fate, state: "received", text: "" })), ...nodes].map((fate) => [
+      fate.node_id,
+      fate,
+    ]),
+  );
   const stops = [...places.values()].map(({ node, node_id: id, state, text }) => ({
     id,
     name: node,
     way: WAYS[state] ?? "unknown",
     why: text,
-    copies: subscribers.filter((fate) => fate.node_id === id).map(({ client, state: outcome, reason, text: why }) => ({ client, outcome, reason, why })),
+    copies: subscribers
+      .filter((fate) => fate.node_id === id)
+      .map(({ client, state: outcome, reason, text: why }) => ({ client, outcome, reason, why })),
     unlisted: 0,
   }));
   stops.sort((a, b) => Number(b.way === "origin") - Number(a.way === "origin") || a.name.localeCompare(b.name));
   if (stops[0]?.way !== "origin") {
-    stops.unshift({ id: "", name: "not known", way: "origin", why: "the first node has no record any more", copies: [], unlisted: 0 });
+    stops.unshift({
+      id: "",
+      name: "not known",
+      way: "origin",
+      why: "the first node has no record any more",
+      copies: [],
+      unlisted: 0,
+    });
   }
-  return { topic: topic ?? "", publisher, refused: nodes.find(({ state }) => state === "refused")?.text ?? null, stops };
+  return {
+    topic: topic ?? "",
+    publisher,
+    refused: nodes.find(({ state }) => state === "refused")?.text ?? null,
+    stops,
+  };
 }

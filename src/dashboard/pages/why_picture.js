@@ -13,7 +13,19 @@ import { clientLink, name, prose } from "../parts/text.js";
 
 const CLIENTS_PER_NODE = 12;
 /** Outcomes in the order in which they are shown: trouble first. */
-const ORDER = ["dropped", "not_sent", "unknown", "waits", "waiting", "kept", "sent", "delivered", "passed_over", "passed_on", "own"];
+const ORDER = [
+  "dropped",
+  "not_sent",
+  "unknown",
+  "waits",
+  "waiting",
+  "kept",
+  "sent",
+  "delivered",
+  "passed_over",
+  "passed_on",
+  "own",
+];
 /** The line to a node, and the words for it on a phone. */
 const WAYS = {
   origin: ["live", "the message starts here"],
@@ -42,8 +54,17 @@ function copyRow(copy) {
       : (tone === "warn" || tone === "down") && h("a", { href: to("clients", { client }) }, "Look at the client");
   const link = clientLink(client);
   link.classList.add("cut");
-  const text = h("span", { class: "reason", title: why }, isLost(copy) && reason && [h("code", reason), ": "], why.replace(/^(waits|its queue is full): /, ""));
-  return { line: { move: "move dashed", ink2: "ink2 thin" }[tone] ?? tone, breaks: isLost(copy), cells: [link, marked(outcome), text, remedy] };
+  const text = h(
+    "span",
+    { class: "reason", title: why },
+    isLost(copy) && reason && [h("code", reason), ": "],
+    why.replace(/^(waits|its queue is full): /, ""),
+  );
+  return {
+    line: { move: "move dashed", ink2: "ink2 thin" }[tone] ?? tone,
+    breaks: isLost(copy),
+    cells: [link, marked(outcome), text, remedy],
+  };
 }
 
 /**
@@ -54,7 +75,12 @@ function copyRow(copy) {
 function rowsOf({ way, why, copies, unlisted }, wanted) {
   const remark = (/** @type {Child} */ text) => h("span", { class: "reason" }, text);
   if (copies.length === 0) {
-    return [{ line: way === "kept" ? "move dashed" : null, cells: remark([way === "kept" && [marked("kept"), ": "], prose(why)]) }];
+    return [
+      {
+        line: way === "kept" ? "move dashed" : null,
+        cells: remark([way === "kept" && [marked("kept"), ": "], prose(why)]),
+      },
+    ];
   }
   const rank = (/** @type {Copy} */ copy) => (copy.client === wanted ? -2 : ORDER.indexOf(copy.outcome));
   const sorted = copies.toSorted((a, b) => rank(a) - rank(b) || a.client.localeCompare(b.client));
@@ -63,7 +89,11 @@ function rowsOf({ way, why, copies, unlisted }, wanted) {
   if (rest.length + unlisted === 0) return rows;
   const [got, lost] = [rest.filter(isGot).length, rest.filter(isLost).length];
   const others = rest.length - got - lost + unlisted;
-  const parts = [got && `${number(got)} that get it`, lost && `${number(lost)} that lose it`, others && count(others, "other")];
+  const parts = [
+    got && `${number(got)} that get it`,
+    lost && `${number(lost)} that lose it`,
+    others && count(others, "other"),
+  ];
   return [...rows, { line: "ink2 thin", cells: remark(`and ${parts.filter(Boolean).join(", ")}`) }];
 }
 
@@ -82,7 +112,10 @@ function swarm({ way }, x, y, radius) {
   const points = Array.from({ length: dots }, (_, index) => dotAt({ x, y }, index, radius / Math.sqrt(dots)));
   const isSilent = way === "kept" || way === "dropped";
   const size = radius > 30 ? 1.6 : 1.2;
-  const d = points.slice(isSilent ? dots / 4 : 0).map((dot) => `M${dot.x - size} ${dot.y}a${size} ${size} 0 1 0 0 -0.01z`).join("");
+  const d = points
+    .slice(isSilent ? dots / 4 : 0)
+    .map((dot) => `M${dot.x - size} ${dot.y}a${size} ${size} 0 1 0 0 -0.01z`)
+    .join("");
   const style = way === "origin" || way === "reached" ? "live" : way === "skipped" ? "live faint" : "ink2 faint";
   return [svg("path", { class: `dots ${style}`, d }), isSilent && cross(x, y)];
 }
@@ -98,7 +131,11 @@ function swarm({ way }, x, y, radius) {
 function lineTo({ line, breaks }, x, y, endX, endY) {
   if (!line) return null;
   if (!breaks) return path(line, curve(x, y, endX, endY));
-  return [path(line, curve(x, y, endX - 54, endY)), cross(endX - 43, endY), path("down dotted", `M${endX - 32} ${endY}H${endX}`)];
+  return [
+    path(line, curve(x, y, endX - 54, endY)),
+    cross(endX - 43, endY),
+    path("down dotted", `M${endX - 32} ${endY}H${endX}`),
+  ];
 }
 
 /**
@@ -111,7 +148,11 @@ export function picture({ publisher, refused, stops }, width, wanted) {
   const rowCount = groups.flatMap(({ rows }) => rows).length;
   const rowHeight = rowCount < 3 ? 170 / rowCount : rowCount <= 7 ? 68 : 44;
   const endX = width * (width < 1100 ? 0.4 : 0.45);
-  const [originX, originY, nodeX] = [Math.max(176, endX * 0.36), (Math.min(rowCount, 12) * rowHeight) / 2, endX - Math.max(84, endX * 0.21)];
+  const [originX, originY, nodeX] = [
+    Math.max(176, endX * 0.36),
+    (Math.min(rowCount, 12) * rowHeight) / 2,
+    endX - Math.max(84, endX * 0.21),
+  ];
   /** @type {(side: string, x: number, y: number, ...children: Child[]) => HTMLElement} */
   const tag = (side, x, y, ...children) =>
     h("div", { class: `tag ${side}`, "aria-hidden": true, style: { left: `${x}px`, top: `${y}px` } }, children);
@@ -119,7 +160,10 @@ export function picture({ publisher, refused, stops }, width, wanted) {
   const arrowX = originX - 46;
   /** @type {Child[]} */
   const shapes = [path(refused ? "down" : "live", `M${Math.max(104, arrowX - 64)} ${originY}H${arrowX}`)];
-  shapes.push(refused ? cross(arrowX, originY) : path("live", `M${arrowX - 6} ${originY - 5}l6 5l-6 5`), swarm(stops[0], originX, originY, 40));
+  shapes.push(
+    refused ? cross(arrowX, originY) : path("live", `M${arrowX - 6} ${originY - 5}l6 5l-6 5`),
+    swarm(stops[0], originX, originY, 40),
+  );
   const tags = [
     tag("", 0, originY - 18, publisher ? name(publisher) : h("code", "a client"), h("span", "publishes")),
     tag("centre", originX, originY + 48, name(stops[0].name)),
@@ -129,7 +173,10 @@ export function picture({ publisher, refused, stops }, width, wanted) {
     const middle = top + (rows.length * rowHeight) / 2;
     const [x, y] = stop.way === "origin" ? [originX + 48, originY] : [nodeX + 26, middle];
     if (stop.way !== "origin") {
-      shapes.push(path(WAYS[stop.way][0], curve(originX + 48, originY, nodeX - 26, middle)), swarm(stop, nodeX, middle, 19));
+      shapes.push(
+        path(WAYS[stop.way][0], curve(originX + 48, originY, nodeX - 26, middle)),
+        swarm(stop, nodeX, middle, 19),
+      );
       tags.push(tag("left", nodeX - 28, middle + 6, name(stop.name)));
     }
     shapes.push(rows.map((row, index) => lineTo(row, x, y, endX, top + (index + 0.5) * rowHeight)));
@@ -139,9 +186,25 @@ export function picture({ publisher, refused, stops }, width, wanted) {
   const [listStyle, rowStyle] = isPhone() ? [] : [{ marginLeft: `${endX + 14}px` }, { height: `${rowHeight}px` }];
   const list = groups.map(({ stop, rows }) => {
     const icon = svg("svg", { width: 32, height: 32, "aria-hidden": true }, swarm(stop, 16, 16, 14));
-    const head = h("div", { class: "stop" }, icon, h("span", name(stop.name), " ", h("span", { class: "ink2" }, WAYS[stop.way][1])));
-    return h("li", head, h("ul", rows.map((row) => h("li", { class: "fate", "data-way": row.line, style: rowStyle }, row.cells))));
+    const head = h(
+      "div",
+      { class: "stop" },
+      icon,
+      h("span", name(stop.name), " ", h("span", { class: "ink2" }, WAYS[stop.way][1])),
+    );
+    return h(
+      "li",
+      head,
+      h(
+        "ul",
+        rows.map((row) => h("li", { class: "fate", "data-way": row.line, style: rowStyle }, row.cells)),
+      ),
+    );
   });
   const label = `The way of the message over ${count(stops.length, "node")}. The list that follows has the same.`;
-  return [svg("svg", { width: endX, height: top, role: "img", "aria-label": label }, shapes), tags, h("ul", { class: "fates", style: listStyle }, list)];
+  return [
+    svg("svg", { width: endX, height: top, role: "img", "aria-label": label }, shapes),
+    tags,
+    h("ul", { class: "fates", style: listStyle }, list),
+  ];
 }

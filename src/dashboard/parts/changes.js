@@ -20,12 +20,23 @@ export const ban = (who, done) =>
     title: "Ban a client",
     text: "All nodes disconnect the client and refuse it from now on. Its session is kept.",
     fields: [
-      { name: "who", label: "Target", value: who, example: "client:ID, user:NAME or address:10.7.0.0/16", required: true },
+      {
+        name: "who",
+        label: "Target",
+        value: who,
+        example: "client:ID, user:NAME or address:10.7.0.0/16",
+        required: true,
+      },
       {
         name: "seconds",
         label: "Duration",
         value: "3600",
-        options: [["600", "10 min"], ["3600", "1 hour"], ["86400", "1 day"], ["", "until lifted"]],
+        options: [
+          ["600", "10 min"],
+          ["3600", "1 hour"],
+          ["86400", "1 day"],
+          ["", "until lifted"],
+        ],
       },
       { name: "reason", label: "Reason" },
     ],
@@ -94,7 +105,16 @@ export const publish = (topic, { payload = "", retain = false } = {}, done) =>
     fields: [
       { name: "topic", label: "Topic", value: topic, required: true },
       { name: "payload", label: "Payload", type: "textarea", value: payload },
-      { name: "qos", label: "QoS", value: "1", options: [["0", "0"], ["1", "1"], ["2", "2"]] },
+      {
+        name: "qos",
+        label: "QoS",
+        value: "1",
+        options: [
+          ["0", "0"],
+          ["1", "1"],
+          ["2", "2"],
+        ],
+      },
       { name: "retain", label: "Retain it", type: "checkbox", value: retain ? "on" : "" },
     ],
     verb: "Publish",

@@ -92,7 +92,15 @@ export function chart(signal, { hasTimeAxis = false, isLow = false, floats = fal
     const times = (drawn, ticks, _axis, _space, step) =>
       ticks.map((time) => (roomAfter(drawn, time) < NOW_WIDTH ? "" : tick(time * 1000, step)));
     return [
-      { ...common, show: hasTimeAxis, size: 26, space: 90, grid: { show: false }, ticks: { ...rule, size: 4 }, values: times },
+      {
+        ...common,
+        show: hasTimeAxis,
+        size: 26,
+        space: 90,
+        grid: { show: false },
+        ticks: { ...rule, size: 4 },
+        values: times,
+      },
       {
         ...common,
         size: isPhone() ? 44 : 52,
@@ -122,7 +130,13 @@ export function chart(signal, { hasTimeAxis = false, isLow = false, floats = fal
       ...size,
       padding: [9, 0, hasTimeAxis ? 0 : 9, 0],
       legend: { show: false },
-      cursor: { show: Boolean(pointed), y: false, points: { show: false }, drag: { x: false }, sync: sync ? { key: sync } : undefined },
+      cursor: {
+        show: Boolean(pointed),
+        y: false,
+        points: { show: false },
+        drag: { x: false },
+        sync: sync ? { key: sync } : undefined,
+      },
       scales: {
         x: { range: () => picture?.span ?? fresh.span },
         y: floats ? {} : { range: (_drawn, _min, max) => [0, ceiling(max ?? 0)] },
@@ -131,7 +145,9 @@ export function chart(signal, { hasTimeAxis = false, isLow = false, floats = fal
       series: [{}, ...fresh.series.map(styleOf)],
       hooks: {
         draw: [annotate],
-        setCursor: [(drawn) => pointed?.((drawn.cursor.left ?? -1) < 0 ? null : drawn.posToVal(drawn.cursor.left ?? 0, "x"))],
+        setCursor: [
+          (drawn) => pointed?.((drawn.cursor.left ?? -1) < 0 ? null : drawn.posToVal(drawn.cursor.left ?? 0, "x")),
+        ],
       },
     };
     plot = new uPlot(options, data, element);
@@ -141,7 +157,8 @@ export function chart(signal, { hasTimeAxis = false, isLow = false, floats = fal
    * Moves the cursor to a time, or hides it.
    * @param {number | null} seconds
    */
-  const point = (seconds) => plot?.setCursor({ left: seconds === null ? -10 : plot.valToPos(seconds, "x"), top: 10 }, false);
+  const point = (seconds) =>
+    plot?.setCursor({ left: seconds === null ? -10 : plot.valToPos(seconds, "x"), top: 10 }, false);
 
   onResize(element, signal, () => picture && update(picture));
   signal.addEventListener("abort", () => plot?.destroy());

@@ -123,8 +123,17 @@ export function table(label, columns, rows, empty) {
   return h(
     "table",
     { "aria-label": label, "aria-busy": !rows },
-    h("thead", h("tr", columns.map(([heading, kind]) => h("th", { class: kind, scope: "col" }, heading)))),
-    h("tbody", (rows ?? [[], [], []]).map((row) => h("tr", cells(row)))),
+    h(
+      "thead",
+      h(
+        "tr",
+        columns.map(([heading, kind]) => h("th", { class: kind, scope: "col" }, heading)),
+      ),
+    ),
+    h(
+      "tbody",
+      (rows ?? [[], [], []]).map((row) => h("tr", cells(row))),
+    ),
   );
 }
 
@@ -133,7 +142,11 @@ export function table(label, columns, rows, empty) {
  * @param {[string, Child][]} pairs
  */
 export const facts = (pairs) =>
-  h("dl", { class: "facts" }, pairs.map(([label, value]) => h("div", h("dt", label), h("dd", value))));
+  h(
+    "dl",
+    { class: "facts" },
+    pairs.map(([label, value]) => h("div", h("dt", label), h("dd", value))),
+  );
 
 /**
  * A section's heading, with an optional remark or control at its right.

@@ -37,7 +37,12 @@ export function toast(message) {
  */
 export function open(title, ...children) {
   const id = `dialog-${document.querySelectorAll("dialog").length}`;
-  const dialog = h("dialog", { "aria-labelledby": id, onclose: () => dialog.remove() }, h("h2", { id }, title), children);
+  const dialog = h(
+    "dialog",
+    { "aria-labelledby": id, onclose: () => dialog.remove() },
+    h("h2", { id }, title),
+    children,
+  );
   document.body.append(dialog);
   dialog.showModal();
   return dialog;

@@ -54,7 +54,11 @@ function openMenu() {
   const theme = h(
     "select",
     { onchange: () => (localStorage.setItem(THEME_KEY, theme.value), applyTheme()) },
-    [["", "as the system"], ["light", "light"], ["dark", "dark"]].map(([value, word]) => h("option", { value }, word)),
+    [
+      ["", "as the system"],
+      ["light", "light"],
+      ["dark", "dark"],
+    ].map(([value, word]) => h("option", { value }, word)),
   );
   theme.value = localStorage.getItem(THEME_KEY) ?? "";
   const instead = (/** @type {() => unknown} */ next) => () => (dialog.close(), next());
@@ -64,7 +68,10 @@ function openMenu() {
   const dialog = tell(
     "More",
     h("div", { class: "menu phone-only" }, links),
-    hint(user && ["Logged in as ", name(user), ". "], mayChange ? "You may make changes." : prose(capital(reason ?? ""))),
+    hint(
+      user && ["Logged in as ", name(user), ". "],
+      mayChange ? "You may make changes." : prose(capital(reason ?? "")),
+    ),
     h("label", h("span", "Colours"), theme),
     h(
       "div",
@@ -97,7 +104,8 @@ function silence() {
     mark("critical"),
     h("strong", asked ? name(asked.name) : "The node", failure.status ? " cannot be asked. " : " does not answer. "),
     failure.status > 0 && [prose(capital(failure.message)), " "],
-    heardMs > 0 && h("span", { "aria-hidden": true }, `This picture is ${duration((Date.now() - heardMs) / 1000)} old. `),
+    heardMs > 0 &&
+      h("span", { "aria-hidden": true }, `This picture is ${duration((Date.now() - heardMs) / 1000)} old. `),
     others?.slice(0, 6).map((node) => {
       const href = failure.status ? to(currentPage(), { at: node.id }) : dashboardOf(node.http);
       return h("a", { href }, "Ask ", name(node.name));
@@ -125,7 +133,11 @@ export function header(signal) {
       MENU.map(([target, title], index) =>
         h(
           "a",
-          { href: to(target), class: classes(index >= PHONE_PAGES && "wide-only"), "aria-current": target === page && "page" },
+          {
+            href: to(target),
+            class: classes(index >= PHONE_PAGES && "wide-only"),
+            "aria-current": target === page && "page",
+          },
           index < PHONE_PAGES && mark(target),
           title,
           target === "alarms" && badge(),
@@ -135,9 +147,17 @@ export function header(signal) {
     );
     const nodes = status?.nodes.filter((node) => node.self || isServing(node)) ?? [];
     nodes.sort((a, b) => a.name.localeCompare(b.name));
-    show(asked, nodes.map((node) => h("option", { value: node.id, "data-key": node.id }, node.name)));
+    show(
+      asked,
+      nodes.map((node) => h("option", { value: node.id, "data-key": node.id }, node.name)),
+    );
     if (document.activeElement !== asked) asked.value = status?.id ?? "";
-    show(account, !rights.may_change && status && h("span", "read only"), mark("more"), h("span", { class: "sr" }, "More"));
+    show(
+      account,
+      !rights.may_change && status && h("span", "read only"),
+      mark("more"),
+      h("span", { class: "sr" }, "More"),
+    );
     show(banner, silence());
     document.body.classList.toggle("stale", flock.failure !== null);
   };

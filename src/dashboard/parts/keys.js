@@ -18,7 +18,14 @@ const KEYS = [
 ];
 
 export const listKeys = () =>
-  tell("Keys", h("dl", { class: "keys" }, KEYS.map(([key, effect]) => [h("dt", h("kbd", key)), h("dd", effect)])));
+  tell(
+    "Keys",
+    h(
+      "dl",
+      { class: "keys" },
+      KEYS.map(([key, effect]) => [h("dt", h("kbd", key)), h("dd", effect)]),
+    ),
+  );
 
 /**
  * Moves the focus among the elements with `data-item` of one `data-list`.

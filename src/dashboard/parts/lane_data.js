@@ -8,7 +8,8 @@ import { exodusStep } from "../core/nodes.js";
 /** @import { Series } from "./chart.js" */
 
 /** Losses that a limit causes, and losses that the clients asked for. All others mean that something broke. */
-const LIMITS = /^(queue_full|outbox_full|expired|packet_too_large|retained_full|delayed_full|not_authorized|\w+_refused)$/;
+const LIMITS =
+  /^(queue_full|outbox_full|expired|packet_too_large|retained_full|delayed_full|not_authorized|\w+_refused)$/;
 const AS_ASKED = /^(offline|doubled|session_ended|out_of_date)$/;
 const BARS = 150;
 
@@ -24,26 +25,32 @@ export const lossTone = (reason) => (AS_ASKED.test(reason) ? "ink2" : LIMITS.tes
 export function clientBands(history, nodes, steps) {
   const exodus = new Map(history.nodes.map((node) => [node.id, exodusStep(history, node)]));
   /** @type {Column} */
-  let floor = Array.from({ length: steps }, (_, step) => (nodes.some((node) => node.connected[step] !== null) ? 0 : null));
+  let floor = Array.from({ length: steps }, (_, step) =>
+    nodes.some((node) => node.connected[step] !== null) ? 0 : null,
+  );
   /** @type {Series[]} */
   const series = [];
-  const bands = nodes.toSorted((a, b) => b.name.localeCompare(a.name)).map((node, index) => {
-    const bottom = floor;
-    // A sample that is missing between two others was only late.
-    const connected = bottom.map((_, step) => node.connected[step] ?? (node.connected[step + 1] && node.connected[step - 1]) ?? 0);
-    const top = bottom.map((value, step) => (value === null ? null : value + connected[step]));
-    const sources = Object.entries(node.arrivals).filter(([id]) => (exodus.get(id) ?? -1) >= 0);
-    let newcomers = 0;
-    const residents = top.map((value, step) => {
-      newcomers += sum(sources.map(([id, column]) => (step >= (exodus.get(id) ?? 0) ? column[step] : 0)));
-      return value === null ? null : value - Math.min(newcomers, connected[step]);
+  const bands = nodes
+    .toSorted((a, b) => b.name.localeCompare(a.name))
+    .map((node, index) => {
+      const bottom = floor;
+      // A sample that is missing between two others was only late.
+      const connected = bottom.map(
+        (_, step) => node.connected[step] ?? (node.connected[step + 1] && node.connected[step - 1]) ?? 0,
+      );
+      const top = bottom.map((value, step) => (value === null ? null : value + connected[step]));
+      const sources = Object.entries(node.arrivals).filter(([id]) => (exodus.get(id) ?? -1) >= 0);
+      let newcomers = 0;
+      const residents = top.map((value, step) => {
+        newcomers += sum(sources.map(([id, column]) => (step >= (exodus.get(id) ?? 0) ? column[step] : 0)));
+        return value === null ? null : value - Math.min(newcomers, connected[step]);
+      });
+      const isLost = (exodus.get(node.id) ?? -1) >= 0;
+      series.unshift({ shape: "area", tone: isLost ? "lost" : `band${index % 4}`, values: residents });
+      if (newcomers) series.unshift({ shape: "area", tone: "lost", values: top });
+      floor = top;
+      return { name: node.name, bottom, top: residents };
     });
-    const isLost = (exodus.get(node.id) ?? -1) >= 0;
-    series.unshift({ shape: "area", tone: isLost ? "lost" : `band${index % 4}`, values: residents });
-    if (newcomers) series.unshift({ shape: "area", tone: "lost", values: top });
-    floor = top;
-    return { name: node.name, bottom, top: residents };
-  });
   return { series, bands };
 }
 
@@ -98,14 +105,19 @@ export function milestones({ events, now_ms: nowMs }, span) {
     if (!(event.kind in EVENTS)) return [];
     const [state, verb, rank] = EVENTS[event.kind];
     const later = events.slice(index + 1).filter((other) => other.node_id === event.node_id);
-    const end = event.kind === "drain_begun" ? later.find(({ kind }) => /^(drain_ended|node_left|node_down)$/.test(kind)) : event;
+    const end =
+      event.kind === "drain_begun" ? later.find(({ kind }) => /^(drain_ended|node_left|node_down)$/.test(kind)) : event;
     const [from, to] = [event.at_ms, end?.at_ms ?? nowMs].map((ms) => local(ms) / 1000);
     const isDrained = event.kind === "drain_begun" && end && end.kind !== "node_down";
     const words = `${event.node} ${isDrained ? "drained" : verb}`;
     const when = isDrained ? `in ${duration(to - from)}` : clock(from * 1000);
     // A suspicion that ended in a death is told by the death.
     const isTold = event.kind === "node_suspect" && later.find(({ kind }) => kind in EVENTS)?.kind === "node_down";
-    return to < span[0] || isTold ? [] : [{ state, rank, words, when, begun: from, from: Math.max(from, span[0]), to: Math.min(to, span[1]) }];
+    return to < span[0] || isTold
+      ? []
+      : [{ state, rank, words, when, begun: from, from: Math.max(from, span[0]), to: Math.min(to, span[1]) }];
   });
-  return all.map((it) => ({ ...it, from: Math.min(it.from, it.to) })).sort((a, b) => a.rank - b.rank || b.from - a.from);
+  return all
+    .map((it) => ({ ...it, from: Math.min(it.from, it.to) }))
+    .sort((a, b) => a.rank - b.rank || b.from - a.from);
 }

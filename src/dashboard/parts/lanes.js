@@ -18,7 +18,13 @@ import { mark, toneOf } from "./marks.js";
 /** @typedef {ReturnType<typeof milestones>} Milestones */
 
 /** The seconds of each value of the parameter `span`. */
-const SPANS = new Map([["2m", 120], ["", RECENT_SECONDS], ["1h", 3600], ["6h", 21_600], ["24h", 86_400]]);
+const SPANS = new Map([
+  ["2m", 120],
+  ["", RECENT_SECONDS],
+  ["1h", 3600],
+  ["6h", 21_600],
+  ["24h", 86_400],
+]);
 const LETTER_WIDTH = 6.6;
 
 const spanSeconds = () => SPANS.get(parameter("span")) ?? RECENT_SECONDS;
@@ -48,7 +54,11 @@ function eventLabels(events, span, width) {
     const style = { left: `${left}px`, ...(state === "draining" && { width: `${right - left}px` }) };
     const side = { class: isAfter ? "after" : "before", style: { left: `${isAfter ? right : left}px` } };
     return [
-      h("span", { class: state === "draining" ? "during" : "at", style, title: `${words} ${when}` }, state !== "draining" && mark(state)),
+      h(
+        "span",
+        { class: state === "draining" ? "during" : "at", style, title: `${words} ${when}` },
+        state !== "draining" && mark(state),
+      ),
       hasLabel && h("span", side, h("bdi", words), " ", h("span", { class: "ink2" }, when)),
     ];
   });
@@ -80,7 +90,14 @@ const bandNames = (bands, times) => (plot, context) => {
   for (const { name, bottom, top } of bands) {
     const width = context.measureText(name).width + 12;
     const [lows, highs] = [bottom, top].map((column) => column.map((value) => plot.valToPos(value ?? 0, "y")));
-    for (let first = Math.max(0, xs.findIndex((x) => x >= 0)); first < xs.length; first += 3) {
+    for (
+      let first = Math.max(
+        0,
+        xs.findIndex((x) => x >= 0),
+      );
+      first < xs.length;
+      first += 3
+    ) {
       const last = xs.findIndex((x) => x > xs[first] + width);
       if (last < 0) break;
       const [low, high] = [Math.min(...lows.slice(first, last + 1)), Math.max(...highs.slice(first, last + 1))];
@@ -96,16 +113,18 @@ const bandNames = (bands, times) => (plot, context) => {
  * @param {Prepared} data
  * @returns {NonNullable<Picture["annotate"]>}
  */
-const worstLoss = ({ lost, losses }) => (plot, context) => {
-  const worst = lost.find(({ reason }) => lossTone(reason) === "down");
-  if (!worst) return;
-  const messages = Math.max(...worst.bars);
-  const x = plot.valToPos(losses.times[worst.bars.indexOf(messages)], "x");
-  const text = `${count(messages, "message")} lost: ${worst.reason}`;
-  const isBefore = x > context.measureText(text).width + 12;
-  Object.assign(context, { fillStyle: token("ink2"), textAlign: isBefore ? "right" : "left" });
-  if (x >= 0) context.fillText(text, x + (isBefore ? -12 : 12), 12);
-};
+const worstLoss =
+  ({ lost, losses }) =>
+  (plot, context) => {
+    const worst = lost.find(({ reason }) => lossTone(reason) === "down");
+    if (!worst) return;
+    const messages = Math.max(...worst.bars);
+    const x = plot.valToPos(losses.times[worst.bars.indexOf(messages)], "x");
+    const text = `${count(messages, "message")} lost: ${worst.reason}`;
+    const isBefore = x > context.measureText(text).width + 12;
+    Object.assign(context, { fillStyle: token("ink2"), textAlign: isBefore ? "right" : "left" });
+    if (x >= 0) context.fillText(text, x + (isBefore ? -12 : 12), 12);
+  };
 
 /**
  * Prepares the history for drawing.
@@ -163,7 +182,12 @@ function tables({ times, span, delivered, received, queued, connected, events, l
     heading("The lanes as tables"),
     table("Messages and clients", [["Time"], ...columns], rows),
     table("Events", [["Time", "w3"], ["Event"]], told, "No events."),
-    table("Losses", [["Reason"], ["Messages", "right"]], lost.map(({ reason, all }) => [reason, number(all)]), "No losses."),
+    table(
+      "Losses",
+      [["Reason"], ["Messages", "right"]],
+      lost.map(({ reason, all }) => [reason, number(all)]),
+      "No losses.",
+    ),
   ];
 }
 
@@ -181,7 +205,9 @@ export function lanes(signal, nodeId) {
     cursor.mouse = seconds;
     read();
   };
-  const charts = [false, false, true].map((isLast) => chart(signal, { sync: "lanes", pointed, hasTimeAxis: isLast, isLow: isLast }));
+  const charts = [false, false, true].map((isLast) =>
+    chart(signal, { sync: "lanes", pointed, hasTimeAxis: isLast, isLow: isLast }),
+  );
   const readouts = [0, 1, 2, 3].map(() => h("div", { class: "readout" }));
   const eventLane = h("div", { class: "events" });
   const asTables = h("div", { class: "as-table stack" });
@@ -209,7 +235,10 @@ export function lanes(signal, nodeId) {
       h("h2", "Clients"),
       reading("connected", value(data.connected, number)),
       reading("away, kept", value(data.away, number)),
-      reading(time === null ? `refused in ${duration(spanSeconds())}` : "refused", value(data.refused, number, sum(data.refused))),
+      reading(
+        time === null ? `refused in ${duration(spanSeconds())}` : "refused",
+        value(data.refused, number, sum(data.refused)),
+      ),
     );
     const loss = (/** @type {Prepared["lost"][0]} */ { reason, bars, all }) =>
       reading(reason, number(time === null ? all : (bars[losses.barOf(time)] ?? 0)), `thick ${lossTone(reason)}`);
@@ -227,7 +256,10 @@ export function lanes(signal, nodeId) {
     charts[0].update({
       ...common,
       summary: `Messages: ${rate(lately(received))} received, ${rate(lately(delivered))} delivered.`,
-      series: [{ shape: "line", tone: "ink2", values: received }, { shape: "line", tone: "live", values: delivered }],
+      series: [
+        { shape: "line", tone: "ink2", values: received },
+        { shape: "line", tone: "live", values: delivered },
+      ],
       format: rate,
     });
     charts[1].update({
@@ -237,7 +269,13 @@ export function lanes(signal, nodeId) {
       annotate: (plot, context) => (bandNames(clients.bands, times)(plot, context), lines(plot, context)),
     });
     const summary = `Losses: ${count(sum(data.lost.map(({ all }) => all)), "message")}.`;
-    charts[2].update({ ...common, summary, times: losses.times, series: losses.series, annotate: (plot, context) => (lines(plot, context), worst(plot, context)) });
+    charts[2].update({
+      ...common,
+      summary,
+      times: losses.times,
+      series: losses.series,
+      annotate: (plot, context) => (lines(plot, context), worst(plot, context)),
+    });
     show(eventLane, eventLabels(events, span, eventLane.clientWidth));
     show(asTables, tables(data));
     if (cursor.keys !== null) moveCursor(cursor.keys);
@@ -253,7 +291,7 @@ export function lanes(signal, nodeId) {
 
   /** @param {KeyboardEvent} event */
   function onkeydown(event) {
-    if (event.key === "Escape" && cursor.keys !== null) return event.preventDefault(), moveCursor(null);
+    if (event.key === "Escape" && cursor.keys !== null) return (event.preventDefault(), moveCursor(null));
     if (!data || (event.key !== "ArrowLeft" && event.key !== "ArrowRight")) return;
     event.preventDefault();
     const steps = (event.key === "ArrowLeft" ? -1 : 1) * (event.shiftKey ? 20 : 1);
@@ -272,11 +310,25 @@ export function lanes(signal, nodeId) {
   onAddress(signal, ["span"], minutes.refresh);
   onResize(eventLane, signal, render);
 
-  const spans = [...SPANS].map(([value, seconds]) => /** @type {[string, string]} */ ([value, `last ${duration(seconds)}`]));
+  const spans = [...SPANS].map(
+    ([value, seconds]) => /** @type {[string, string]} */ ([value, `last ${duration(seconds)}`]),
+  );
   const plots = h(
     "div",
-    { class: "plots", tabindex: 0, role: "group", "aria-label": "Time lanes. Arrow keys move along the time axis.", onkeydown, onblur: () => moveCursor(null) },
-    [eventLane, ...charts.map((each) => each.element)].map((plot, index) => h("div", { class: "lane" }, readouts[index], plot)),
+    {
+      class: "plots",
+      tabindex: 0,
+      role: "group",
+      "aria-label": "Time lanes. Arrow keys move along the time axis.",
+      onkeydown,
+      onblur: () => moveCursor(null),
+    },
+    [eventLane, ...charts.map((each) => each.element)].map((plot, index) =>
+      h("div", { class: "lane" }, readouts[index], plot),
+    ),
   );
-  return [h("div", { class: "lanes" }, plots, h("div", { class: "span" }, choice(signal, "span", "Time span", spans))), asTables];
+  return [
+    h("div", { class: "lanes" }, plots, h("div", { class: "span" }, choice(signal, "span", "Time span", spans))),
+    asTables,
+  ];
 }

@@ -61,7 +61,11 @@ const isNumber = (token) => /^-?\d/.test(token);
  * @param {Payload} message
  */
 export const numbersOf = ({ payload }) =>
-  new Map(tokens(payload ?? "").filter(({ text }) => isNumber(text)).map(({ path, text }) => [path, Number(text)]));
+  new Map(
+    tokens(payload ?? "")
+      .filter(({ text }) => isNumber(text))
+      .map(({ path, text }) => [path, Number(text)]),
+  );
 
 /**
  * Shows a whole payload. Each number is a link that chooses it for the chart.
@@ -76,7 +80,12 @@ export function readable({ payload, payload_base64: base64, payload_truncated: i
   return all.map(({ text, depth, isKey, path }, index) => {
     const before = all[index - 1]?.text ?? "";
     const [hasOpened, closes] = [/^[{[]$/.test(before), /^[}\]]$/.test(text)];
-    const space = before === "," || hasOpened !== closes ? `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}` : before === ":" ? " " : "";
+    const space =
+      before === "," || hasOpened !== closes
+        ? `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`
+        : before === ":"
+          ? " "
+          : "";
     if (isNumber(text)) return [space, h("a", { href: here({ plot: path }), "aria-current": path === chosen }, text)];
     return isKey ? [space, h("span", { class: "ink2" }, text)] : space + text;
   });

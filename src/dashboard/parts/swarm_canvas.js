@@ -27,7 +27,9 @@ class Pen {
   /** @param {CanvasRenderingContext2D} context */
   constructor(context) {
     this.context = context;
-    this.colours = Object.fromEntries(["live", "move", "warn", "down", "ink", "ink2", "sky"].map((it) => [it, token(it)]));
+    this.colours = Object.fromEntries(
+      ["live", "move", "warn", "down", "ink", "ink2", "sky"].map((it) => [it, token(it)]),
+    );
   }
 
   /** @type {(tone: string, alpha: number, points: Point[], radius: number) => void} */
@@ -43,7 +45,12 @@ class Pen {
 
   /** @type {(tone: string, path: string, style?: {alpha?: number, width?: number, dash?: number[]}) => void} */
   stroke(tone, path, { alpha = 1, width = 1.5, dash = [] } = {}) {
-    Object.assign(this.context, { strokeStyle: this.colours[tone], globalAlpha: alpha, lineWidth: width, lineCap: "round" });
+    Object.assign(this.context, {
+      strokeStyle: this.colours[tone],
+      globalAlpha: alpha,
+      lineWidth: width,
+      lineCap: "round",
+    });
     this.context.setLineDash(dash);
     this.context.stroke(new Path2D(path));
   }
@@ -51,7 +58,12 @@ class Pen {
   /** @type {(text: string, at: Point) => void} */
   label(text, { x, y }) {
     const { context } = this;
-    Object.assign(context, { font: `12px ${token("sans")}`, textAlign: "center", textBaseline: "middle", globalAlpha: 1 });
+    Object.assign(context, {
+      font: `12px ${token("sans")}`,
+      textAlign: "center",
+      textBaseline: "middle",
+      globalAlpha: 1,
+    });
     const width = context.measureText(text).width + 8;
     context.fillStyle = this.colours.sky;
     context.fillRect(x - width / 2, y - 9, width, 18);
@@ -130,7 +142,12 @@ function paintSwarm(pen, { node, centre, dots, newDots, radius }, spacing, flyin
     points.filter((_, index) => index >= from && index < to && !flying.has(index));
   const isGone = !isServing(node) && node.state !== "suspect" && node.state !== "joining";
   if (isGone) {
-    pen.dots("ink2", 0.35, points.filter((point) => distance(point, centre) > 14), size * 0.55);
+    pen.dots(
+      "ink2",
+      0.35,
+      points.filter((point) => distance(point, centre) > 14),
+      size * 0.55,
+    );
   } else {
     pen.dots("live", 1, landed(0, dots - newDots), size);
     pen.dots("move", 1, landed(dots - newDots, dots), size);

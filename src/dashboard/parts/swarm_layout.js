@@ -26,7 +26,10 @@ export function clientsPerDot(clientsMax, radius) {
  */
 export function dotAt(centre, index, spacing) {
   const distance = spacing * Math.sqrt(index + 0.5);
-  return { x: centre.x + distance * Math.cos(index * GOLDEN_ANGLE), y: centre.y + distance * Math.sin(index * GOLDEN_ANGLE) };
+  return {
+    x: centre.x + distance * Math.cos(index * GOLDEN_ANGLE),
+    y: centre.y + distance * Math.sin(index * GOLDEN_ANGLE),
+  };
 }
 
 /**
@@ -39,12 +42,17 @@ export function dotAt(centre, index, spacing) {
 function grid(nodes, width, height, labelHeight) {
   const radiusOf = (/** @type {number} */ columns) =>
     Math.min(width / columns - 24, height / Math.ceil(nodes / columns) - labelHeight - 16) / 2;
-  const columns = Array.from({ length: nodes }, (_, index) => index + 1).reduce((a, b) => (radiusOf(b) > radiusOf(a) ? b : a));
+  const columns = Array.from({ length: nodes }, (_, index) => index + 1).reduce((a, b) =>
+    radiusOf(b) > radiusOf(a) ? b : a,
+  );
   const rows = Math.ceil(nodes / columns);
   const centres = Array.from({ length: nodes }, (_, index) => {
     const row = Math.floor(index / columns);
     const inset = row === rows - 1 ? (rows * columns - nodes) / 2 : 0;
-    return { x: ((index % columns) + inset + 0.5) * (width / columns), y: (row + 0.5) * (height / rows) - labelHeight / 2 };
+    return {
+      x: ((index % columns) + inset + 0.5) * (width / columns),
+      y: (row + 0.5) * (height / rows) - labelHeight / 2,
+    };
   });
   return { centres, radius: Math.max(8, Math.min(110, radiusOf(columns))), labelWidth: width / columns - 4 };
 }

@@ -24,7 +24,10 @@ function caption({ state, status, clients, peak, rate: perSecond }) {
   if (state === "live") return clients === null ? "live" : `${count(clients, "client")} · ${rate(perSecond)}`;
   if (state === "draining") return [word, `, ${number(clients ?? 0)} of ${number(peak)} to go`];
   if (state === "down") return [word, ` since ${clock(Date.now() - status.seen_ms_ago)}`];
-  return [word, state === "left" ? ` ${duration(status.state_for_ms / 1000)} ago` : ` for ${duration(status.state_for_ms / 1000)}`];
+  return [
+    word,
+    state === "left" ? ` ${duration(status.state_for_ms / 1000)} ago` : ` for ${duration(status.state_for_ms / 1000)}`,
+  ];
 }
 
 /**

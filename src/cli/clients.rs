@@ -15,7 +15,7 @@ use crate::net::ask::encode_segment;
 #[command(after_help = "Examples:
   flockmq clients                                  connected clients of all nodes
   flockmq clients --id 'meter-*' --user shop
-  flockmq clients --slow                           subscribers that do not keep up with their messages
+  flockmq clients --slow                           subscribers that do not keep up
   flockmq clients meter-7                          details of one client, connected or not
   flockmq clients meter-7 --kick                   disconnect it; --session also ends its session
   flockmq clients --on node2 --json | jq '.clients[].client'

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -250,7 +250,11 @@ async fn list(
     let path = format!("/api/v1/{}?{}", kind.name(), query.without(&[SCOPE, NODE]));
     let (own, (replies, mut unreachable)) = tokio::join!(own, audience.ask(&Method::GET, &path));
     let mut parts: Vec<Part> = own?.into_iter().collect();
-    for reply in replies {
+    for mut reply in replies {
+        // This node has checked the query, so a peer that finds fault with it lacks the parameter.
+        if reply.status == StatusCode::BAD_REQUEST && query.get("slow").is_some() {
+            reply.value = json!({ "error": "it runs an earlier release, which finds no slow subscribers" });
+        }
         match peer_part(kind, &reply) {
             Some(part) => parts.push(part),
             None => unreachable.push(Unreachable::refused(&reply)),

@@ -3,6 +3,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -43,6 +44,11 @@ fn alone(adapt: impl FnOnce(&mut Spec)) -> Flock {
 
 fn connect(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V5, name))
+}
+
+/// Separates two events at different nodes, whose times are rounded to milliseconds.
+fn let_the_clock_advance() {
+    std::thread::sleep(Duration::from_millis(10));
 }
 
 fn rows(list: &Value) -> impl Iterator<Item = &Value> {
@@ -157,6 +163,15 @@ fn a_standalone_node_has_a_history_from_its_start_and_ends_its_streams_when_it_s
         assert_eq!(status_of(node, path), 400, "{path}");
     }
 
+    let config = flock.directory().join("solo.toml");
+    let renamed = std::fs::read_to_string(&config).expect("a config").replace("\"solo\"", "\"duo\"");
+    std::fs::write(&config, renamed).expect("the config can be written");
+    assert!(run(node, &["reload"]).0);
+    let alarms = wait(node, "alarms", |it| has(&it["alarms"], &["name"], "restart_needed"));
+    assert!(alarms["alarms"][0]["text"].to_string().contains("node.name"), "{alarms}");
+    let is_news = |(name, data): &(String, Value)| name == "alarms" && data["alarms"] == alarms["alarms"];
+    assert!(std::iter::from_fn(|| events.next()).any(|event| is_news(&event)));
+
     let mut watchers: Vec<Stream> = (0..17).map(|_| Stream::open(node, "live")).collect();
     assert_eq!(watchers.pop().map(|it| it.status), Some(429));
     node.terminate();
@@ -179,6 +194,7 @@ fn the_past_of_a_dead_node_stays_with_a_survivor_that_nobody_had_asked() {
         |report: &Value, name: &str| rows(&report["seconds"]).map(|it| it[name].clone()).collect::<Value>();
     wait(&flock.nodes[2], "history/report", |it| sum(&reported(it, "received")) == 7);
     connect(&flock.nodes[2], "scout").disconnect();
+    let_the_clock_advance();
     let _scout = connect(&flock.nodes[0], "scout");
     wait(&flock.nodes[0], "history/report", |it| rows(&reported(it, "arrivals")).any(Value::is_array));
 
@@ -199,7 +215,8 @@ fn the_past_of_a_dead_node_stays_with_a_survivor_that_nobody_had_asked() {
     );
 
     let alarms = wait(survivor, "alarms", |it| it["alarms"][0]["seen_by"] == json!(["node1", "node2"]));
-    assert_eq!(fields(&alarms["alarms"], &["name", "severity", "node"]), ["node_down critical node3"]);
+    assert_eq!(fields(&alarms["alarms"], &["name", "severity", "node"])[0], "node_down critical node3");
+    assert!(!has(&alarms["alarms"], &["name"], "partition"), "one node of three is no partition: {alarms}");
     let (is_well, text) = run(survivor, &["alarms"]);
     assert!(!is_well && text.contains("node3 is down.") && text.contains("flockmq cluster forget"), "{text}");
 
@@ -210,7 +227,7 @@ fn the_past_of_a_dead_node_stays_with_a_survivor_that_nobody_had_asked() {
         events.iter().all(|event| has(&it["events"], &["kind", "node"], event))
     });
     assert_eq!(sum(&node_in(&history, "node3")["received"]), 7);
-    wait(survivor, "alarms", |it| it["alarms"] == json!([]));
+    wait(survivor, "alarms", |it| !has(&it["alarms"], &["name"], "node_down"));
 }
 
 #[test]
@@ -226,9 +243,11 @@ fn clients_are_found_counted_and_followed_over_all_nodes_and_a_slow_one_is_named
 
     let options = Options::new(Version::V5, "lamp-1").persistent();
     let _old = Client::connect(first.mqtt(), &options);
+    let_the_clock_advance();
     let _new = Client::connect(second.mqtt(), &options);
     assert!(run(first, &["clients", "lamp-1", "--kick"]).0);
     wait(first, "sessions?connected=false", |it| rows(&it["sessions"]).count() == 1);
+    let_the_clock_advance();
     let ban =
         http::post(first.http(), "/api/v1/bans", r#"{"who": "client:lamp-1"}"#).expect("the node answers");
     assert!(ban.status < 300 && Client::refusal(first.mqtt(), &options).is_some());

@@ -250,9 +250,11 @@ pub(super) fn recent_losses(seconds: &Series, now_ms: u64) -> Vec<(String, u32)>
 
 fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Condition>) {
     let (name, lead) = (&own.name, format!("{}: ", own.name));
+    // Missing copies have an alarm of their own.
+    let of_copies = state.cluster.as_ref().map_or("", |cluster| cluster.standby().advice());
     if own.state == "forgotten" {
         found.push(advice("node", own, &lead, &own.reason).critical());
-    } else if !own.alarm.is_empty() {
+    } else if !own.alarm.is_empty() && own.alarm != of_copies {
         found.push(advice("node", own, &lead, &own.alarm));
     }
     if let Some(problem) = state.broker.storage_obstacle() {
@@ -267,7 +269,8 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
             }
             _ => format!("{name} may have the last copy of a silent node's sessions."),
         };
-        let remedy = "Bring the missing node back or add one, and stop no further node until then.";
+        let remedy = "Stop no further node. Bring the missing one back, start one more, or raise \
+                      `sessions.max_copy_bytes` at the others.";
         found.push(Condition::warning("copies_below", own, text, remedy).after(SETTLING));
     }
     for it in state.certificates.concerns() {

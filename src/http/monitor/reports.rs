@@ -153,7 +153,8 @@ pub(super) fn fetch(state: &State, status: &Status, occasion: Occasion) {
     // A peer without queries over its link is asked by HTTP, where a login may fail: only for a reader.
     let is_asked = |node: &&NodeStatus| {
         let is_there = !node.is_self && !["down", "left"].contains(&node.state);
-        is_there && (can_ask(state, node.id) || occasion == Occasion::Reader && !node.http.is_empty())
+        let by_http = occasion == Occasion::Reader && node.state == "live" && !node.http.is_empty();
+        is_there && (by_http || can_ask(state, node.id))
     };
     let nodes: Vec<&NodeStatus> = status.nodes.iter().filter(is_asked).collect();
     let (now, mut flock) = (clock::now(), state.monitor.flock.lock());

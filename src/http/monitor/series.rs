@@ -152,7 +152,9 @@ mod tests {
     #[test]
     fn a_minute_has_the_sums_the_longest_queue_and_the_last_levels_of_its_seconds() {
         let mut minutes = Series::new(Step::Minute);
-        [(6_001, 7), (6_059, 3), (6_060, 1)].map(|(time, queued)| minutes.absorb(&second(time, queued)));
+        for (time, queued) in [(6_001, 7), (6_059, 3), (6_060, 1)] {
+            minutes.absorb(&second(time, queued));
+        }
         let losses = vec![("queue_full".to_owned(), 2)];
         let first = Sample { time: 6_000, received: 4, queued: 7, connected: 3, losses, ..Sample::default() };
         assert_eq!(minutes.since(6_030).collect::<Vec<_>>(), [&first, &second(6_060, 1)]);

@@ -69,7 +69,7 @@ pub struct SessionListing {
     pub in_flight: usize,
     /// QoS 2 messages of the client that wait for its PUBREL.
     pub in_flight_in: usize,
-    /// Seconds for which a slow subscriber has been behind; absent or `null` for any other client.
+    /// Seconds for which a slow subscriber has been behind; `null` for any other client.
     pub slow_seconds: Option<u64>,
     /// The present connection.
     pub connection: Option<ConnectionListing>,

@@ -114,7 +114,7 @@ impl Routes {
                 return Err(format!("two different schemas have the name {name}"));
             }
         }
-        Ok(json!({
+        let mut document = json!({
             "openapi": "3.1.0",
             "info": {
                 "title": "FlockMQ",
@@ -126,7 +126,9 @@ impl Routes {
             "components": { "schemas": schemas, "securitySchemes": security_schemes() },
             // The empty entry is the anonymous caller of a node without `http.users_file`.
             "security": [{ "basic": [] }, { "bearer": [] }, {}],
-        }))
+        });
+        mend_schemas(&mut document);
+        Ok(document)
     }
 }
 
@@ -162,6 +164,27 @@ fn complete(mut operation: Value, method: &str, path: &str) -> Value {
         }
     }
     operation
+}
+
+/// Corrects utoipa's schemas of two types. Unsigned integers get `int32` and `int64`, which exclude their upper half,
+/// and tuples get no least length.
+fn mend_schemas(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(mend_schemas),
+        Value::Object(fields) => {
+            if fields.get("minimum").and_then(Value::as_f64).is_some_and(|minimum| 0.0 <= minimum)
+                && let Some(Value::String(format)) = fields.get_mut("format")
+                && format.starts_with("int")
+            {
+                format.insert(0, 'u');
+            }
+            if let Some(length) = fields.get("prefixItems").and_then(Value::as_array).map(Vec::len) {
+                fields.insert("minItems".to_owned(), length.into());
+            }
+            fields.values_mut().for_each(mend_schemas);
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
 }
 
 /// Writes the document, with the Rust notation of its doc comments put into JSON's terms.

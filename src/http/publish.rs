@@ -55,7 +55,7 @@ struct Given {
     /// The Payload Format Indicator.
     payload_format: Option<Format>,
     /// The Message Expiry Interval, in seconds.
-    #[schema(format = Int64, maximum = 4294967295.0)]
+    #[schema(maximum = 4294967295.0)]
     message_expiry: Option<u32>,
     /// The Response Topic.
     response_topic: Option<String>,

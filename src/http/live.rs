@@ -82,12 +82,26 @@ struct LiveBatch {
 }
 
 /// The data of the event `rate`.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[schema(as = LiveRate)]
 struct Rate {
+    /// The number of messages that matched.
     matched: u64,
+    /// The number of those that the stream has shown.
     shown: usize,
+    /// The time that the numbers cover, in milliseconds.
     ms: u64,
+    /// The nodes that did not answer.
     unreachable: Vec<Unreachable>,
+}
+
+/// The data of an event `message` or `rate`.
+#[derive(ToSchema)]
+#[serde(untagged)]
+#[allow(dead_code, reason = "the type only describes JSON")]
+enum LiveEvent {
+    Message(LiveMessage),
+    Rate(Rate),
 }
 
 /// Watch the messages of the whole flock.
@@ -99,8 +113,8 @@ struct Rate {
     params(
         ("filter" = Option<String>, Query, max_length = 4096, description = "A Topic Filter; `#` by default."),
         ("payload" = Option<u32>, Query, maximum = 16384, description = "Bytes of each payload; 1,024 by default.")),
-    responses((status = 200, description = "Server-sent events; the `data` of `message` is one of these.",
-        content_type = "text/event-stream", body = LiveMessage)))]
+    responses((status = 200, description = "Server-sent events; the `data` of each is one of these.",
+        content_type = "text/event-stream", body = LiveEvent)))]
 async fn watch(
     Shared(state): Shared<State>,
     headers: HeaderMap,

@@ -28,8 +28,8 @@ use super::shapes::ErrorBody;
 use crate::broker::Page;
 
 const INTRODUCTION: &str = "The HTTP API of a FlockMQ node. Any node answers for the whole cluster.\n\n\
-    Percent-encode paths and query values. A `+` is a literal plus sign, and a space is `%20`. An unknown or \
-    repeated query parameter is an error.\n\n\
+    Percent-encode paths and query values. A `+` is a literal plus sign, and a space is `%20`. Most \
+    requests refuse an unknown or repeated query parameter.\n\n\
     A list that takes `limit` and `after` comes in pages: pass a page's `next` as `after`, until `next` is `null`. \
     A page can be short or empty and still have a `next`.\n\n\
     A later release may add fields to a response.";

@@ -28,14 +28,20 @@ GENERATED_CHANGES = {
     "/api/v1/bans",
     "/api/v1/clients/{id}",
     "/api/v1/cluster/raft/{command}",
+    "/api/v1/keys",
     "/api/v1/publish",
     "/api/v1/reload",
     "/api/v1/retained",
+    "/api/v1/rules",
+    "/api/v1/users",
+    "/api/v1/users/import",
+    "/api/v1/users/password",
 }
 # Paths that get written requests only, as event streams do: they contact, remove or stop a node.
 WRITTEN_ONLY = {
     "/api/v1/at/{node}/{path}",
     "/api/v1/cluster/drain",
+    "/api/v1/cluster/drain/{node}",
     "/api/v1/cluster/forget",
     "/api/v1/cluster/join",
     "/api/v1/cluster/leave",
@@ -220,6 +226,32 @@ def use_the_flock(api: Api) -> None:
     api.ask("DELETE /api/v1/bans?who=client:intruder")
 
 
+def watch_the_flock(api: Api) -> None:
+    """Sends the dashboard's requests."""
+    api.ask("GET /assets/main.js")
+    api.ask("GET /api/v1/history?step=minute")
+    assert api.ask("GET /api/v1/clients/refused/history")["last_refusal"]
+    assert api.ask("GET /api/v1/clients/meter-7/history")["events"]
+    assert api.ask("GET /api/v1/search/clients?state=refused")["clients"]
+    assert api.ask("GET /api/v1/retained/tree?under=lights&payload=1")["children"]
+    assert api.ask("GET /api/v1/retained/tree?limit=1")["rest"]
+    api.events("/api/v1/events", {"history", "alarms"})
+    api.events("/api/v1/live", {"rate", "message"}, lambda: api.ask("POST /api/v1/publish", {"topic": "live"}))
+
+
+def manage_access(api: Api) -> None:
+    api.ask("POST /api/v1/users", {"name": "fin", "password": "a first password"})
+    api.ask("POST /api/v1/users/password", {"name": "fin", "password": "a second password"})
+    api.ask("POST /api/v1/users/import", {"users": []})
+    rule = api.ask("POST /api/v1/rules", {"permission": "allow", "user": ["fin"], "qos": [1]})["rule"]
+    api.ask("POST /api/v1/keys", {"name": "grafana", "role": "viewer", "seconds": 600})
+    for name in ("users", "rules", "keys"):
+        assert api.ask(f"GET /api/v1/{name}")[name]
+    api.ask("DELETE /api/v1/users?name=fin")
+    api.ask(f"DELETE /api/v1/rules?id={rule}")
+    api.ask("DELETE /api/v1/keys?name=grafana")
+
+
 def provoke_errors(api: Api, options: argparse.Namespace) -> None:
     api.ask("GET /api/v1/ledger", status=401, at=options.spare, headers={"Authorization": "Bearer not-the-token"})
     api.ask("GET /api/v1/ledger", status=403, headers={"Host": "elsewhere.example"})
@@ -234,21 +266,23 @@ def provoke_errors(api: Api, options: argparse.Namespace) -> None:
 
 
 def change_the_members(api: Api, options: argparse.Namespace) -> None:
-    """Lets the spare node join and leave, forgets it, drains node2, and gives the Raft node a command."""
+    """Joins, drains and forgets the spare node, drains node2, and lets the Raft node leave after a command."""
 
     def state_of_spare(status: Json) -> str:
         return next((node["state"] for node in status["nodes"] if node["name"] == "spare"), "")
 
-    api.ask("POST /api/v1/cluster/join", {"address": options.spare_mesh})
+    spare = api.ask("POST /api/v1/cluster/join", {"address": options.spare_mesh})["joined"]["id"]
     api.until("GET /api/v1/cluster", lambda status: state_of_spare(status) == "live")
-    api.ask("POST /api/v1/cluster/leave", {}, 202, at=options.spare)
+    api.until("GET /api/v1/cluster", lambda status: status["converged"], at=options.spare)
+    api.ask(f"POST /api/v1/cluster/drain/{spare}", {}, 202)
+    api.until("GET /api/v1/cluster/drain", lambda progress: progress["drain"]["done"], at=options.spare)
     api.until("GET /api/v1/cluster", lambda status: state_of_spare(status) in ("left", "down"))
     read_everything(api)
     api.ask("POST /api/v1/cluster/forget", {"node": "spare"})
-    assert api.ask("POST /api/v1/cluster/drain", {}, 202, at=options.second)
-    api.until("GET /api/v1/cluster/drain", lambda progress: progress["drain"], at=options.second)
+    api.ask("POST /api/v1/cluster/drain", {}, 202, at=options.second)
     api.until("GET /api/v1/cluster/raft", lambda group: group["has_lease"], at=options.raft)
     api.ask("POST /api/v1/cluster/raft/disable", {}, at=options.raft)
+    api.ask("POST /api/v1/cluster/leave", {}, 202, at=options.raft)
 
 
 def generate(api: Api, options: argparse.Namespace) -> None:
@@ -286,6 +320,8 @@ def main() -> None:
     undescribed = list(api.document.undescribed())
     assert not undescribed, f"these have no description: {undescribed}"
     use_the_flock(api)
+    watch_the_flock(api)
+    manage_access(api)
     provoke_errors(api, options)
     generate(api, options)
     change_the_members(api, options)

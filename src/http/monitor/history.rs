@@ -115,13 +115,22 @@ async fn history(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Res
     Ok(Json(History::new(&state, step, since, unreachable)))
 }
 
+/// The data of an event `history` or `alarms`.
+#[derive(ToSchema)]
+#[serde(untagged)]
+#[allow(dead_code, reason = "the type only describes JSON")]
+enum FollowEvent {
+    History(History),
+    Alarms(AlarmList),
+}
+
 /// Follow the flock.
 ///
 /// Each second brings an event `history` with the last five seconds. An event `alarms`, with the answer of
 /// `/api/v1/alarms`, comes at first and after each change. The stream ends after 100 seconds.
 #[utoipa::path(get, path = "/api/v1/events",
-    responses((status = 200, description = "Server-sent events; the `data` of `history` is one of these.",
-        content_type = "text/event-stream", body = History)))]
+    responses((status = 200, description = "Server-sent events; the `data` of each is one of these.",
+        content_type = "text/event-stream", body = FollowEvent)))]
 async fn events(
     Shared(state): Shared<State>,
     extensions: Extensions,

@@ -213,7 +213,7 @@ export const CHECKS = {
     await watcher.close();
     await sees(page, "h1", new RegExp(`${nodes.length - 1} of ${nodes.length} nodes live. All .*back`));
     await sees(page, ".key", "that came from plover");
-    await sees(page, "[aria-label=Events] td", "plover is down");
+    await sees(page, "[aria-label=Events] td", "plover goes silent");
     await photograph("flock", 25);
     await visit(page, "alarms");
     await sees(page, ".alarm", /critical.*plover/);

@@ -85,7 +85,7 @@ export function lossBars(nodes, times, spanSeconds, stepSeconds) {
 
 /** The mark, the words and the rank of each event. Of labels that would overlap, the lowest rank is shown. @type {Record<string, [string, string, number]>} */
 const EVENTS = {
-  node_down: ["down", "is down", 0],
+  node_down: ["down", "goes silent", 0],
   drain_begun: ["draining", "drains", 1],
   node_left: ["left", "left", 2],
   node_back: ["live", "is back", 2],
@@ -107,7 +107,10 @@ export function milestones({ events, now_ms: nowMs }, span) {
     const later = events.slice(index + 1).filter((other) => other.node_id === event.node_id);
     const end =
       event.kind === "drain_begun" ? later.find(({ kind }) => /^(drain_ended|node_left|node_down)$/.test(kind)) : event;
-    const [from, to] = [event.at_ms, end?.at_ms ?? nowMs].map((ms) => local(ms) / 1000);
+    // A node is declared down some time after it went silent, and the lanes change at the earlier time.
+    const before = events.slice(0, index).findLast(({ node_id: id, kind }) => id === event.node_id && kind in EVENTS);
+    const silentMs = event.kind === "node_down" && before?.kind === "node_suspect" ? before.at_ms : null;
+    const [from, to] = [event.at_ms, end?.at_ms ?? nowMs].map((ms) => local(silentMs ?? ms) / 1000);
     const isDrained = event.kind === "drain_begun" && end && end.kind !== "node_down";
     const words = `${event.node} ${isDrained ? "drained" : verb}`;
     const when = isDrained ? `in ${duration(to - from)}` : clock(from * 1000);

@@ -21,6 +21,7 @@ import { LINKED_NODES_MAX, dotAt } from "./swarm_layout.js";
 
 export const FLIGHT_MS = 600;
 const GAP = 9;
+const ALL_LINKS_NODES_MAX = 6;
 
 /** Draws with the colours of the present theme. */
 class Pen {
@@ -107,10 +108,12 @@ function way(a, b, swarms) {
  */
 function paintLink(pen, { swarms, isCut }, a, b) {
   const { path, along, length } = way(a, b, swarms);
-  const isLinked = swarms.length <= LINKED_NODES_MAX;
+  // In a crowded picture, links without trouble are drawn only between neighbours.
+  const isNear = swarms.length <= ALL_LINKS_NODES_MAX || Math.abs(swarms.indexOf(a) - swarms.indexOf(b)) <= 2;
+  const isLinked = swarms.length <= LINKED_NODES_MAX && isNear;
   const { state, status } = b.node;
   const isOwn = a.node.status.self;
-  if (isServing(b.node) ? isCut(a.node.id, b.node.id) : state === "suspect" && (isOwn || swarms.length < 5)) {
+  if (isServing(b.node) ? isCut(a.node.id, b.node.id) : state === "suspect" && isOwn) {
     pen.stroke("warn", path, { dash: [3, 6] });
     pen.label(isOwn && status.unacked ? `${number(status.unacked)} kept` : "no link", along(0.5));
   } else if (isLinked && state === "draining") {
@@ -124,7 +127,8 @@ function paintLink(pen, { swarms, isCut }, a, b) {
       pen.dots("move", 1 - (0.8 * dot) / dots, [along(dot / dots)], 2 - (1.3 * dot) / dots);
     }
   } else if (state === "live" && a.node.state === "live") {
-    if (isLinked && a.node.id < b.node.id) pen.stroke("live", path, { alpha: 0.35, width: 1.2 });
+    const isCovered = swarms.some(({ centre, radius }) => distance(centre, along(0.5)) < radius * 0.8);
+    if (isLinked && !isCovered && a.node.id < b.node.id) pen.stroke("live", path, { alpha: 0.35, width: 1.2 });
     if (isOwn && status.lag > 0) pen.label(`${number(status.lag)} routes behind`, along(0.5));
   }
 }

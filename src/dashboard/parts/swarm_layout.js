@@ -4,7 +4,8 @@
 
 /** A flock with more nodes is shown as a grid. */
 export const LINKED_NODES_MAX = 12;
-const DOTS_MAX = 300;
+const NARROW_WIDTH = 520;
+const DOTS_MAX = 500;
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
 
 /**
@@ -13,7 +14,7 @@ const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
  * @param {number} radius
  */
 export function clientsPerDot(clientsMax, radius) {
-  const dotsMax = Math.min(DOTS_MAX * 1.7, (radius / 3.6) ** 2);
+  const dotsMax = Math.min(DOTS_MAX, (radius / 2.8) ** 2);
   return 10 ** Math.max(0, Math.ceil(Math.log10(Math.max(1, clientsMax) / dotsMax)));
 }
 
@@ -41,7 +42,7 @@ export function dotAt(centre, index, spacing) {
  */
 function grid(nodes, width, height, labelHeight) {
   const radiusOf = (/** @type {number} */ columns) =>
-    Math.min(width / columns - 24, height / Math.ceil(nodes / columns) - labelHeight - 16) / 2;
+    Math.min(width / columns - 24, height / Math.ceil(nodes / columns) - labelHeight - 26) / 2;
   const columns = Array.from({ length: nodes }, (_, index) => index + 1).reduce((a, b) =>
     radiusOf(b) > radiusOf(a) ? b : a,
   );
@@ -66,8 +67,13 @@ function grid(nodes, width, height, labelHeight) {
  * @returns {{centres: Point[], radius: number, labelWidth: number}}
  */
 export function place(nodes, width, height, labelHeight) {
-  if (nodes < 3 || nodes > LINKED_NODES_MAX || width < 520) return grid(Math.max(1, nodes), width, height, labelHeight);
-  const radius = Math.min(height * (nodes === 3 ? 0.25 : 0.195), width / (nodes + 2.6));
+  if (nodes === 5 && width < NARROW_WIDTH) {
+    const places = [[0.2, 0.17], [0.8, 0.17], [0.5, 0.43], [0.2, 0.72], [0.8, 0.72]];
+    const centres = places.map(([x, y]) => ({ x: x * width, y: y * height }));
+    return { centres, radius: Math.min(width, height) * 0.13, labelWidth: width * 0.36 };
+  }
+  if (nodes < 3 || nodes > LINKED_NODES_MAX || width < NARROW_WIDTH) return grid(Math.max(1, nodes), width, height, labelHeight);
+  const radius = Math.min(height * (nodes === 3 ? 0.22 : 0.195), width / (1.3 * nodes + 3));
   const side = Math.max(radius, 72) + 16;
   const step = Math.min(radius * 3.3, (width - 2 * side) / (nodes - 1));
   const centres = Array.from({ length: nodes }, (_, index) => ({

@@ -18,9 +18,13 @@ const RADIUS_MIN = 16;
 /** A state that is younger than this pulses. */
 const FRESH_MS = 3000;
 
-/** @param {NodeSummary} node */
-function caption({ state, status, clients, peak, rate: perSecond }) {
+/**
+ * @param {NodeSummary} node
+ * @param {boolean} isNarrow
+ */
+function caption({ state, status, clients, peak, rate: perSecond }, isNarrow) {
   const word = h("strong", { class: toneOf(state) }, state);
+  if (isNarrow) return state === "live" ? count(clients ?? 0, "client") : word;
   if (state === "live") return clients === null ? "live" : `${count(clients, "client")} · ${rate(perSecond)}`;
   if (state === "draining") return [word, `, ${number(clients ?? 0)} of ${number(peak)} to go`];
   if (state === "down") return [word, ` since ${clock(Date.now() - status.seen_ms_ago)}`];
@@ -111,7 +115,7 @@ export function swarms(signal, resized) {
         maxWidth: `${layout.labelWidth}px`,
       };
       const isFresh = !node.status.self && node.status.state_for_ms < FRESH_MS;
-      const below = h("span", { class: classes(isBrief && "sr", isFresh && "changed") }, caption(node));
+      const below = h("span", { class: classes(isBrief && "sr", isFresh && "changed") }, caption(node, layout.labelWidth < 160));
       return h("a", { "data-key": node.id, href: to("node", { node: node.id }), style }, name(node.name), below);
     };
     show(labels, all.map(label));

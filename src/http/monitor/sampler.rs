@@ -77,8 +77,10 @@ impl Sampler {
         let losses = {
             let mut flock = state.monitor.flock.lock();
             flock.arrivals.drain(..).for_each(|(node, count)| add(&mut sample.arrivals, &node, count));
-            flock.own.seconds.absorb(&sample);
-            flock.own.minutes.absorb(&sample);
+            for sample in sample.spread_after(flock.own.seconds.newest().map_or(0, |it| it.time)) {
+                flock.own.seconds.absorb(&sample);
+                flock.own.minutes.absorb(&sample);
+            }
             flock.follow(&status, now_ms);
             changes.into_iter().for_each(|event| flock.add_event(event));
             recent_losses(&flock.own.seconds, now_ms)

@@ -7,6 +7,9 @@ use utoipa::ToSchema;
 
 use crate::cluster::NodeId;
 
+/// Most seconds that one late sample stands for. A longer silence stays a gap.
+const LATE_SECONDS_MAX: u64 = 10;
+
 /// The width of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -73,6 +76,26 @@ pub(super) struct Sample {
 }
 
 impl Sample {
+    /// Divides the sample among the seconds after `previous`. A busy node can be late in taking it, which would
+    /// otherwise show as a gap and a spike. Losses and arrivals stay in the last second.
+    pub(super) fn spread_after(mut self, previous: u64) -> Vec<Self> {
+        let seconds =
+            Some(self.time.saturating_sub(previous)).filter(|it| *it <= LATE_SECONDS_MAX).unwrap_or(1);
+        let mut samples = Vec::new();
+        for left in (2..=seconds).rev() {
+            let [received, delivered, refused] = [&mut self.received, &mut self.delivered, &mut self.refused]
+                .map(|count| {
+                    let share = *count / left as u32;
+                    *count -= share;
+                    share
+                });
+            let (time, losses, arrivals) = (self.time + 1 - left, Vec::new(), Vec::new());
+            samples.push(Self { time, received, delivered, refused, losses, arrivals, ..self });
+        }
+        samples.push(self);
+        samples
+    }
+
     /// Extends the sample by a later one.
     fn absorb(&mut self, later: &Self) {
         self.received = self.received.saturating_add(later.received);
@@ -158,6 +181,18 @@ mod tests {
         let losses = vec![("queue_full".to_owned(), 2)];
         let first = Sample { time: 6_000, received: 4, queued: 7, connected: 3, losses, ..Sample::default() };
         assert_eq!(minutes.since(6_030).collect::<Vec<_>>(), [&first, &second(6_060, 1)]);
+    }
+
+    #[test]
+    fn a_late_sample_is_spread_over_its_seconds() {
+        let check = |previous, expected: &[(u64, u32)]| {
+            let samples = Sample { received: 10, ..second(100, 0) }.spread_after(previous);
+            assert_eq!(samples.iter().map(|it| (it.time, it.received)).collect::<Vec<_>>(), expected);
+        };
+        check(97, &[(98, 3), (99, 3), (100, 4)]);
+        for previous in [0, 99, 100, 500] {
+            check(previous, &[(100, 10)]);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod drop_reason;
 mod ledger;
 mod level;
 mod raft;
+mod spans;
 mod tls;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ pub use drop_reason::{DROP_REASONS, DropReason};
 pub use ledger::{Account, Arrival, Departure, Ledger, PageReport, Place};
 pub use level::{Fullness, Level};
 pub use raft::RaftMetrics;
+pub use spans::{Spans, Traced};
 pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
 
 use crate::black_box::BlackBox;
@@ -77,6 +79,8 @@ pub struct Metrics {
     pub incidents: Incidents,
     /// The steps of the last messages.
     pub black_box: BlackBox,
+    /// The messages that get OpenTelemetry spans.
+    pub spans: Spans,
     /// The state of the certificates.
     pub tls: TlsMetrics,
     /// Standbys and adoptions.
@@ -237,7 +241,14 @@ impl Metrics {
         let (tls, copies) = (TlsMetrics::new(&mut registry), CopiesMetrics::new(&mut registry));
         let backlogs = BacklogMetrics::new(&mut registry);
         let raft = RaftMetrics::new(&mut registry);
+        let lines_dropped = crate::logs::LINES_DROPPED.clone();
+        registry.register(
+            "log_lines_dropped",
+            "Lines that could not be written to the log file",
+            lines_dropped,
+        );
         let mut metrics = Self {
+            spans: Spans::new(&mut registry),
             registry,
             tls,
             copies,

@@ -30,6 +30,7 @@ use crate::storage::{
 };
 use crate::tasks::Tasks;
 use crate::tls;
+use crate::trace::spans::Exporter;
 pub use check::check;
 use http_files::HttpFiles;
 use managed_access::ManagedAccess;
@@ -96,6 +97,7 @@ impl Node {
             info!(users, "credentials read");
         }
         let http_files = HttpFiles::read(&config)?;
+        let exporter = span_exporter(&config)?;
         let cluster_certificates =
             cluster_credentials::read(&config)?.map(|loaded| tls::Certificates::new("cluster", loaded));
         let data_dir = match &config.data_dir {
@@ -176,6 +178,9 @@ impl Node {
         access.start(&broker, &accounts, &tasks).await;
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
+        if let Some(exporter) = exporter {
+            exporter.start((id.as_u128(), &name), &metrics, &tasks);
+        }
 
         if let Some(cluster) = &cluster {
             cluster.set_http(http.address());
@@ -185,6 +190,8 @@ impl Node {
         let (mqtt_addresses, http_address) = (server.addresses(), http.address());
         let closing = CancellationToken::new();
         let listeners = server.start(Arc::clone(&broker), Arc::clone(&metrics), &tasks, &closing);
+        let tracer = listeners.tracer();
+        tasks.spawn("trace", Arc::clone(&tracer).run(tasks.clone()));
         tasks.spawn_essential("broker", tick(Arc::clone(&broker), tasks.clone()));
         let http_certificates = http_files.certificates.map(|loaded| tls::Certificates::new("http", loaded));
         http_certificates
@@ -228,6 +235,7 @@ impl Node {
         }
         let state = http::State::new(own, Arc::clone(&broker), cluster.clone(), metrics)
             .with_changes(changes)
+            .with_tracer(tracer, &tasks)
             .with_certificates(watcher.clone());
         http.with_tls(http_certificates).start(state, &tasks);
         watcher.start(&tasks);
@@ -447,6 +455,10 @@ pub fn authenticator(config: &Config) -> Result<Authenticator, ConfigError> {
         added.map_err(|error| failed(&format!("listener.{number}.auth.password_file"), error))?;
     }
     Ok(authenticator)
+}
+
+fn span_exporter(config: &Config) -> Result<Option<Exporter>, ConfigError> {
+    Exporter::new(&config.opentelemetry).map_err(|error| config.places.error("opentelemetry.endpoint", error))
 }
 
 /// Adjusts the features offered on every listener. Exclusive subscriptions are enforced only per node, so

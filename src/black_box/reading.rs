@@ -25,6 +25,12 @@ impl BlackBox {
         self.is_on().then(|| self.began_us() + self.0.ring.horizon() / 1_000)
     }
 
+    /// A moment in the time of the entries: microseconds since 1970.
+    #[must_use]
+    pub fn unix_us(&self, at: std::time::Instant) -> u64 {
+        self.began_us() + self.time(at) / 1_000
+    }
+
     /// The memory of the records, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::cluster::{self, Cluster, NodeId, RaftDriver, Stamp};
+use crate::codec::PublishProperties;
 use crate::message::{MessageId, Publication, Step, Tag};
+use crate::metrics::Traced;
 use crate::metrics::{DropReason, Metrics};
 use crate::storage::{self, Store, Ticket, Turn};
 
@@ -75,10 +77,35 @@ impl Context {
             return Publication { tag: Tag::NONE, ..*publication };
         }
         let tag = id.map_or(publication.tag, MessageId::tag);
-        Publication {
-            tag: self.metrics.black_box.record(now, tag, step, &publication.summary()),
-            ..*publication
+        let tag = self.metrics.black_box.record(now, tag, step, &publication.summary());
+        if self.metrics.spans.is_on() && !publication.properties.is_empty() {
+            self.report_trace_context(now, tag, step, publication);
         }
+        Publication { tag, ..*publication }
+    }
+
+    /// Reports a message with the User Property `traceparent` to the exporter of spans.
+    #[cold]
+    fn report_trace_context(&self, at: Instant, tag: Tag, step: Step, publication: &Publication<'_>) {
+        /// W3C Trace Context lets a longer value be dropped.
+        const VALUE_BYTES_MAX: usize = 512;
+        let Ok(properties) = PublishProperties::from_forwarded(publication.properties) else { return };
+        let value = |name: &str| {
+            let found =
+                properties.user.iter().find(|(key, value)| *key == name && value.len() <= VALUE_BYTES_MAX);
+            found.map(|(_, value)| value.to_owned())
+        };
+        let Some(parent) = value("traceparent") else { return };
+        self.metrics.spans.add(Traced {
+            at,
+            tag,
+            step,
+            parent,
+            state: value("tracestate").unwrap_or_default(),
+            topic: publication.topic.as_str().to_owned(),
+            publisher: publication.publisher.map(str::to_owned),
+            size: publication.payload.len(),
+        });
     }
 
     /// Counts and records copies that are dropped outside a session. `receiver` is a client or a shared subscription.

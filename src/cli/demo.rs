@@ -57,7 +57,7 @@ async fn play(arguments: &Arguments, nodes: &mut Vec<Node>) -> Result<(), Failur
     for (n, listen) in seeds.iter().enumerate() {
         let config = node_config(n + 1, *listen, &seeds, &arguments.log_level)?;
         if n == 0 {
-            logging::start(&config.log);
+            logging::start(&config).map_err(|error| Failure::new(error.to_string()))?;
         }
         nodes.push(Node::start(config).await.map_err(|error| Failure::new(error.to_string()))?);
     }

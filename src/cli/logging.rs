@@ -2,62 +2,70 @@
 
 use std::fmt;
 use std::io::{self, IsTerminal};
-use std::sync::OnceLock;
 
 use tracing::field::{Field, Visit};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::reload::Handle;
 
-use crate::config::log::{Format, Settings};
+use crate::config::log::Format;
+use crate::config::{Config, ConfigError};
+use crate::logs::file::{self, LogFile};
+use crate::logs::levels::{self, Levels};
+use crate::net::clock::unix_ms;
 use crate::visible::{quoted, visible};
 
-/// Silences the messages of the storage engine and of the Raft library, which mean nothing to operators.
-const QUIET: &str = "fjall=warn,lsm_tree=warn,openraft=off";
-/// Keeps the audit log at every level that does not name it.
-const AUDIT: &str = "flockmq::audit=info";
-
-/// Replaces the filter of the running log.
-static SET_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
-
-/// Sends the log to stdout, so that stderr holds only the one line that says why the process stopped.
-pub(super) fn start(settings: &Settings) {
+/// Sends the log to its file or to stdout, so that stderr holds only the one line that says why the process stopped.
+pub(super) fn start(config: &Config) -> Result<(), ConfigError> {
+    let settings = &config.log;
+    let writer = match &settings.file {
+        Some(path) => {
+            let unusable =
+                |error| config.places.error("log.file", format!("cannot write {}: {error}", path.display()));
+            BoxMakeWriter::new(
+                LogFile::start(path, settings.rotation, settings.keep, unix_ms).map_err(unusable)?,
+            )
+        }
+        None => BoxMakeWriter::new(io::stdout),
+    };
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter(&settings.level))
-        .with_writer(io::stdout)
-        .with_ansi(io::stdout().is_terminal());
+        .with_env_filter(EnvFilter::new(Levels::directives_of(&settings.level)))
+        .with_writer(writer)
+        .with_ansi(settings.file.is_none() && io::stdout().is_terminal());
     // This fails only if logging is already set up, which is fine.
     let _ = match settings.format {
         Format::Text => {
             let builder = builder.fmt_fields(Plain).with_filter_reloading();
-            keep(builder.reload_handle());
+            keep(&settings.level, builder.reload_handle());
             builder.try_init()
         }
         Format::Json => {
             let builder = builder.json().flatten_event(true).with_filter_reloading();
-            keep(builder.reload_handle());
+            keep(&settings.level, builder.reload_handle());
             builder.try_init()
         }
     };
+    Ok(())
 }
 
-/// Changes the level of the running log.
+/// Changes the configured level of the running log.
 pub(super) fn set_level(level: &str) {
-    if let Some(set_filter) = SET_FILTER.get() {
-        set_filter(filter(level));
+    if let Some(mut levels) = levels::of_process() {
+        levels.configure(level);
     }
 }
 
-fn filter(level: &str) -> EnvFilter {
-    // The user's directives come later, so they override the others.
-    EnvFilter::new(format!("{QUIET},{AUDIT},{level}"))
+/// Waits until the last lines are in the log file, before the process ends.
+pub(super) fn finish() {
+    file::of_process().inspect(|file| file.finish());
 }
 
-fn keep<S: 'static>(handle: Handle<EnvFilter, S>) {
+fn keep<S: 'static>(level: &str, handle: Handle<EnvFilter, S>) {
     // A reload fails only if the log is gone.
-    SET_FILTER.get_or_init(|| Box::new(move |filter| _ = handle.reload(filter)));
+    Levels::install(level, Box::new(move |directives| _ = handle.reload(EnvFilter::new(directives))));
 }
 
 /// Formats fields as `name=value` after the message. Escapes untrusted text, such as Client Identifiers and

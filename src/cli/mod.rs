@@ -18,6 +18,7 @@ mod explain;
 mod import;
 mod ledger;
 mod listing;
+mod log;
 mod logging;
 mod login;
 mod manual;
@@ -36,6 +37,7 @@ mod store;
 mod subscribe;
 mod subscriptions;
 mod table;
+mod trace;
 mod verify;
 mod why;
 
@@ -86,6 +88,8 @@ enum Command {
     Reload(reload::Arguments),
     /// Show the configuration of a running node, or compare those of a cluster
     Config(configuration::Arguments),
+    /// Show or change the log level of all nodes
+    Log(log::Arguments),
     /// Inspect or change a cluster
     Cluster(cluster::Arguments),
     /// List the alarms of all nodes, each with its remedy
@@ -110,6 +114,8 @@ enum Command {
     Explain(explain::Arguments),
     /// Show for each subscriber whether a past message was delivered, waits or was dropped, and why
     Why(why::Arguments),
+    /// Show each step of a client or a topic over all nodes, as it happens
+    Trace(trace::Arguments),
     /// Account for every message copy on a node, and report any that are missing
     Ledger(ledger::Arguments),
     /// Check, export or import the data directory of a stopped node
@@ -129,7 +135,9 @@ pub fn run() -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return not_understood(&error),
     };
-    match dispatch(arguments.command) {
+    let outcome = dispatch(arguments.command);
+    logging::finish();
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // The reader closed the pipe, as in `flockmq sub | head -1`.
         Err(Failure::OutputClosed) => ExitCode::SUCCESS,
@@ -152,6 +160,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Cert(arguments) => cert::run(&arguments),
         Command::Reload(arguments) => reload::run(&arguments),
         Command::Config(arguments) => configuration::run(&arguments),
+        Command::Log(arguments) => log::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Alarms(arguments) => alarms::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
@@ -164,6 +173,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Bans(arguments) => bans::run(&arguments),
         Command::Explain(arguments) => explain::run(&arguments),
         Command::Why(arguments) => why::run(&arguments),
+        Command::Trace(arguments) => trace::run(&arguments),
         Command::Ledger(arguments) => ledger::run(&arguments),
         Command::Store(arguments) => store::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),

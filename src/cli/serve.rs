@@ -152,7 +152,7 @@ impl Start {
                 let config =
                     config::load_for(Machine::here, source.file.as_deref(), environment(), &source.overrides)
                         .map_err(refused)?;
-                logging::start(&config.log);
+                logging::start(&config).map_err(refused)?;
                 config.warnings.iter().for_each(|warning| warn!("{warning}"));
                 info!(machine = %config.machine, limits = config.chosen_limits.join(" "), "limits chosen for this machine");
                 (Box::new(config), None)
@@ -242,6 +242,7 @@ async fn exit_unavailable(
         () = signals.requested() => {}
     }
     super::console::complain("stopped because the node was unavailable: see cluster.health");
+    logging::finish();
     std::process::exit(code.into())
 }
 

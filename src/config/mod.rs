@@ -16,6 +16,7 @@ mod listener;
 pub mod log;
 mod machine;
 mod mqtt;
+mod opentelemetry;
 mod places;
 mod raft;
 mod reloadable;
@@ -73,6 +74,8 @@ pub struct Config {
     pub http: crate::http::Settings,
     /// Logging.
     pub log: log::Settings,
+    /// The export of spans.
+    pub opentelemetry: crate::trace::spans::Settings,
     /// The records of the last messages.
     pub black_box: crate::black_box::Settings,
     /// Source locations of the paths and addresses.
@@ -307,7 +310,8 @@ struct Draft {
     listeners: listener::Listeners,
     auth: listener::AuthDraft,
     http: http::Draft,
-    log: log::Settings,
+    log: (log::Settings, section::Place),
+    opentelemetry: (crate::trace::spans::Settings, section::Place),
     black_box: crate::black_box::Settings,
     chosen_limits: Vec<String>,
 }
@@ -337,6 +341,7 @@ impl Draft {
         let http = http::read(reader)?;
         http::read_cli(reader)?;
         let log = log::read(reader)?;
+        let opentelemetry = opentelemetry::read(reader)?;
         let black_box = black_box::read(reader, defaults.black_box)?;
         let is_in_force = |limit: &&String| cluster.is_some() || !limit.starts_with("cluster.");
         let chosen_limits = reader.left_to_node().iter().filter(is_in_force).cloned().collect();
@@ -351,6 +356,7 @@ impl Draft {
             auth,
             http,
             log,
+            opentelemetry,
             black_box,
             chosen_limits,
         })
@@ -377,7 +383,7 @@ impl Draft {
         host_name: Option<String>,
         values: Values,
     ) -> Result<Config, ConfigError> {
-        let mut places: Vec<&section::Place> = vec![&self.http.bind];
+        let mut places: Vec<&section::Place> = vec![&self.http.bind, &self.log.1, &self.opentelemetry.1];
         places.extend(&self.http.files);
         places.extend(self.data_dir.as_ref().map(|data_dir| &data_dir.place));
         places.extend(self.auth.password_file.as_ref().map(|file| &file.place));
@@ -413,7 +419,8 @@ impl Draft {
             broker: self.broker,
             auth,
             http,
-            log: self.log,
+            log: self.log.0,
+            opentelemetry: self.opentelemetry.0,
             black_box: self.black_box,
             places,
             values,

@@ -40,6 +40,7 @@ fn register(routes: &mut Routes) {
     super::ledger::register(routes);
     super::listings::register(routes);
     super::live::register(routes);
+    super::log::register(routes);
     super::messages::register(routes);
     super::monitor::register(routes);
     super::openapi::register(routes);
@@ -51,6 +52,7 @@ fn register(routes: &mut Routes) {
     super::route_views::register(routes);
     super::routes::register(routes);
     super::search::register(routes);
+    super::traces::register(routes);
 }
 
 pub(super) fn router(state: State) -> Router {

@@ -19,6 +19,7 @@ mod hosts;
 mod ledger;
 mod listings;
 mod live;
+mod log;
 mod logins;
 mod merge;
 mod messages;
@@ -39,6 +40,7 @@ mod settings;
 mod shapes;
 mod stream;
 mod token;
+mod traces;
 
 use std::io;
 use std::net::SocketAddr;
@@ -58,12 +60,14 @@ use crate::metrics::Metrics;
 use crate::net::TcpListener;
 use crate::tasks::Tasks;
 use crate::tls::{Certificates, Watcher};
+use crate::trace::Tracer;
 use gate::Gate;
 use hosts::HostNames;
 use monitor::Monitor;
 use readers::Readers;
 use remote_query::HttpQueryHandler;
 use stream::Streams;
+use traces::Traces;
 
 /// The listener could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +97,7 @@ pub struct State {
     monitor: Arc<Monitor>,
     streams: Streams,
     tasks: Tasks,
+    traces: Traces,
 }
 
 impl State {
@@ -126,6 +131,7 @@ impl State {
             monitor: Arc::new(Monitor::new(&identity)),
             streams: Streams::default(),
             tasks: Tasks::new(),
+            traces: Traces::new(Tracer::new(metrics.black_box.clone()), &Tasks::new()),
             identity,
             broker,
             cluster,
@@ -147,6 +153,12 @@ impl State {
     #[must_use]
     pub fn with_certificates(self, certificates: Watcher) -> Self {
         Self { certificates, ..self }
+    }
+
+    /// Serves the traces of this tracer. Their streams end when the tasks stop.
+    #[must_use]
+    pub fn with_tracer(self, tracer: Arc<Tracer>, tasks: &Tasks) -> Self {
+        Self { traces: Traces::new(tracer, tasks), ..self }
     }
 
     /// Replaces the readiness check.
@@ -206,6 +218,8 @@ impl Server {
         if let Some(cluster) = &state.cluster {
             cluster.queries().set_handler(Arc::new(HttpQueryHandler::new(&state, tasks.clone())));
         }
+        tasks.spawn("log-levels", log::expire_levels(tasks.clone()));
+        tasks.spawn("trace-offers", traces::offer_to_newcomers(state.clone(), tasks.clone()));
         let gate = Gate::new(&state, self.host_names, tasks.clone());
         tasks.spawn_essential(
             "http",

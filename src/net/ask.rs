@@ -78,7 +78,6 @@ pub async fn ask_with(
     body: String,
     answer_bytes_max: usize,
 ) -> Result<Answer, AskError> {
-    let stream = names::connect(address, TcpStream::connect).await.map_err(AskError::Connect)?;
     let request = match &access.authorization {
         Some(credentials) => Request::builder().header(header::AUTHORIZATION, credentials),
         None => Request::builder(),
@@ -91,7 +90,21 @@ pub async fn ask_with(
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::new(Bytes::from(body)))
         .map_err(AskError::Request)?;
-    let Some(tls) = &access.tls else { return exchange(stream, request, answer_bytes_max).await };
+    send(access.tls.as_ref(), address, request, answer_bytes_max).await
+}
+
+/// Sends a complete request to `host:port`, over TLS with this configuration.
+///
+/// # Errors
+/// As for `ask`.
+pub async fn send(
+    tls: Option<&Arc<ClientConfig>>,
+    address: &str,
+    request: Request<Full<Bytes>>,
+    answer_bytes_max: usize,
+) -> Result<Answer, AskError> {
+    let stream = names::connect(address, TcpStream::connect).await.map_err(AskError::Connect)?;
+    let Some(tls) = tls else { return exchange(stream, request, answer_bytes_max).await };
     let stream = dial_tls(Arc::clone(tls), address, stream).await.map_err(AskError::Tls)?;
     exchange(stream, request, answer_bytes_max).await
 }

@@ -20,6 +20,10 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
+    if let Some(path) = &config.log.file {
+        check_log_file(path).map_err(|problem| config.places.error("log.file", problem))?;
+    }
+    super::span_exporter(config)?;
     let mut notes = access_notes(config, users);
     if let Some(files) = cluster_credentials::read(config)? {
         notes.extend(
@@ -124,6 +128,23 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
 }
 
 /// Whether a node could keep its data there. The directory need not be there yet.
+fn check_log_file(path: &Path) -> Result<(), String> {
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if path.is_dir() {
+        return Err(format!("{} is a directory", path.display()));
+    }
+    if !directory.exists() {
+        return Err(format!("the directory {} does not exist", directory.display()));
+    }
+    #[cfg(unix)]
+    if path.exists() {
+        let access = rustix::fs::access(path, rustix::fs::Access::WRITE_OK);
+        return access
+            .map_err(|error| format!("cannot write {}: {}", path.display(), std::io::Error::from(error)));
+    }
+    check_data_dir(directory)
+}
+
 fn check_data_dir(path: &Path) -> Result<(), String> {
     let existing = path.ancestors().find(|it| it.exists() || it.as_os_str().is_empty()).unwrap_or(path);
     let existing = if existing.as_os_str().is_empty() { Path::new(".") } else { existing };

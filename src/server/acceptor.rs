@@ -20,6 +20,7 @@ use crate::net::clock;
 use crate::net::places::{self, Places};
 use crate::session;
 use crate::tls::{Certificates, Loaded};
+use crate::trace::Tracer;
 
 /// Admits the connections of one listener, on any transport, and enforces the listener's limits.
 #[derive(Clone)]
@@ -62,7 +63,8 @@ impl Acceptor {
         let handshakes = Places::new(settings.handshakes_max);
         let in_force = Arc::new(ArcSwap::from_pointee(InForce::new(&shared, settings, session)));
         let (all, metrics) = (Arc::clone(&shared.open), Arc::clone(&shared.metrics));
-        let counters = Arc::new(Counters { own: AtomicUsize::new(0), all, metrics });
+        let counters =
+            Arc::new(Counters { own: AtomicUsize::new(0), all, metrics, tracer: Arc::clone(&shared.tracer) });
         Self { shared, in_force, certificates: None, counters, handshakes }
     }
 
@@ -172,6 +174,7 @@ struct Counters {
     own: AtomicUsize,
     all: Arc<AtomicUsize>,
     metrics: Arc<Metrics>,
+    tracer: Arc<Tracer>,
 }
 
 /// A slot in the listener's and the node's connection limits, released on drop.
@@ -186,6 +189,10 @@ impl Place {
 
     pub(super) fn metrics(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    pub(super) fn tracer(&self) -> &Tracer {
+        &self.0.tracer
     }
 }
 

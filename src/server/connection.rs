@@ -10,7 +10,9 @@ use atomic_waker::AtomicWaker;
 
 use super::acceptor::Place;
 use super::socket::Socket;
+use super::tap::Tap;
 use crate::broker::{Arrival, Duty, Wire};
+use crate::codec::ReasonCode;
 use crate::session::Contents;
 
 /// A socket, with the state that other tasks need to signal its owning task.
@@ -31,6 +33,7 @@ pub(super) struct Connection {
     put_out: AtomicBool,
     /// Set when the client is admitted.
     arrival: OnceLock<Arrival>,
+    pub(super) tap: Tap,
 }
 
 /// The event that woke the connection's task.
@@ -84,6 +87,7 @@ impl Connection {
             overdue: AtomicBool::new(false),
             put_out: AtomicBool::new(false),
             arrival: OnceLock::new(),
+            tap: Tap::default(),
         }
     }
 
@@ -244,16 +248,23 @@ impl Connection {
 
 impl Wire for Connection {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        self.socket.try_write(bytes).inspect(|written| self.on_written(*written))
+        let written =
+            self.tap.write(self.place.tracer(), &[IoSlice::new(bytes)], || self.socket.try_write(bytes));
+        written.inspect(|written| self.on_written(*written))
     }
 
     fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.socket.try_write_pieces(pieces).inspect(|written| self.on_written(*written))
+        let written = self.tap.write(self.place.tracer(), pieces, || self.socket.try_write_pieces(pieces));
+        written.inspect(|written| self.on_written(*written))
     }
 
     fn count(&self, contents: Contents) {
         self.place.metrics().packets_sent.inc_by(contents.packets.into());
         self.place.metrics().payload_bytes_sent.inc_by(contents.payload_bytes.into());
+    }
+
+    fn on_goodbye(&self, reason: ReasonCode) {
+        self.tap.on_reason(self.place.tracer(), || format!("closed_by_node: {}", reason.name()));
     }
 
     fn wake(&self) {

@@ -29,6 +29,7 @@ use crate::metrics::ReasonLabel;
 use crate::net::places::Source;
 use crate::net::{clock, turns};
 use crate::session::{Negotiated, Settings};
+use crate::visible::quoted;
 
 /// Bytes read at once. All connections of a thread share one such buffer.
 const SCRATCH_BYTES: usize = 64 << 10;
@@ -156,6 +157,7 @@ impl Conversation {
                 // On timeout the remaining bytes are not written.
                 _ = Box::pin(tokio::time::timeout(LINGER, this.part())).await;
             }
+            this.connection.tap.on_closed(&this.shared.tracer, end.name());
             let connection = Arc::clone(&this.connection);
             drop(this); // The broker learns of the end now, not after the lingering.
             if is_closing {
@@ -170,6 +172,14 @@ impl Conversation {
             let address = self.connection.arrival().map(|arrival| display(arrival.address));
             info!(client = it.client.id().as_str(), address, reason = end.name(), "client disconnected");
         }
+    }
+
+    fn trace(&self, packet: &Packet<'_>) {
+        self.connection.tap.on_packet(&self.shared.tracer, packet, || {
+            let address = self.entrance.as_ref().map(|entrance| format!(" address={}", entrance.address));
+            let listener = self.settings.listener.as_ref().map(|name| format!(" listener={}", quoted(name)));
+            address.into_iter().chain(listener).collect()
+        });
     }
 
     async fn talk(&mut self) -> End {
@@ -520,7 +530,7 @@ impl Conversation {
 
     /// Handles complete packets until one has to wait or the burst is spent. Returns the number of bytes
     /// consumed.
-    fn on_bytes(&mut self, now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
+    fn on_bytes(&mut self, mut now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
         let mut used = 0;
         self.has_backlog = false;
         // A PROXY header of version 1 begins like a PUBREC of 82 bytes, for whose rest the node would wait.
@@ -569,6 +579,11 @@ impl Conversation {
                         }
                     }
                     packets += 1;
+                    if self.shared.tracer.round().is_some() {
+                        self.trace(&packet);
+                        // The steps of a message get this time, which must not precede that of its packet.
+                        now = clock::now();
+                    }
                     self.on_packet(now, packet, burst)?;
                 }
                 Err(error) => return Err(self.on_malformed(frame, &error)),

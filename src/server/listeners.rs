@@ -8,6 +8,7 @@ use super::settings::{Listener, Settings};
 use super::{BindError, Shared};
 use crate::session;
 use crate::tls::Loaded;
+use crate::trace::Tracer;
 
 /// A handle to the running listeners.
 #[derive(Clone)]
@@ -23,6 +24,12 @@ pub struct Prepared {
 }
 
 impl Listeners {
+    /// The tracer to which the connections report their packets.
+    #[must_use]
+    pub fn tracer(&self) -> Arc<Tracer> {
+        Arc::clone(&self.shared.tracer)
+    }
+
     /// Reads the certificates of settings that the running ones [can become](Settings::can_become). Blocks on the disk.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ mod password_checks;
 mod port;
 mod settings;
 mod socket;
+mod tap;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -47,6 +48,7 @@ use crate::net::{self, clock};
 use crate::session;
 use crate::tasks::Tasks;
 use crate::tls::{Certificates, Loaded};
+use crate::trace::Tracer;
 use connect_queue::ConnectQueue;
 use connection::Connection;
 use newcomers::Newcomers;
@@ -74,6 +76,7 @@ pub struct Server {
 pub struct Shared {
     broker: Arc<Broker>,
     metrics: Arc<Metrics>,
+    tracer: Arc<Tracer>,
     tasks: Tasks,
     password_checks: Arc<PasswordChecks>,
     /// Total bytes of incomplete or unhandled CONNECTs.
@@ -178,6 +181,7 @@ impl Shared {
     pub fn start(broker: Arc<Broker>, metrics: Arc<Metrics>, tasks: &Tasks) -> Arc<Self> {
         let shared = Arc::new(Self {
             broker,
+            tracer: Tracer::new(metrics.black_box.clone()),
             metrics,
             tasks: tasks.clone(),
             password_checks: PasswordChecks::new(tasks.clone()),

@@ -76,6 +76,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("config"),
             all("http"),
             all("server"),
+            all("trace"),
             all("broker"),
             all("auth"),
             all("cluster"),
@@ -108,6 +109,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             only("http", SETTINGS),
             only("server", SETTINGS),
+            only("trace", SETTINGS),
             only("broker", SETTINGS),
             only("auth", SETTINGS),
             only("cluster", SETTINGS),
@@ -121,6 +123,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "http",
         &[
+            all("trace"),
             all("broker"),
             only("auth", &["http_users", "managed"]),
             all("cluster"),
@@ -132,9 +135,19 @@ pub(crate) const TABLE: &[Row] = &[
     ),
     row(
         "server",
-        &[all("broker"), all("session"), all("message"), all("topic"), all("codec"), all("tls"), all("net")],
+        &[
+            all("trace"),
+            all("broker"),
+            all("session"),
+            all("message"),
+            all("topic"),
+            all("codec"),
+            all("tls"),
+            all("net"),
+        ],
         true,
     ),
+    row("trace", &[all("topic"), all("tls"), all("net")], true),
     row(
         "broker",
         &[
@@ -193,10 +206,11 @@ pub(crate) const TABLE: &[Row] = &[
     row("topic", &[all("hashing")], false),
     row("codec", &[], false),
     row("tls", &[all("net")], true),
-    row("metrics", &[all("black_box"), all("incidents")], false),
+    row("metrics", &[all("black_box"), all("incidents"), all("logs")], false),
     row("black_box", &[only("net", &["clock"])], false),
     row("net", &[all("simulated")], false),
     row("incidents", &[], false),
+    row("logs", &[], false),
     row("visible", &[], false),
     row("hashing", &[], false),
     row("tasks", &[all("simulated")], false),
@@ -209,7 +223,8 @@ pub(crate) const TABLE: &[Row] = &[
 pub(crate) const FOLDERS: &[Folders] = &[crate::broker::BROKER, crate::cluster::CLUSTER];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
-pub(crate) const LEAVES: &[&str] = &["black_box", "hashing", "incidents", "metrics", "tasks", "visible"];
+pub(crate) const LEAVES: &[&str] =
+    &["black_box", "hashing", "incidents", "logs", "metrics", "tasks", "visible"];
 
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] = &["net", "incidents", "metrics", "tasks", "visible"];

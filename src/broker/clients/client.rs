@@ -13,7 +13,7 @@ use super::persistence::Kept;
 use super::state::{ClientState, Output, is_withheld};
 use crate::auth::Rights;
 use crate::cluster::Stamp;
-use crate::codec::Qos;
+use crate::codec::{Qos, ReasonCode};
 use crate::message::{Step, Steps};
 use crate::metrics::Metrics;
 use crate::metrics::{Arrival as Came, DropReason};
@@ -53,6 +53,9 @@ pub trait Wire: Send + Sync + 'static {
 
     /// Counts the packets being written.
     fn count(&self, _contents: Contents) {}
+
+    /// Notes the reason for which the broker ends the connection. Called under the client's lock.
+    fn on_goodbye(&self, _reason: ReasonCode) {}
 
     /// Wakes the connection task, because output is blocked or the connection must close.
     fn wake(&self);

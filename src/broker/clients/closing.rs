@@ -187,7 +187,7 @@ impl ClientState {
         self.closing = true;
         self.goodbye.get_or_insert(reason);
         drop(self.take_newcomers());
-        self.wire.clone()
+        self.wire.clone().inspect(|wire| wire.on_goodbye(reason))
     }
 
     /// Leaves the final packets of the ending connection to the thread that is writing to it.

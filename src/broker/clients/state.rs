@@ -186,6 +186,7 @@ impl ClientState {
         journal.on_disconnected(now, self.session.client_id().as_str(), cause);
         let is_kept = seeded_bugs::has(Bug::ConnectionKept) && reason == Some(ReasonCode::SessionTakenOver);
         if let Some(reason) = reason.filter(|_| !is_kept) {
+            wire.on_goodbye(reason);
             self.session.say_goodbye(reason, &mut self.outbox);
         }
         let farewell = self.session.on_closed(now, closing);

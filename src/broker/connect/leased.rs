@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::broker::clients::{Arrival, Wire};
 use crate::cluster::Lease;
+use crate::codec::ReasonCode;
 use crate::session::Contents;
 
 /// A wire that knows the node's lease.
@@ -28,6 +29,10 @@ impl Wire for LeasedWire {
 
     fn count(&self, contents: Contents) {
         self.wire.count(contents);
+    }
+
+    fn on_goodbye(&self, reason: ReasonCode) {
+        self.wire.on_goodbye(reason);
     }
 
     fn wake(&self) {

@@ -343,6 +343,7 @@ impl Conversation {
                 clean_start: negotiated.clean_start,
             });
         }
+        self.connection.tap.name(&negotiated.client_id, negotiated.version);
         Ok(Arc::clone(&self.connection) as Arc<dyn Wire>)
     }
 

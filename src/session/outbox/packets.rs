@@ -201,6 +201,9 @@ pub struct Slices<'a> {
 }
 
 impl<'a> Slices<'a> {
+    /// The most slices of one write. A write with fewer reaches the end of the packets.
+    pub const MAX: usize = SLICES_MAX;
+
     /// Returns the slices.
     #[must_use]
     pub fn as_slice(&self) -> &[IoSlice<'a>] {

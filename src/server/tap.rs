@@ -1,0 +1,317 @@
+//! Reports a connection's packets to the running traces.
+//!
+//! Outboxes hold encoded bytes, so the packets to the client are decoded again from the bytes that the socket takes.
+
+mod wording;
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::codec::{self, Packet, PacketType, ProtocolVersion};
+use crate::session::{ClientId, Slices};
+use crate::trace::{TraceStep, Tracer};
+
+/// Bytes that are kept of a packet to the client: enough for the topic and the properties.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+/// Bytes of a fixed header.
+const HEADER_BYTES_MAX: usize = 5;
+/// Bytes of the topics that a connection remembers, each with a flat amount for its entry.
+const TOPICS_BYTES_MAX: usize = 256 << 10;
+const ENTRY_BYTES: usize = 48;
+
+/// The part of a connection that traces need. Every connection has one, so it is small.
+pub(super) struct Tap {
+    state: Mutex<State>,
+    /// The last write may have ended inside a packet.
+    is_cut: AtomicBool,
+}
+
+struct State {
+    client: Option<ClientId>,
+    version: ProtocolVersion,
+    /// Present while a trace may want this client's packets.
+    followed: Option<Box<Followed>>,
+}
+
+#[derive(Default)]
+struct Followed {
+    /// The tracer's round in which this was made.
+    round: u32,
+    /// The packet that is being written; `None` until a write begins with a packet.
+    outgoing: Option<Outgoing>,
+    /// The topics that Packet Identifiers and Topic Aliases stand for.
+    topics: BTreeMap<(Number, Way, u16), Box<str>>,
+    topics_bytes: usize,
+    /// The first reason for which this node ends the connection.
+    reason: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Number {
+    Packet,
+    Alias,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    In,
+    Out,
+}
+
+/// Splits a stream into packets, and keeps the beginning of each.
+#[derive(Default)]
+struct Outgoing {
+    head: Vec<u8>,
+    /// Bytes of the packet so far.
+    seen: usize,
+}
+
+impl Default for Tap {
+    fn default() -> Self {
+        let state = State { client: None, version: ProtocolVersion::V5, followed: None };
+        Self { state: Mutex::new(state), is_cut: AtomicBool::new(false) }
+    }
+}
+
+impl Tap {
+    /// Notes the client's name, so that a trace that starts later finds the connection.
+    pub(super) fn name(&self, client: &ClientId, version: ProtocolVersion) {
+        let mut state = self.state.lock();
+        (state.client, state.version) = (Some(client.clone()), version);
+    }
+
+    /// Locks the state if a trace may want this client's packets.
+    fn follow(&self, tracer: &Tracer) -> Option<MutexGuard<'_, State>> {
+        let round = tracer.round()?;
+        let mut state = self.state.lock();
+        if !state.client.as_ref().is_some_and(|client| tracer.any(|target| target.may_want(client.as_str())))
+        {
+            state.followed = None;
+            return None;
+        }
+        if state.followed.as_ref().is_none_or(|followed| followed.round != round) {
+            state.followed = Some(Box::new(Followed { round, ..Followed::default() }));
+        }
+        Some(state)
+    }
+
+    /// Reports a packet from the client. `origin` describes the connection, for a CONNECT.
+    #[cold]
+    pub(super) fn on_packet(&self, tracer: &Tracer, packet: &Packet<'_>, origin: impl FnOnce() -> String) {
+        let mut more = String::new();
+        if let Packet::Connect(connect) = packet {
+            let mut state = self.state.lock();
+            // A second CONNECT is an error, and must not rename the connection.
+            if state.client.is_none() {
+                (state.client, state.version) =
+                    (ClientId::parse(connect.client_id, usize::MAX).ok(), connect.version);
+            }
+            more = origin();
+        }
+        if let Some(mut state) = self.follow(tracer) {
+            state.report(tracer, Way::In, packet, &(wording::detail(packet, 0) + &more));
+        }
+    }
+
+    /// Calls `write`, which gives `pieces` to the socket, and reports the packets that it completes.
+    #[inline]
+    pub(super) fn write(
+        &self,
+        tracer: &Tracer,
+        pieces: &[IoSlice<'_>],
+        write: impl FnOnce() -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        // The lock keeps the client's answer to a packet behind that packet.
+        let state = tracer.round().and_then(|_| self.follow(tracer));
+        let written = write()?;
+        let was_cut = self.is_cut.load(Ordering::Relaxed);
+        let is_cut = Slices::MAX <= pieces.len() || written < pieces.iter().map(|piece| piece.len()).sum();
+        self.is_cut.store(is_cut, Ordering::Relaxed);
+        if let Some(mut state) = state {
+            state.on_written(tracer, pieces, written, was_cut);
+        }
+        Ok(written)
+    }
+
+    /// Notes the reason for which this node ends the connection.
+    pub(super) fn on_reason(&self, tracer: &Tracer, reason: impl FnOnce() -> String) {
+        if let Some(followed) = self.follow(tracer).as_mut().and_then(|state| state.followed.as_mut()) {
+            followed.reason.get_or_insert_with(reason);
+        }
+    }
+
+    /// Reports the end of the connection. `end` is its reason, unless this node had one.
+    pub(super) fn on_closed(&self, tracer: &Tracer, end: &str) {
+        let Some(mut state) = self.follow(tracer) else { return };
+        let reason = state.followed.take().and_then(|followed| followed.reason);
+        let client = state.client.as_ref().map(ClientId::as_str);
+        let step = TraceStep::new("closed", reason.as_deref().unwrap_or(end)).of(client, None);
+        tracer.record(|target| target.wants(client, None), &step);
+    }
+}
+
+impl State {
+    #[cold]
+    fn on_written(&mut self, tracer: &Tracer, pieces: &[IoSlice<'_>], mut written: usize, was_cut: bool) {
+        let outgoing = self.followed.as_mut().and_then(|followed| followed.outgoing.take());
+        let Some(mut outgoing) = outgoing.or_else(|| (!was_cut).then(Outgoing::default)) else { return };
+        for piece in pieces {
+            let mut bytes = &piece[..piece.len().min(written)];
+            written -= bytes.len();
+            while !bytes.is_empty() {
+                match outgoing.take(self.version, &mut bytes) {
+                    Ok(Some((frame, left_out))) => self.on_frame(tracer, &frame, left_out),
+                    Ok(None) => {}
+                    // The next write that begins with a packet starts afresh.
+                    Err(_) => return,
+                }
+            }
+        }
+        if let Some(followed) = &mut self.followed {
+            followed.outgoing = Some(outgoing);
+        }
+    }
+
+    fn on_frame(&mut self, tracer: &Tracer, frame: &[u8], left_out: usize) {
+        if let Ok(packet) = codec::decode(self.version, frame) {
+            return self.report(tracer, Way::Out, &packet, &wording::detail(&packet, left_out));
+        }
+        let client = self.client.as_ref().map(ClientId::as_str);
+        let packet = frame.first().and_then(|byte| PacketType::from_u8(byte >> 4)).map(wording::name);
+        let step =
+            TraceStep { packet, ..TraceStep::new("packet_out", "too long to be shown").of(client, None) };
+        tracer.record(|target| target.wants(client, None), &step);
+    }
+
+    fn report(&mut self, tracer: &Tracer, way: Way, packet: &Packet<'_>, detail: &str) {
+        let (Some(client), Some(followed)) = (&self.client, &mut self.followed) else { return };
+        let client = Some(client.as_str());
+        let is_wanted = |topic: Option<&str>| tracer.any(|target| target.wants(client, topic));
+        let topic = followed.topic_of(way, packet, |topic| is_wanted(Some(topic)));
+        if is_wanted(topic.as_deref()) {
+            let kind = if way == Way::In { "packet_in" } else { "packet_out" };
+            let step = TraceStep::new(kind, detail).of(client, topic.as_deref());
+            let step = TraceStep { packet: Some(wording::name(packet.packet_type())), ..step };
+            tracer.record(|target| target.wants(client, topic.as_deref()), &step);
+        }
+    }
+}
+
+impl Followed {
+    /// The wanted topic that a packet is about. An acknowledgement has that of the packet which it answers.
+    fn topic_of(
+        &mut self,
+        way: Way,
+        packet: &Packet<'_>,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Option<Box<str>> {
+        let back = if way == Way::In { Way::Out } else { Way::In };
+        let (topic, id) = match packet {
+            Packet::Publish(publish) => {
+                let mut topic =
+                    Some(publish.topic).filter(|it| !it.is_empty() && is_wanted(it)).map(Box::from);
+                match publish.properties.topic_alias.map(|alias| (Number::Alias, way, alias.get())) {
+                    Some(alias) if publish.topic.is_empty() => topic = self.topics.get(&alias).cloned(),
+                    Some(alias) => _ = self.replace(alias, topic.clone()),
+                    None => {}
+                }
+                (topic, publish.packet_id)
+            }
+            Packet::Subscribe(it) => (
+                it.filters.iter().map(|it| it.filter).find(|it| is_wanted(it)).map(Box::from),
+                Some(it.packet_id),
+            ),
+            Packet::Unsubscribe(it) => {
+                (it.filters.iter().copied().find(|it| is_wanted(it)).map(Box::from), Some(it.packet_id))
+            }
+            Packet::PubRec(it) => {
+                return self.topics.get(&(Number::Packet, back, it.packet_id.get())).cloned();
+            }
+            Packet::PubRel(it) => {
+                return self.topics.get(&(Number::Packet, way, it.packet_id.get())).cloned();
+            }
+            Packet::PubAck(codec::PubAck { packet_id, .. })
+            | Packet::PubComp(codec::PubComp { packet_id, .. })
+            | Packet::SubAck(codec::SubAck { packet_id, .. })
+            | Packet::UnsubAck(codec::UnsubAck { packet_id, .. }) => {
+                return self.replace((Number::Packet, back, packet_id.get()), None);
+            }
+            _ => return None,
+        };
+        if let Some(id) = id {
+            self.replace((Number::Packet, way, id.get()), topic.clone());
+        }
+        topic
+    }
+
+    /// Remembers or forgets the topic of a number. Returns the one before.
+    fn replace(&mut self, number: (Number, Way, u16), topic: Option<Box<str>>) -> Option<Box<str>> {
+        let before = self.topics.remove(&number);
+        self.topics_bytes -= before.as_ref().map_or(0, |topic| ENTRY_BYTES + topic.len());
+        if let Some(topic) = topic.filter(|_| self.topics_bytes < TOPICS_BYTES_MAX) {
+            self.topics_bytes += ENTRY_BYTES + topic.len();
+            self.topics.insert(number, topic);
+        }
+        before
+    }
+}
+
+impl Outgoing {
+    /// Takes bytes of the current packet. At its end, returns a frame of its beginning and the number of bytes left out.
+    fn take(
+        &mut self,
+        version: ProtocolVersion,
+        bytes: &mut &[u8],
+    ) -> Result<Option<(Vec<u8>, usize)>, codec::DecodeError> {
+        let header = codec::peek_in(version, &self.head, u32::MAX)?;
+        let count = header.map_or(1, |header| header.total_len - self.seen).min(bytes.len());
+        self.head.extend_from_slice(&bytes[..count.min(HEAD_BYTES_MAX - self.head.len())]);
+        self.seen += count;
+        *bytes = &bytes[count..];
+        let header = codec::peek_in(version, &self.head, u32::MAX)?;
+        let Some(header) = header.filter(|header| header.total_len == self.seen) else { return Ok(None) };
+        let Self { head, seen } = std::mem::take(self);
+        if head.len() == seen {
+            return Ok(Some((head, 0)));
+        }
+        // The Remaining Length of the shortened packet takes two bytes.
+        const _: () = assert!(128 + HEADER_BYTES_MAX <= HEAD_BYTES_MAX && HEAD_BYTES_MAX <= 128 * 128);
+        let body = &head[header.header_len..];
+        let length = [body.len() as u8 | 0x80, (body.len() >> 7) as u8];
+        Ok(Some(([&head[..1], &length, body].concat(), seen - head.len())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::Publish;
+
+    #[test]
+    fn packets_are_found_however_the_writes_cut_them() {
+        let version = ProtocolVersion::V5;
+        let sizes = [0, 200, HEAD_BYTES_MAX - 8, HEAD_BYTES_MAX, 3 * HEAD_BYTES_MAX, 1];
+        let mut stream = Vec::new();
+        for size in sizes {
+            Publish::new("a/b", &vec![0x30; size]).encode(version, &mut stream).unwrap();
+        }
+        for write_bytes in [1, 7, 1_000, stream.len()] {
+            let (mut outgoing, mut found) = (Outgoing::default(), Vec::new());
+            for mut bytes in stream.chunks(write_bytes) {
+                while !bytes.is_empty() {
+                    let Some((frame, left_out)) = outgoing.take(version, &mut bytes).unwrap() else {
+                        continue;
+                    };
+                    let Ok(Packet::Publish(publish)) = codec::decode(version, &frame) else {
+                        panic!("{frame:?}")
+                    };
+                    found.push(publish.payload.len() + left_out);
+                }
+            }
+            assert_eq!(found, sizes, "{write_bytes}");
+        }
+    }
+}

@@ -235,7 +235,7 @@ impl Node {
         }
         let state = http::State::new(own, Arc::clone(&broker), cluster.clone(), metrics)
             .with_changes(changes)
-            .with_tracer(tracer, &tasks)
+            .with_tracer(tracer)
             .with_certificates(watcher.clone());
         http.with_tls(http_certificates).start(state, &tasks);
         watcher.start(&tasks);

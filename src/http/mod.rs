@@ -131,7 +131,7 @@ impl State {
             monitor: Arc::new(Monitor::new(&identity)),
             streams: Streams::default(),
             tasks: Tasks::new(),
-            traces: Traces::new(Tracer::new(metrics.black_box.clone()), &Tasks::new()),
+            traces: Traces::new(Tracer::new(metrics.black_box.clone())),
             identity,
             broker,
             cluster,
@@ -155,10 +155,10 @@ impl State {
         Self { certificates, ..self }
     }
 
-    /// Serves the traces of this tracer. Their streams end when the tasks stop.
+    /// Serves the traces of this tracer.
     #[must_use]
-    pub fn with_tracer(self, tracer: Arc<Tracer>, tasks: &Tasks) -> Self {
-        Self { traces: Traces::new(tracer, tasks), ..self }
+    pub fn with_tracer(self, tracer: Arc<Tracer>) -> Self {
+        Self { traces: Traces::new(tracer), ..self }
     }
 
     /// Replaces the readiness check.

@@ -15,7 +15,7 @@ use super::changes::Refusal;
 use super::settings::CONNECTIONS_MAX;
 use crate::net::clock;
 
-/// Most streams of `/api/v1/events`, and of `/api/v1/live`.
+/// Most streams of `/api/v1/events`, and of `/api/v1/live` and traces together.
 const FOLLOWERS_MAX: usize = 64;
 const WATCHERS_MAX: usize = 16;
 /// Time after which a stream ends. Its reader then logs in again, so a withdrawn right does not last.
@@ -51,6 +51,11 @@ pub(super) struct Place {
 pub(super) trait Source: Send + 'static {
     /// Waits for the next events and appends them. It is called only as fast as the reader takes them.
     fn next(&mut self, out: &mut Vec<u8>) -> impl Future<Output = ()> + Send;
+
+    /// Whether no further event will come.
+    fn has_ended(&self) -> bool {
+        false
+    }
 }
 
 impl Default for Streams {
@@ -68,7 +73,7 @@ impl Streams {
         take(&self.followers, FOLLOWERS_MAX, request)
     }
 
-    /// Takes a place for a stream of live messages.
+    /// Takes a place for a stream of live messages, or of the steps of a trace.
     pub(super) fn for_messages(&self, request: &Extensions) -> Result<Place, Refusal> {
         take(&self.watchers, WATCHERS_MAX, request)
     }
@@ -94,12 +99,12 @@ pub(super) fn respond(place: Place, source: impl Source) -> Response {
         let left = place.until.saturating_duration_since(clock::now());
         let written = async {
             source.next(&mut out).await;
-            while out.is_empty() {
+            while out.is_empty() && !source.has_ended() {
                 source.next(&mut out).await;
             }
         };
         tokio::time::timeout(left, place.closing.run_until_cancelled(written)).await.ok().flatten()?;
-        Some((Ok::<_, Infallible>(out), (place, source, Vec::new())))
+        (!out.is_empty()).then_some((Ok::<_, Infallible>(out), (place, source, Vec::new())))
     });
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),

@@ -14,7 +14,6 @@ use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 use utoipa::ToSchema;
 
 use super::State;
@@ -47,16 +46,14 @@ pub(super) struct Traces {
     offsets: Arc<Mutex<BTreeMap<NodeId, (Offset, Instant)>>>,
     /// The peers that have been told of each trace that this node has started for the whole cluster.
     told: Arc<Mutex<BTreeMap<u64, BTreeSet<Life>>>>,
-    stopping: CancellationToken,
 }
 
 /// A node and its incarnation.
 type Life = (NodeId, u64);
 
 impl Traces {
-    pub(super) fn new(tracer: Arc<Tracer>, tasks: &Tasks) -> Self {
-        let stopping = tasks.stopping().clone();
-        Self { tracer, offsets: Arc::default(), told: Arc::default(), stopping }
+    pub(super) fn new(tracer: Arc<Tracer>) -> Self {
+        Self { tracer, offsets: Arc::default(), told: Arc::default() }
     }
 }
 

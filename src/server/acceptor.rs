@@ -63,8 +63,13 @@ impl Acceptor {
         let handshakes = Places::new(settings.handshakes_max);
         let in_force = Arc::new(ArcSwap::from_pointee(InForce::new(&shared, settings, session)));
         let (all, metrics) = (Arc::clone(&shared.open), Arc::clone(&shared.metrics));
-        let counters =
-            Arc::new(Counters { own: AtomicUsize::new(0), all, metrics, tracer: Arc::clone(&shared.tracer) });
+        let counters = Arc::new(Counters {
+            own: AtomicUsize::new(0),
+            all,
+            metrics,
+            tracer: Arc::clone(&shared.tracer),
+            started: shared.started,
+        });
         Self { shared, in_force, certificates: None, counters, handshakes }
     }
 
@@ -175,6 +180,8 @@ struct Counters {
     all: Arc<AtomicUsize>,
     metrics: Arc<Metrics>,
     tracer: Arc<Tracer>,
+    /// The start of the server.
+    started: Instant,
 }
 
 /// A slot in the listener's and the node's connection limits, released on drop.
@@ -189,6 +196,10 @@ impl Place {
 
     pub(super) fn metrics(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    pub(super) fn started(&self) -> Instant {
+        self.0.started
     }
 
     pub(super) fn tracer(&self) -> &Tracer {

@@ -2,18 +2,20 @@
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::task::Poll;
+use std::time::{Duration, Instant};
 
 use atomic_waker::AtomicWaker;
 
 use super::acceptor::Place;
 use super::socket::Socket;
-use super::tap::Tap;
+use super::tap::{Slot, Tap};
 use crate::broker::{Arrival, Duty, Wire};
-use crate::codec::ReasonCode;
-use crate::session::Contents;
+use crate::codec::{ProtocolVersion, ReasonCode};
+use crate::session::{ClientId, Contents, Negotiated, Slices};
 
 /// A socket, with the state that other tasks need to signal its owning task.
 pub(super) struct Connection {
@@ -27,13 +29,33 @@ pub(super) struct Connection {
     silence_max_ms: AtomicU32,
     /// Reading is paused, so the client does not count as idle.
     unread: AtomicBool,
-    /// The idle timeout has expired, or the server is stopping.
-    overdue: AtomicBool,
-    /// The connection was evicted from its handshake slot.
-    put_out: AtomicBool,
-    /// Set when the client is admitted.
-    arrival: OnceLock<Arrival>,
-    pub(super) tap: Tap,
+    /// [`OVERDUE`] and [`PUT_OUT`].
+    signals: AtomicU8,
+    /// The last write may have ended inside a packet.
+    is_cut: AtomicBool,
+    admitted: OnceLock<Admitted>,
+    tap: Slot,
+}
+
+/// The idle timeout has expired, or the server is stopping.
+const OVERDUE: u8 = 1;
+/// The connection was evicted from its handshake slot.
+const PUT_OUT: u8 = 2;
+
+/// An [`Arrival`] and its client, in as few bytes as possible: every connection has one.
+struct Admitted {
+    client: ClientId,
+    address: Address,
+    /// Nanoseconds since the start of the server.
+    at_ns: u64,
+    keep_alive: u16,
+    clean_start: bool,
+    version: ProtocolVersion,
+}
+
+enum Address {
+    V4(SocketAddrV4),
+    V6(Box<SocketAddrV6>),
 }
 
 /// The event that woke the connection's task.
@@ -84,10 +106,10 @@ impl Connection {
             heard_ms: AtomicU64::new(now_ms),
             silence_max_ms: AtomicU32::new(silence_max_ms),
             unread: AtomicBool::new(false),
-            overdue: AtomicBool::new(false),
-            put_out: AtomicBool::new(false),
-            arrival: OnceLock::new(),
-            tap: Tap::default(),
+            signals: AtomicU8::new(0),
+            is_cut: AtomicBool::new(false),
+            admitted: OnceLock::new(),
+            tap: Slot::default(),
         }
     }
 
@@ -163,12 +185,22 @@ impl Connection {
         &*self.socket
     }
 
-    /// Any task may write, but only the owner waits for room for the bytes that a transport holds.
-    fn on_written(&self, written: usize) {
+    /// Calls `write`, which gives `pieces` to the socket.
+    #[inline]
+    fn write(&self, pieces: &[IoSlice<'_>], write: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
+        let written = match self.place.tracer().round() {
+            Some(_) => self.tap().write(pieces, self.is_cut.load(Ordering::Relaxed), write)?,
+            None => write()?,
+        };
+        // A trace that starts later must know where a packet begins.
+        let is_cut = Slices::MAX <= pieces.len() || written < pieces.iter().map(|piece| piece.len()).sum();
+        self.is_cut.store(is_cut, Ordering::Relaxed);
         self.place.metrics().bytes_sent.inc_by(written as u64);
+        // Any task may write, but only the owner waits for room for the bytes that a transport holds.
         if self.socket.has_unsent() {
             self.owner.wake();
         }
+        Ok(written)
     }
 
     /// Records client activity, which restarts the idle timeout.
@@ -203,7 +235,7 @@ impl Connection {
 
     /// Signals the timeout to the owning task.
     pub(super) fn set_overdue(&self) {
-        self.overdue.store(true, Ordering::Release);
+        self.signals.fetch_or(OVERDUE, Ordering::Release);
         self.wake();
     }
 
@@ -211,28 +243,41 @@ impl Connection {
     pub(super) fn forgive(&self, now_ms: u64) -> bool {
         let is_heard = now_ms < self.overdue_at_ms(self.silence_max_ms());
         if is_heard {
-            self.overdue.store(false, Ordering::Release);
+            self.signals.fetch_and(!OVERDUE, Ordering::Release);
         }
         is_heard
     }
 
     pub(super) fn is_overdue(&self) -> bool {
-        self.overdue.load(Ordering::Acquire)
+        self.signals.load(Ordering::Acquire) & OVERDUE != 0
     }
 
     /// Signals to the owning task that a newer connection has taken its handshake slot.
     pub(super) fn put_out(&self) {
-        self.put_out.store(true, Ordering::Release);
+        self.signals.fetch_or(PUT_OUT, Ordering::Release);
         self.wake();
     }
 
     pub(super) fn is_put_out(&self) -> bool {
-        self.put_out.load(Ordering::Acquire)
+        self.signals.load(Ordering::Acquire) & PUT_OUT != 0
     }
 
     /// Records how the admitted client connected. Only the first call has an effect.
-    pub(super) fn set_arrival(&self, arrival: Arrival) {
-        _ = self.arrival.set(arrival);
+    pub(super) fn set_admitted(&self, address: SocketAddr, at: Instant, negotiated: &Negotiated) {
+        let address = match address {
+            SocketAddr::V4(address) => Address::V4(address),
+            SocketAddr::V6(address) => Address::V6(Box::new(address)),
+        };
+        let at_ns = at.saturating_duration_since(self.place.started()).as_nanos() as u64;
+        let &Negotiated { keep_alive, clean_start, version, .. } = negotiated;
+        let client = negotiated.client_id.clone();
+        _ = self.admitted.set(Admitted { client, address, at_ns, keep_alive, clean_start, version });
+    }
+
+    /// The connection as traces see it.
+    pub(super) fn tap(&self) -> Tap<'_> {
+        let client = self.admitted.get().map(|it| (&it.client, it.version));
+        Tap { tracer: self.place.tracer(), slot: &self.tap, client }
     }
 
     /// Enables TCP keepalive, to detect the loss of a client that has no MQTT Keep Alive.
@@ -248,14 +293,11 @@ impl Connection {
 
 impl Wire for Connection {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let written =
-            self.tap.write(self.place.tracer(), &[IoSlice::new(bytes)], || self.socket.try_write(bytes));
-        written.inspect(|written| self.on_written(*written))
+        self.write(&[IoSlice::new(bytes)], || self.socket.try_write(bytes))
     }
 
     fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        let written = self.tap.write(self.place.tracer(), pieces, || self.socket.try_write_pieces(pieces));
-        written.inspect(|written| self.on_written(*written))
+        self.write(pieces, || self.socket.try_write_pieces(pieces))
     }
 
     fn count(&self, contents: Contents) {
@@ -264,7 +306,7 @@ impl Wire for Connection {
     }
 
     fn on_goodbye(&self, reason: ReasonCode) {
-        self.tap.on_reason(self.place.tracer(), || format!("closed_by_node: {}", reason.name()));
+        self.tap().on_reason(|| format!("closed_by_node: {}", reason.name()));
     }
 
     fn wake(&self) {
@@ -277,6 +319,16 @@ impl Wire for Connection {
     }
 
     fn arrival(&self) -> Option<Arrival> {
-        self.arrival.get().copied()
+        let &Admitted { ref address, at_ns, keep_alive, clean_start, .. } = self.admitted.get()?;
+        let address = match address {
+            Address::V4(address) => SocketAddr::V4(*address),
+            Address::V6(address) => SocketAddr::V6(**address),
+        };
+        Some(Arrival {
+            address,
+            at: self.place.started() + Duration::from_nanos(at_ns),
+            keep_alive,
+            clean_start,
+        })
     }
 }

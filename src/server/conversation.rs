@@ -157,7 +157,7 @@ impl Conversation {
                 // On timeout the remaining bytes are not written.
                 _ = Box::pin(tokio::time::timeout(LINGER, this.part())).await;
             }
-            this.connection.tap.on_closed(&this.shared.tracer, end.name());
+            this.connection.tap().on_closed(end.name());
             let connection = Arc::clone(&this.connection);
             drop(this); // The broker learns of the end now, not after the lingering.
             if is_closing {
@@ -175,7 +175,7 @@ impl Conversation {
     }
 
     fn trace(&self, packet: &Packet<'_>) {
-        self.connection.tap.on_packet(&self.shared.tracer, packet, || {
+        self.connection.tap().on_packet(packet, || {
             let address = self.entrance.as_ref().map(|entrance| format!(" address={}", entrance.address));
             let listener = self.settings.listener.as_ref().map(|name| format!(" listener={}", quoted(name)));
             address.into_iter().chain(listener).collect()

@@ -6,12 +6,12 @@ mod wording;
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use once_cell::race::OnceBox;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::codec::{self, Packet, PacketType, ProtocolVersion};
-use crate::session::{ClientId, Slices};
+use crate::session::ClientId;
 use crate::trace::{TraceStep, Tracer};
 
 /// Bytes that are kept of a packet to the client: enough for the topic and the properties.
@@ -22,15 +22,21 @@ const HEADER_BYTES_MAX: usize = 5;
 const TOPICS_BYTES_MAX: usize = 256 << 10;
 const ENTRY_BYTES: usize = 48;
 
-/// The part of a connection that traces need. Every connection has one, so it is small.
-pub(super) struct Tap {
-    state: Mutex<State>,
-    /// The last write may have ended inside a packet.
-    is_cut: AtomicBool,
+/// The place for a connection's state in traces. Every connection has one, so it is a single pointer.
+#[derive(Default)]
+pub(super) struct Slot(OnceBox<Mutex<State>>);
+
+/// A connection as traces see it.
+#[derive(Clone, Copy)]
+pub(super) struct Tap<'a> {
+    pub(super) tracer: &'a Tracer,
+    pub(super) slot: &'a Slot,
+    /// The client, once it is admitted.
+    pub(super) client: Option<(&'a ClientId, ProtocolVersion)>,
 }
 
 struct State {
-    client: Option<ClientId>,
+    client: ClientId,
     version: ProtocolVersion,
     /// Present while a trace may want this client's packets.
     followed: Option<Box<Followed>>,
@@ -69,26 +75,18 @@ struct Outgoing {
     seen: usize,
 }
 
-impl Default for Tap {
-    fn default() -> Self {
-        let state = State { client: None, version: ProtocolVersion::V5, followed: None };
-        Self { state: Mutex::new(state), is_cut: AtomicBool::new(false) }
-    }
-}
-
-impl Tap {
-    /// Notes the client's name, so that a trace that starts later finds the connection.
-    pub(super) fn name(&self, client: &ClientId, version: ProtocolVersion) {
-        let mut state = self.state.lock();
-        (state.client, state.version) = (Some(client.clone()), version);
-    }
-
+impl<'a> Tap<'a> {
     /// Locks the state if a trace may want this client's packets.
-    fn follow(&self, tracer: &Tracer) -> Option<MutexGuard<'_, State>> {
-        let round = tracer.round()?;
-        let mut state = self.state.lock();
-        if !state.client.as_ref().is_some_and(|client| tracer.any(|target| target.may_want(client.as_str())))
-        {
+    fn follow(self) -> Option<MutexGuard<'a, State>> {
+        let round = self.tracer.round()?;
+        let is_wanted = |client: &ClientId| self.tracer.any(|target| target.may_want(client.as_str()));
+        let state = self.slot.0.get().or_else(|| {
+            let (client, version) = self.client.filter(|(client, _)| is_wanted(client))?;
+            let state = State { client: client.clone(), version, followed: None };
+            Some(self.slot.0.get_or_init(|| Box::new(Mutex::new(state))))
+        });
+        let mut state = state?.lock();
+        if !is_wanted(&state.client) {
             state.followed = None;
             return None;
         }
@@ -100,56 +98,49 @@ impl Tap {
 
     /// Reports a packet from the client. `origin` describes the connection, for a CONNECT.
     #[cold]
-    pub(super) fn on_packet(&self, tracer: &Tracer, packet: &Packet<'_>, origin: impl FnOnce() -> String) {
-        let mut more = String::new();
-        if let Packet::Connect(connect) = packet {
-            let mut state = self.state.lock();
-            // A second CONNECT is an error, and must not rename the connection.
-            if state.client.is_none() {
-                (state.client, state.version) =
-                    (ClientId::parse(connect.client_id, usize::MAX).ok(), connect.version);
-            }
-            more = origin();
-        }
-        if let Some(mut state) = self.follow(tracer) {
-            state.report(tracer, Way::In, packet, &(wording::detail(packet, 0) + &more));
+    pub(super) fn on_packet(self, packet: &Packet<'_>, origin: impl FnOnce() -> String) {
+        let connect = if let Packet::Connect(connect) = packet { Some(connect) } else { None };
+        let named =
+            connect.and_then(|it| Some((ClientId::parse(it.client_id, usize::MAX).ok()?, it.version)));
+        let client = self.client.or(named.as_ref().map(|(client, version)| (client, *version)));
+        if let Some(mut state) = (Tap { client, ..self }).follow() {
+            let origin = connect.map(|_| origin()).unwrap_or_default();
+            state.report(self.tracer, Way::In, packet, &(wording::detail(packet, 0) + &origin));
         }
     }
 
-    /// Calls `write`, which gives `pieces` to the socket, and reports the packets that it completes.
-    #[inline]
+    /// Calls `write`, which gives `pieces` to the socket, and reports the packets that it completes. `is_cut` tells
+    /// whether the write before may have ended inside a packet.
+    #[cold]
     pub(super) fn write(
-        &self,
-        tracer: &Tracer,
+        self,
         pieces: &[IoSlice<'_>],
+        is_cut: bool,
         write: impl FnOnce() -> io::Result<usize>,
     ) -> io::Result<usize> {
         // The lock keeps the client's answer to a packet behind that packet.
-        let state = tracer.round().and_then(|_| self.follow(tracer));
+        let state = self.follow();
         let written = write()?;
-        let was_cut = self.is_cut.load(Ordering::Relaxed);
-        let is_cut = Slices::MAX <= pieces.len() || written < pieces.iter().map(|piece| piece.len()).sum();
-        self.is_cut.store(is_cut, Ordering::Relaxed);
         if let Some(mut state) = state {
-            state.on_written(tracer, pieces, written, was_cut);
+            state.on_written(self.tracer, pieces, written, is_cut);
         }
         Ok(written)
     }
 
     /// Notes the reason for which this node ends the connection.
-    pub(super) fn on_reason(&self, tracer: &Tracer, reason: impl FnOnce() -> String) {
-        if let Some(followed) = self.follow(tracer).as_mut().and_then(|state| state.followed.as_mut()) {
+    pub(super) fn on_reason(self, reason: impl FnOnce() -> String) {
+        if let Some(followed) = self.follow().as_mut().and_then(|state| state.followed.as_mut()) {
             followed.reason.get_or_insert_with(reason);
         }
     }
 
     /// Reports the end of the connection. `end` is its reason, unless this node had one.
-    pub(super) fn on_closed(&self, tracer: &Tracer, end: &str) {
-        let Some(mut state) = self.follow(tracer) else { return };
+    pub(super) fn on_closed(self, end: &str) {
+        let Some(mut state) = self.follow() else { return };
         let reason = state.followed.take().and_then(|followed| followed.reason);
-        let client = state.client.as_ref().map(ClientId::as_str);
+        let client = Some(state.client.as_str());
         let step = TraceStep::new("closed", reason.as_deref().unwrap_or(end)).of(client, None);
-        tracer.record(|target| target.wants(client, None), &step);
+        self.tracer.record(|target| target.wants(client, None), &step);
     }
 }
 
@@ -179,7 +170,7 @@ impl State {
         if let Ok(packet) = codec::decode(self.version, frame) {
             return self.report(tracer, Way::Out, &packet, &wording::detail(&packet, left_out));
         }
-        let client = self.client.as_ref().map(ClientId::as_str);
+        let client = Some(self.client.as_str());
         let packet = frame.first().and_then(|byte| PacketType::from_u8(byte >> 4)).map(wording::name);
         let step =
             TraceStep { packet, ..TraceStep::new("packet_out", "too long to be shown").of(client, None) };
@@ -187,8 +178,8 @@ impl State {
     }
 
     fn report(&mut self, tracer: &Tracer, way: Way, packet: &Packet<'_>, detail: &str) {
-        let (Some(client), Some(followed)) = (&self.client, &mut self.followed) else { return };
-        let client = Some(client.as_str());
+        let Some(followed) = &mut self.followed else { return };
+        let client = Some(self.client.as_str());
         let is_wanted = |topic: Option<&str>| tracer.any(|target| target.wants(client, topic));
         let topic = followed.topic_of(way, packet, |topic| is_wanted(Some(topic)));
         if is_wanted(topic.as_deref()) {

@@ -212,7 +212,10 @@ fn traces_end_by_themselves_and_are_limited_and_for_operators() {
     let post = |node: &Node, order: &str| http::post(node.http(), "/api/v1/traces", order).unwrap();
     let short = Reader::start(node, &json!({ "topic": "#", "seconds": 1 }));
     let events = http::get(node.http(), &format!("/api/v1/traces/{}/events", short.id)).unwrap().body;
-    assert!(events.starts_with("event: steps\nid: ") && events.contains(r#""done":true"#), "{events}");
+    assert!(
+        events.contains("\nevent: steps\n") && events.contains("\nid: ") && events.contains(r#""done":true"#),
+        "{events}"
+    );
 
     for wrong in
         ["{}", r#"{"client":"a","topic":"b"}"#, r#"{"topic":"a/#/b"}"#, r#"{"client":"a","seconds":0}"#]

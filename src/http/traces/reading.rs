@@ -1,13 +1,11 @@
 //! Reads the steps of a trace from all nodes, page by page or as a stream of events.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
-use axum::http::HeaderMap;
-use axum::response::sse::{Event, Sse};
+use axum::http::{Extensions, HeaderMap};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -19,6 +17,7 @@ use crate::http::changes::{Refusal, allow};
 use crate::http::flock::{Audience, NODE, SCOPE, UNKNOWN, Unreachable};
 use crate::http::openapi::{Routes, Scope, serve};
 use crate::http::query::Query;
+use crate::http::stream::{self, Source, write_event};
 use crate::net::clock;
 use crate::trace::TraceStep;
 use crate::trace::merge::{Offset, Page, merge};
@@ -29,8 +28,6 @@ const LIMIT_MAX: usize = 2_000;
 const OFFSET_TIME: Duration = Duration::from_secs(60);
 /// Interval at which a stream looks for new steps.
 const STREAM_PAUSE: Duration = Duration::from_millis(250);
-/// Lifetime of a stream; shorter than that of a connection. A browser then asks again from its last event.
-const STREAM_TIME_MAX: Duration = Duration::from_secs(100);
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, read, events);
@@ -128,6 +125,7 @@ async fn read(
         (status = 502, description = "No node that answers has this trace.")))]
 async fn events(
     Shared(state): Shared<State>,
+    extensions: Extensions,
     headers: HeaderMap,
     id: Id,
     RawQuery(query): RawQuery,
@@ -135,6 +133,7 @@ async fn events(
     allow(&state, &headers)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &["cursor", NODE, SCOPE])
         .map_err(Refusal::wrong)?;
+    let place = state.streams.for_messages(&extensions)?;
     let resumed = headers.get("last-event-id").and_then(|value| value.to_str().ok());
     let (id, mut cursor) = (id_in(id)?, Cursor::parse(resumed.or(query.get("cursor")).unwrap_or_default())?);
     let first = match next_page(&state, &Audience::of(&state, &query)?, id, &mut cursor, LIMIT_DEFAULT).await
@@ -142,13 +141,10 @@ async fn events(
         Ok(page) => page,
         Err(unknown) => return Ok(unknown.into_response()),
     };
-    let until = clock::now() + STREAM_TIME_MAX;
-    let stream = Stream { state, query, id, cursor, until, first: Some(first), pause: Some(Duration::ZERO) };
-    let events = futures_util::stream::unfold(stream, |mut stream| async move {
-        let event = stream.next().await?;
-        Some((Ok::<_, Infallible>(event), stream))
-    });
-    Ok(Sse::new(events).into_response())
+    Ok(stream::respond(
+        place,
+        Stream { state, query, id, cursor, first: Some(first), pause: Some(Duration::ZERO) },
+    ))
 }
 
 struct Stream {
@@ -156,25 +152,37 @@ struct Stream {
     query: Query,
     id: u64,
     cursor: Cursor,
-    until: Instant,
     first: Option<TracePage>,
     /// The wait before the next page; `None` after the last one.
     pause: Option<Duration>,
 }
 
 impl Stream {
-    async fn next(&mut self) -> Option<Event> {
-        let page = match self.first.take() {
-            Some(first) => first,
-            None => {
-                let pause = self.pause.filter(|_| clock::now() < self.until)?;
-                self.state.traces.stopping.run_until_cancelled(tokio::time::sleep(pause)).await?;
-                let audience = Audience::of(&self.state, &self.query).ok()?;
-                next_page(&self.state, &audience, self.id, &mut self.cursor, LIMIT_DEFAULT).await.ok()?
-            }
-        };
-        self.pause = (!page.done).then_some(if page.more { Duration::ZERO } else { STREAM_PAUSE });
-        Event::default().event("steps").id(&page.cursor).json_data(&page).ok()
+    async fn next_page(&mut self) -> Option<TracePage> {
+        if self.first.is_some() {
+            return self.first.take();
+        }
+        tokio::time::sleep(self.pause?).await;
+        let audience = Audience::of(&self.state, &self.query).ok()?;
+        next_page(&self.state, &audience, self.id, &mut self.cursor, LIMIT_DEFAULT).await.ok()
+    }
+}
+
+impl Source for Stream {
+    async fn next(&mut self, out: &mut Vec<u8>) {
+        let page = self.next_page().await;
+        self.pause = page
+            .as_ref()
+            .filter(|page| !page.done)
+            .map(|page| if page.more { Duration::ZERO } else { STREAM_PAUSE });
+        if let Some(page) = page {
+            out.extend_from_slice(format!("id: {}\n", page.cursor).as_bytes());
+            write_event(out, "steps", &page);
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.pause.is_none()
     }
 }
 

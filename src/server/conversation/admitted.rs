@@ -12,7 +12,7 @@ use tracing::{debug, info};
 
 use super::{Conversation, End, Stage};
 use crate::broker::{
-    Arrival, Attached, Burst, Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX, LastPackets, NotYet, Wire,
+    Attached, Burst, Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX, LastPackets, NotYet, Wire,
 };
 use crate::codec::ReasonCode;
 use crate::net::clock;
@@ -336,14 +336,8 @@ impl Conversation {
         if let Some(entrance) = &mut self.entrance {
             // From here on the connection cannot be evicted from its handshake slot.
             entrance.handshake.wait().map_err(|PutOut| End::Network)?;
-            self.connection.set_arrival(Arrival {
-                address: entrance.address,
-                at: now,
-                keep_alive: negotiated.keep_alive,
-                clean_start: negotiated.clean_start,
-            });
+            self.connection.set_admitted(entrance.address, now, negotiated);
         }
-        self.connection.tap.name(&negotiated.client_id, negotiated.version);
         Ok(Arc::clone(&self.connection) as Arc<dyn Wire>)
     }
 

@@ -103,9 +103,7 @@ impl Conversation {
     /// Reports the refused client and the reason as an incident.
     pub(super) fn tell_refused(&self, reason: &'static str, detail: &dyn fmt::Display) {
         let Some(entrance) = &self.entrance else { return };
-        self.connection
-            .tap
-            .on_reason(&self.shared.tracer, || format!("refused: {reason} {detail}").trim_end().to_owned());
+        self.connection.tap().on_reason(|| format!("refused: {reason} {detail}").trim_end().to_owned());
         let names = entrance.names.as_deref();
         let (client, user) = names.map_or(("", None), |(client, user)| (client.as_str(), user.as_deref()));
         let who = Who { client, user, address: Some(entrance.address) };

@@ -80,6 +80,7 @@ mod starting;
 mod storm;
 mod strangers;
 mod takeover;
+mod tasks;
 mod terminal;
 mod tls;
 mod traces;

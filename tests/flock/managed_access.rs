@@ -372,6 +372,8 @@ fn the_file_moves_with_an_export_and_a_damaged_one_stops_the_node() {
     assert_eq!(names(&answer["pending"]), ["alone"]);
     wait_until("the node complains", PATIENCE, || node.log(), |log| log.contains("in force, but not stored"));
     assert!(!may_subscribe(node, "keys/a"));
+    let alarms = || ask(node, "GET /api/v1/alarms", &Value::Null).to_string();
+    wait_until("the node raises an alarm", PATIENCE, alarms, |it| it.contains("changes of users, rules"));
     fs::remove_dir(terminal.path("data/access.new")).expect("a writable directory");
     change(node, "POST /api/v1/users", &user("fin", "feather"), &["alone"]);
     node.kill();

@@ -262,6 +262,11 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let remedy = "Free space on the disk, or repair it. The node then goes on by itself.";
         found.push(Condition::warning("storage_failing", own, text, remedy).critical());
     }
+    if let Some(problem) = state.changes.access.as_ref().and_then(|access| access.store_error()) {
+        let text = format!("{lead}{problem}. A restart would lose changes of users, rules or keys.");
+        let remedy = "Free space on the disk, or repair it. The node then stores them by itself.";
+        found.push(Condition::warning("storage_failing", own, text, remedy).about("access").critical());
+    }
     if status.copies.is_below() {
         let text = match (status.copies.present, status.copies.wanted) {
             (present, wanted) if present < wanted => {

@@ -81,7 +81,7 @@ fn every_weekly_task_works_as_printed() {
     manage_access(&operator, far);
     follow_clients_and_messages(&operator, near, far);
     change_settings(&operator, &flock);
-    renew_a_certificate(&mut operator);
+    renew_a_certificate(&operator);
 
     let [slow] = operator.task("Find slow subscribers");
     let _awake = client(far, "awake");
@@ -201,7 +201,7 @@ fn change_settings(operator: &Operator, flock: &Flock) {
     operator.run("flockmq log reset");
 }
 
-fn renew_a_certificate(operator: &mut Operator) {
+fn renew_a_certificate(operator: &Operator) {
     let door = Door::new().start(&format!("[[listener]]\ntype = \"tls\"\nbind = \"ADDRESS0\"\n{TLS}"));
     let mut connected = Peer::connect(door.tls("a", None), "connected").expect("the old certificate holds");
     let link = |to: &str, at: &str| std::os::unix::fs::symlink(door.path(to), operator.terminal.path(at));

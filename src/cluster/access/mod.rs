@@ -1,7 +1,7 @@
 //! The users, access rules and API keys that operators manage through the API, as replicated between nodes.
 //!
 //! The cluster sees only keys and texts; `auth::managed` gives them their meaning. For each key, the entry of the
-//! highest [rank](AccessEntry::rank) wins on every node. A removal leaves a tombstone, which is never forgotten.
+//! highest rank wins on every node. A removal leaves a tombstone, which is never forgotten.
 
 pub mod driver;
 pub mod frame;

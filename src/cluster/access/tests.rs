@@ -137,11 +137,14 @@ fn a_node_confirms_nothing_that_it_has_refused_or_not_settled() {
     assert_eq!([confirms(true, 1), confirms(false, 1), confirms(true, 0)], [true, false, false]);
 }
 
+/// The sender's progress, and the frames in transit.
+type Connection = (Sending, VecDeque<Vec<u8>>);
+
 /// Replicas with one connection in each direction, indexed by sender and receiver.
 struct Flock {
     tables: Vec<Table>,
     peers: Vec<Vec<Option<Peer>>>,
-    connections: Vec<Vec<(Sending, VecDeque<Vec<u8>>)>>,
+    connections: Vec<Vec<Connection>>,
     entries_sent: usize,
 }
 

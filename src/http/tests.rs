@@ -183,7 +183,7 @@ async fn cluster_changes_require_permission() {
     };
     let (leave, forget) = ("/api/v1/cluster/leave", "/api/v1/cluster/forget");
     check(false, leave, JSON, "{}", 403, "http.allow_changes").await;
-    check(true, leave, &format!("{JSON}Origin: http://x\r\n"), "{}", 403, "web page").await;
+    check(true, leave, &format!("{JSON}Origin: http://other\r\n"), "{}", 403, "web page").await;
     check(true, leave, "Content-Type: text/plain\r\n", "{}", 415, "application/json").await;
     check(true, leave, JSON, "{", 400, "JSON").await;
     check(true, leave, JSON, r#"{"now":true}"#, 422, "now").await;

@@ -12,7 +12,7 @@ use crate::reloading::set_password;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
-use crate::support::{PATIENCE, wait_until, wire};
+use crate::support::{PATIENCE, wait_for, wait_until, wire};
 use crate::terminal::{PASSWORD, Terminal, assert_has};
 
 const BAD_CREDENTIALS: Option<u8> = Some(0x86);
@@ -339,11 +339,11 @@ fn many_users_are_imported_listed_in_pages_and_stored_without_their_history() {
     let one = terminal.read("one");
     let hash = one.lines().find_map(|line| line.strip_prefix("fin:")).expect("the user's line");
     terminal.save("many", &(0..USERS).map(|n| format!("meter-{n:04}:{hash}\n")).collect::<String>());
-    let flock = alone(|_| {});
+    let mut flock = Flock::start(1);
     let node = &flock.nodes[0];
     let size = || {
         assert_has(&terminal.run(&format!("flockmq users import many --node {}", node.http())), "2500 users");
-        fs::metadata(flock.directory().join("alone/access")).expect("a file").len()
+        fs::metadata(flock.directory().join("node1/access")).expect("a file").len()
     };
     let sizes = [size(), size(), size(), size()];
     assert!(sizes[3] < 3 * sizes[0], "{sizes:?}");
@@ -358,6 +358,13 @@ fn many_users_are_imported_listed_in_pages_and_stored_without_their_history() {
         after = page["next"].as_str().map(str::to_owned);
     }
     assert_eq!(listed, (17..USERS).step_by(10).map(|n| format!("meter-{n:04}")).collect::<Vec<_>>());
+
+    // The latest rule arrives behind all users, and a new node admits no client before it.
+    ask(node, "POST /api/v1/rules", &json!({ "permission": "deny", "topic": ["keys/#"] }));
+    let seeds = vec![node.spec.mesh_address()];
+    let late = flock.spawn(Spec { seeds, ..Spec::new("late") });
+    wait_for("the port is open", PATIENCE, || TcpStream::connect(flock.nodes[late].mqtt()).ok());
+    assert!(!may_subscribe(&flock.nodes[late], "keys/a"));
 }
 
 #[test]

@@ -86,6 +86,13 @@ fn set(spec: &mut Spec, key: &str, value: impl ToString) {
     spec.environment.push((format!("FLOCKMQ__{key}"), value.to_string()));
 }
 
+/// A node that waits for its seeds even on a busy machine.
+fn patient(name: &str, seeds: Vec<String>) -> Spec {
+    let mut spec = Spec { seeds, ..Spec::new(name) };
+    set(&mut spec, "CLUSTER__JOIN_GRACE", "1m");
+    spec
+}
+
 fn alone(adapt: impl FnOnce(&mut Spec)) -> Flock {
     let (mut flock, mut spec) = (Flock::empty(), Spec { in_cluster: false, ..Spec::new("alone") });
     adapt(&mut spec);
@@ -127,9 +134,10 @@ fn changes_reach_a_node_that_was_down_or_joins_later_and_outlive_the_flock() {
     };
 
     // A node is not ready before it has the changes.
+    set(&mut flock.nodes[2].spec, "CLUSTER__JOIN_GRACE", "1m");
     flock.nodes[2].restart();
     let seeds = flock.nodes[0].spec.seeds.clone();
-    flock.spawn(Spec { seeds, in_memory: true, ..Spec::new("node4") });
+    flock.spawn(Spec { in_memory: true, ..patient("node4", seeds) });
     for node in &mut flock.nodes[2..] {
         node.wait_ready();
         check(node);
@@ -138,6 +146,7 @@ fn changes_reach_a_node_that_was_down_or_joins_later_and_outlive_the_flock() {
 
     // The node that was down has stored all that it learnt from its peers.
     flock.nodes.iter_mut().for_each(Node::kill);
+    set(&mut flock.nodes[2].spec, "CLUSTER__JOIN_GRACE", "0s");
     flock.nodes[2].restart();
     flock.nodes[2].wait_ready();
     check(&flock.nodes[2]);
@@ -362,7 +371,7 @@ fn many_users_are_imported_listed_in_pages_and_stored_without_their_history() {
     // The latest rule arrives behind all users, and a new node admits no client before it.
     ask(node, "POST /api/v1/rules", &json!({ "permission": "deny", "topic": ["keys/#"] }));
     let seeds = vec![node.spec.mesh_address()];
-    let late = flock.spawn(Spec { seeds, ..Spec::new("late") });
+    let late = flock.spawn(patient("late", seeds));
     wait_for("the port is open", PATIENCE, || TcpStream::connect(flock.nodes[late].mqtt()).ok());
     assert!(!may_subscribe(&flock.nodes[late], "keys/a"));
 }

@@ -14,7 +14,7 @@ export const VIEWS = [
   ["node", { node: "wren" }, "h1", /wren is live/],
   ["clients", { find: "lamp-3", client: "lamp-3-07" }, "td", "glass/3/lamp/07/set"],
   ["topics", { topic: CLIMATE, live: "glass/3/#" }, "[aria-selected=true]", "temperature"],
-  ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".levels", "Set"],
+  ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".below:has(.levels) td", /ha(s|ve) it/],
   ["sharing", { client: "l" }, "td", "$share/log/glass/+/lamp/all/#"],
   ["alarms", {}, "td", "heron"],
   ["traces", {}, "h1", /trace runs/],
@@ -25,6 +25,7 @@ export const VIEWS = [
 /** @type {Record<string, (stage: Stage) => Promise<void>>} */
 export const CHECKS = {
   async "the overview shows all nodes and a moving chart"({ page, nodes }) {
+    await visit(page, "flock");
     await sees(page, "h1", `All ${nodes.length} nodes live.`);
     assert.equal(await page.locator(".swarms a").count(), nodes.length);
     await sees(page, ".readout", /received[1-9]/);

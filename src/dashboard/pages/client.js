@@ -2,7 +2,7 @@
 
 import { onAddress, parameter, to } from "../core/address.js";
 import { failureOf, get, nullIfMissing, segment } from "../core/api.js";
-import { h, show } from "../core/dom.js";
+import { h, onResize, show } from "../core/dom.js";
 import { local } from "../core/flock.js";
 import { capital, clock, count, duration, figure, number, words } from "../core/format.js";
 import { watch } from "../core/watch.js";
@@ -278,6 +278,7 @@ export function clientView(signal, listChanged) {
     show(below, value?.history.last_refusal && refusalNote(value.history.last_refusal), value && traffic(value));
   }
 
+  onResize(above, signal, render);
   onAddress(signal, ["client"], loaded.reset);
   render();
   return element;

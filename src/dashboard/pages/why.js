@@ -174,7 +174,14 @@ export function mount(root, signal) {
   const loadPast = () =>
     get("messages", { topic: topic() || null, publisher: parameter("from") || null, limit: topic() ? 6 : 30 });
   const explained = watch(signal, 3000, loadExplanation, render);
-  const recorded = watch(signal, 3000, loadMessage, () => (past.refresh(), render()));
+  let pastOf = JSON.stringify([parameter("topic"), parameter("from")]);
+  const recorded = watch(signal, 3000, loadMessage, () => {
+    // The topic of a message in the address is known only from its record.
+    const wanted = JSON.stringify([topic(), parameter("from")]);
+    if (wanted !== pastOf) void past.reset();
+    pastOf = wanted;
+    render();
+  });
   const past = watch(signal, 3000, loadPast, render);
 
   const when = h("select", { onchange: () => amend({ message: when.value, topic: topic() }) });

@@ -1,6 +1,7 @@
 // Draws one chart over time with uPlot, in the colours of the present theme.
 
 import { h, isPhone, onResize, token } from "../core/dom.js";
+import { onFlock } from "../core/flock.js";
 import { tick } from "../core/format.js";
 import uPlot from "../vendor/uPlot.esm.js";
 
@@ -161,6 +162,7 @@ export function chart(signal, { hasTimeAxis = false, isLow = false, floats = fal
     plot?.setCursor({ left: seconds === null ? -10 : plot.valToPos(seconds, "x"), top: 10 }, false);
 
   onResize(element, signal, () => picture && update(picture));
+  onFlock(signal, () => picture && !look.includes(token("ink")) && update(picture));
   signal.addEventListener("abort", () => plot?.destroy());
   return { element, update, point };
 }

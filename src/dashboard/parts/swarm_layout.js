@@ -68,11 +68,18 @@ function grid(nodes, width, height, labelHeight) {
  */
 export function place(nodes, width, height, labelHeight) {
   if (nodes === 5 && width < NARROW_WIDTH) {
-    const places = [[0.2, 0.17], [0.8, 0.17], [0.5, 0.43], [0.2, 0.72], [0.8, 0.72]];
+    const places = [
+      [0.2, 0.17],
+      [0.8, 0.17],
+      [0.5, 0.43],
+      [0.2, 0.72],
+      [0.8, 0.72],
+    ];
     const centres = places.map(([x, y]) => ({ x: x * width, y: y * height }));
     return { centres, radius: Math.min(width, height) * 0.13, labelWidth: width * 0.36 };
   }
-  if (nodes < 3 || nodes > LINKED_NODES_MAX || width < NARROW_WIDTH) return grid(Math.max(1, nodes), width, height, labelHeight);
+  if (nodes < 3 || nodes > LINKED_NODES_MAX || width < NARROW_WIDTH)
+    return grid(Math.max(1, nodes), width, height, labelHeight);
   const radius = Math.min(height * (nodes === 3 ? 0.22 : 0.195), width / (1.3 * nodes + 3));
   const side = Math.max(radius, 72) + 16;
   const step = Math.min(radius * 3.3, (width - 2 * side) / (nodes - 1));

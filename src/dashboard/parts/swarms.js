@@ -115,7 +115,11 @@ export function swarms(signal, resized) {
         maxWidth: `${layout.labelWidth}px`,
       };
       const isFresh = !node.status.self && node.status.state_for_ms < FRESH_MS;
-      const below = h("span", { class: classes(isBrief && "sr", isFresh && "changed") }, caption(node, layout.labelWidth < 160));
+      const below = h(
+        "span",
+        { class: classes(isBrief && "sr", isFresh && "changed") },
+        caption(node, layout.labelWidth < 160),
+      );
       return h("a", { "data-key": node.id, href: to("node", { node: node.id }), style }, name(node.name), below);
     };
     show(labels, all.map(label));

@@ -209,6 +209,7 @@ export const CHECKS = {
     await sees(watcher, "h1", /nodes live/);
     await visit(page, "flock", { span: "2m" });
     await sees(page, "h1", `All ${nodes.length} nodes live.`);
+    await photograph("flock-before", 70);
     doomed.process.kill("SIGKILL");
     await sees(watcher, ".banner", /plover does not answer.*Ask heron/);
     await watcher.close();

@@ -19,8 +19,10 @@ function packet(kind, flags, parts) {
   const body = Buffer.concat(parts);
   const head = [(kind << 4) | flags];
   let rest = body.length;
-  do head.push((rest & 127) | ((rest >>= 7) ? 128 : 0));
-  while (rest);
+  do {
+    head.push((rest & 127) | (rest > 127 ? 128 : 0));
+    rest >>= 7;
+  } while (rest);
   return Buffer.concat([Buffer.from(head), body]);
 }
 

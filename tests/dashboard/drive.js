@@ -13,6 +13,7 @@ import { Nodes, freePorts, until } from "./nodes.js";
 
 const SIZES = {
   small: { names: ["heron", "wren", "plover"], clients: 60, topics: 250, perSecond: 20 },
+  medium: { names: ["heron", "wren", "plover", "finch", "swift"], clients: 1000, topics: 250, perSecond: 200 },
   large: { names: ["heron", "wren", "plover", "finch", "swift"], clients: 10_000, topics: 100_000, perSecond: 300 },
 };
 /** The driver ends itself and its nodes after this time, whatever happens. */
@@ -31,7 +32,7 @@ const { values: options } = parseArgs({
     look: { type: "string" },
   },
 });
-const size = options.size === "large" ? SIZES.large : SIZES.small;
+const size = new Map(Object.entries(SIZES)).get(options.size) ?? assert.fail("the size is small, medium or large");
 const ports = options.ports?.split(",").map(Number) ?? (await freePorts(3 * (size.names.length + 2)));
 const all = new Nodes(resolve(options.program), ports);
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
@@ -114,7 +115,7 @@ try {
     await sleep(1000 * Number(options.look));
     process.exit(0);
   }
-  if (options.images) await step("screenshots", () => photographViews(ready));
+  if (options.images && !options.only) await step("screenshots", () => photographViews(ready));
   for (const [name, check] of Object.entries(CHECKS)) {
     if (new RegExp(options.only).test(name)) await step(name, () => check(ready));
   }

@@ -67,8 +67,23 @@ export function summaries() {
 }
 
 /**
- * Counts the clients of a lost or draining node that are now at other nodes.
+ * Counts the clients of lost nodes that are now at other nodes. A node does not know the origin of every client that
+ * arrives, so the growth of the serving nodes counts if it is larger.
  * @param {NodeSummary[]} nodes
- * @param {NodeSummary} from
+ * @param {NodeSummary[]} lost
  */
-export const movedFrom = (nodes, from) => sum(nodes.map((node) => node.newcomers.get(from.id)));
+export function movedFrom(nodes, lost) {
+  const known = sum(nodes.flatMap((node) => lost.map(({ id }) => node.newcomers.get(id))));
+  const { history } = flock;
+  if (!history) return known;
+  const steps = history.nodes
+    .filter(({ id }) => lost.some((node) => node.id === id))
+    .map((node) => exodusStep(history, node));
+  const first = Math.min(...steps.filter((step) => step >= 0));
+  if (!Number.isFinite(first)) return known;
+  const growth = history.nodes.filter(isServing).map(({ connected }) => {
+    const now = latest(connected) ?? 0;
+    return now - (latest(connected.slice(0, first + 1)) ?? now);
+  });
+  return Math.max(known, sum(growth));
+}

@@ -27,7 +27,7 @@ const showNode = (node) =>
  */
 export function whoIsBack(nodes, silent) {
   const had = sum(silent.map((node) => node.clients));
-  const back = Math.min(had, sum(silent.map((node) => movedFrom(nodes, node))));
+  const back = Math.min(had, movedFrom(nodes, silent));
   if (had === 0) return "";
   if (back === had) return had === 1 ? "Its client is back." : `All ${number(had)} clients are back.`;
   if (back === 0) return `${count(had, "client is", "clients are")} not back yet.`;

@@ -29,10 +29,13 @@ GENERATED_CHANGES = {
     "/api/v1/clients/{id}",
     "/api/v1/cluster/raft/{command}",
     "/api/v1/keys",
+    "/api/v1/log",
     "/api/v1/publish",
     "/api/v1/reload",
     "/api/v1/retained",
     "/api/v1/rules",
+    "/api/v1/traces",
+    "/api/v1/traces/{id}",
     "/api/v1/users",
     "/api/v1/users/import",
     "/api/v1/users/password",
@@ -252,6 +255,17 @@ def manage_access(api: Api) -> None:
     api.ask("DELETE /api/v1/keys?name=grafana")
 
 
+def trace_and_log(api: Api) -> None:
+    assert api.ask("POST /api/v1/log", {"level": "warn", "module": "tls", "seconds": 60})["nodes"][1]["overrides"]
+    api.ask("DELETE /api/v1/log")
+    trace = "/api/v1/traces/" + api.ask("POST /api/v1/traces", {"topic": "lights/#"})["trace"]["id"]
+    api.ask("POST /api/v1/publish", {"topic": "lights/hall", "qos": 1})
+    api.until(f"GET {trace}", lambda page: any("packet" in step for step in page["steps"]))
+    api.events(f"{trace}/events", {"steps"})
+    assert api.ask("GET /api/v1/traces")["traces"]
+    api.ask(f"DELETE {trace}")
+
+
 def provoke_errors(api: Api, options: argparse.Namespace) -> None:
     api.ask("GET /api/v1/ledger", status=401, at=options.spare, headers={"Authorization": "Bearer not-the-token"})
     api.ask("GET /api/v1/ledger", status=403, headers={"Host": "elsewhere.example"})
@@ -322,6 +336,7 @@ def main() -> None:
     use_the_flock(api)
     watch_the_flock(api)
     manage_access(api)
+    trace_and_log(api)
     provoke_errors(api, options)
     generate(api, options)
     change_the_members(api, options)

@@ -53,7 +53,6 @@ struct TracePage {
     /// With `scope=node`: the time up to which the node has all its steps; null after the end.
     complete_us: Option<u64>,
     /// The nodes whose steps are missing from this page.
-    #[serde(skip_deserializing)]
     unreachable: Vec<Unreachable>,
 }
 

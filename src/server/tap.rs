@@ -48,6 +48,8 @@ struct Followed {
     round: u32,
     /// The packet that is being written; `None` until a write begins with a packet.
     outgoing: Option<Outgoing>,
+    /// Whether the trace has been told that the first packets are missing.
+    has_gap: bool,
     /// The topics that Packet Identifiers and Topic Aliases stand for.
     topics: BTreeMap<(Number, Way, u16), Box<str>>,
     topics_bytes: usize,
@@ -148,7 +150,18 @@ impl State {
     #[cold]
     fn on_written(&mut self, tracer: &Tracer, pieces: &[IoSlice<'_>], mut written: usize, was_cut: bool) {
         let outgoing = self.followed.as_mut().and_then(|followed| followed.outgoing.take());
-        let Some(mut outgoing) = outgoing.or_else(|| (!was_cut).then(Outgoing::default)) else { return };
+        let Some(mut outgoing) = outgoing.or_else(|| (!was_cut).then(Outgoing::default)) else {
+            if self.followed.as_mut().is_some_and(|followed| !std::mem::replace(&mut followed.has_gap, true))
+            {
+                let client = Some(self.client.as_str());
+                let detail = "the trace began amid a backlog for the client: its packets are not shown";
+                tracer.record(
+                    |target| target.wants(client, None),
+                    &TraceStep::new("gap", detail).of(client, None),
+                );
+            }
+            return;
+        };
         for piece in pieces {
             let mut bytes = &piece[..piece.len().min(written)];
             written -= bytes.len();

@@ -56,7 +56,7 @@ impl Settings {
 
 /// Stands in for the exporter in a build without it.
 #[cfg(not(feature = "opentelemetry"))]
-pub enum Exporter {}
+pub struct Exporter(());
 
 #[cfg(not(feature = "opentelemetry"))]
 impl Exporter {
@@ -69,13 +69,12 @@ impl Exporter {
         settings.endpoint.as_ref().map_or(Ok(None), |_| Err(error.to_owned()))
     }
 
-    /// Cannot be called.
+    /// Does nothing: `new` makes no exporter.
     pub fn start(
         self,
         _node: (u128, &str),
         _: &std::sync::Arc<crate::metrics::Metrics>,
         _: &crate::tasks::Tasks,
     ) {
-        match self {}
     }
 }

@@ -60,7 +60,7 @@ impl Gate {
     }
 
     pub(super) async fn answer(&self, sender: Sender, mut request: Request<Incoming>) -> Response {
-        if let Err(host) = self.host_names.check(request.headers()) {
+        if let Err(host) = self.host_names.check(request.method(), request.headers()) {
             let error = format!(
                 "this node has no name {host:?}: ask it by its address, or add the name to http.host_names"
             );

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Method, header};
 
 /// Names allowed in `Host`, besides IP addresses and names without a dot.
 #[derive(Clone, Debug, Default)]
@@ -17,16 +17,19 @@ impl HostNames {
         Self(names.iter().map(|name| plain(name)).collect())
     }
 
-    /// Checks a request's `Host`. A request without the header passes, since browsers always send it.
+    /// Checks a request's `Host`. A request without the header passes, since browsers always send it. A web page's
+    /// change needs a name that is known, because anybody on the local network can answer for a name without a dot.
     ///
     /// # Errors
     /// The name that is not one of this node's.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), String> {
+    pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), String> {
+        let is_change_by_page = !method.is_safe() && headers.contains_key(header::ORIGIN);
         for value in headers.get_all(header::HOST) {
             let text = String::from_utf8_lossy(value.as_bytes());
             let host = text.parse::<Authority>().map_or_else(|_| text.to_string(), |it| plain(it.host()));
             let address = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(&host);
-            let is_own = address.parse::<IpAddr>().is_ok() || is_local(&host) || self.0.contains(&host);
+            let is_trusted = if is_change_by_page { host == "localhost" } else { is_local(&host) };
+            let is_own = address.parse::<IpAddr>().is_ok() || is_trusted || self.0.contains(&host);
             if !is_own && !text.is_empty() {
                 return Err(host);
             }
@@ -54,7 +57,7 @@ mod tests {
         let names = HostNames::new(&["Flock.example.org".to_owned(), "node1".to_owned()]);
         let check = |host: &str| {
             let headers = [(header::HOST, host.parse().unwrap())].into_iter().collect();
-            names.check(&headers).is_ok()
+            names.check(&Method::POST, &headers).is_ok()
         };
         for own in [
             "",
@@ -82,10 +85,29 @@ mod tests {
         ] {
             assert!(!check(other), "{other:?}");
         }
-        assert!(names.check(&HeaderMap::new()).is_ok());
+        assert!(names.check(&Method::POST, &HeaderMap::new()).is_ok());
         let both = ["localhost", "rebind.example"].map(|host| (header::HOST, host.parse().unwrap()));
         let mut headers = HeaderMap::new();
         both.into_iter().for_each(|(name, value)| _ = headers.append(name, value));
-        assert_eq!(names.check(&headers), Err("rebind.example".to_owned()));
+        assert_eq!(names.check(&Method::POST, &headers), Err("rebind.example".to_owned()));
+    }
+
+    #[test]
+    fn a_web_page_changes_nothing_under_an_unknown_name_without_a_dot() {
+        let names = HostNames::new(&["node1".to_owned()]);
+        let check = |method: Method, host: &str| {
+            let lines = [(header::HOST, host.to_owned()), (header::ORIGIN, format!("http://{host}"))];
+            names
+                .check(&method, &lines.into_iter().map(|(name, it)| (name, it.parse().unwrap())).collect())
+                .is_ok()
+        };
+        assert!(
+            ["node1:8080", "localhost:8080", "10.0.0.5:8080"].into_iter().all(|own| check(Method::POST, own))
+        );
+        assert!(
+            check(Method::GET, "printer")
+                && !check(Method::POST, "printer")
+                && !check(Method::DELETE, "printer")
+        );
     }
 }

@@ -129,13 +129,13 @@ async fn payloads_and_changes_require_allow_changes() {
     let server = Fixture::start(None).await;
     let from_a_page = |origin| {
         format!(
-            "DELETE /api/v1/clients/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\nOrigin: {origin}\r\n\r\n"
+            "DELETE /api/v1/clients/a HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nOrigin: {origin}\r\n\r\n"
         )
     };
-    for foreign in ["http://y", "http://x:81", "null"] {
+    for foreign in ["http://y", "http://localhost:81", "null"] {
         let (status, _, body) = server.exchange(&from_a_page(foreign)).await;
         assert!(status == 403 && body.contains("web page"), "{foreign}: {body}");
     }
-    let (status, _, body) = server.exchange(&from_a_page("http://x")).await;
+    let (status, _, body) = server.exchange(&from_a_page("http://localhost")).await;
     assert_eq!(status, 404, "the node's own page may ask for the unknown client: {body}");
 }

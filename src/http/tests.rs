@@ -160,8 +160,9 @@ async fn cluster_member_reports_its_cluster_status() {
 /// POSTs a body with further header lines: status and error.
 async fn post(server: &Fixture, path: &str, headers: &str, body: &str) -> (u16, String) {
     let length = body.len();
-    let head =
-        format!("POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n");
+    let head = format!(
+        "POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n"
+    );
     let (status, _, body) = server.exchange(&format!("{head}{headers}\r\n{body}")).await;
     let body: Value = serde_json::from_str(&body).unwrap();
     (status, body["error"].as_str().unwrap_or_default().to_owned())
@@ -183,7 +184,7 @@ async fn cluster_changes_require_permission() {
     };
     let (leave, forget) = ("/api/v1/cluster/leave", "/api/v1/cluster/forget");
     check(false, leave, JSON, "{}", 403, "http.allow_changes").await;
-    check(true, leave, &format!("{JSON}Origin: http://other\r\n"), "{}", 403, "web page").await;
+    check(true, leave, &format!("{JSON}Origin: http://x\r\n"), "{}", 403, "web page").await;
     check(true, leave, "Content-Type: text/plain\r\n", "{}", 415, "application/json").await;
     check(true, leave, JSON, "{", 400, "JSON").await;
     check(true, leave, JSON, r#"{"now":true}"#, 422, "now").await;

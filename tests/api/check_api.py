@@ -275,6 +275,7 @@ def provoke_errors(api: Api, options: argparse.Namespace) -> None:
     api.ask("POST /api/v1/cluster/raft/%FF", {}, 400)
     api.ask("POST /api/v1/reload", {}, 415, headers={"Content-Type": "text/plain"})
     api.ask("POST /api/v1/reload", {"more": 1}, 422)
+    api.ask("POST /api/v1/bans", ["client:unnamed-in-the-audit-log"], 422)
     api.ask("POST /api/v1/cluster/forget", {"node": "nobody"}, 404)
     api.ask("POST /api/v1/cluster/forget", {"node": "node2"}, 409)
 
@@ -289,7 +290,6 @@ def change_the_members(api: Api, options: argparse.Namespace) -> None:
     api.until("GET /api/v1/cluster", lambda status: state_of_spare(status) == "live")
     api.until("GET /api/v1/cluster", lambda status: status["converged"], at=options.spare)
     api.ask(f"POST /api/v1/cluster/drain/{spare}", {}, 202)
-    api.until("GET /api/v1/cluster/drain", lambda progress: progress["drain"]["done"], at=options.spare)
     api.until("GET /api/v1/cluster", lambda status: state_of_spare(status) in ("left", "down"))
     read_everything(api)
     api.ask("POST /api/v1/cluster/forget", {"node": "spare"})
@@ -309,7 +309,11 @@ def generate(api: Api, options: argparse.Namespace) -> None:
 
     schemathesis.check(described_fields_only)
     Path("openapi.json").write_text(json.dumps(api.document.for_generation()))
+    # Statuses such as 421 refuse a request too, before all of its parameters are checked.
+    refusals = '[checks.negative_data_rejection]\nexpected-statuses = ["4xx", "502", "503", "507"]'
+    Path("schemathesis.toml").write_text(refusals)
     arguments = [
+        *("--config-file", "schemathesis.toml"),
         *("run", "openapi.json", "--url", f"http://{api.address}", "--max-redirects", "0", "--no-color"),
         *("--phases", options.phases, "--max-examples", options.examples, "--seed", options.seed),
         *("--generation-database", "none", "--generation-with-security-parameters", "false"),

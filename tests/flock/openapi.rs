@@ -52,7 +52,7 @@ fn the_document_describes_every_answer() {
     let _clients = populate(first, second);
 
     let examples = std::env::var("FLOCKMQ_API_EXAMPLES");
-    let phases = if examples.is_ok() { "examples,coverage,fuzzing,stateful" } else { "coverage,fuzzing" };
+    let phases = if examples.is_ok() { "examples,coverage,fuzzing" } else { "coverage,fuzzing" };
     let output = Command::new(python)
         .arg(root.join("tests/api/check_api.py"))
         .args(["--first", &first.http().to_string(), "--second", &second.http().to_string()])

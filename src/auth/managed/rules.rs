@@ -18,6 +18,9 @@ const PRIORITY_DEFAULT: u16 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleId(pub u32);
 
+/// A rule with its priority.
+type Ranked = (u16, RuleSettings);
+
 impl fmt::Display for RuleId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08x}", self.0)
@@ -141,7 +144,7 @@ impl ManagedRule {
     /// # Errors
     /// This release cannot read the rule. The error has the substitute that fails closed: none for a rule that
     /// allows, and otherwise one that denies everything.
-    pub fn compile(text: &str) -> Result<(u16, RuleSettings), Option<Box<(u16, RuleSettings)>>> {
+    pub fn compile(text: &str) -> Result<Ranked, Option<Box<Ranked>>> {
         let rule = serde_json::from_str::<Self>(text)
             .ok()
             .and_then(|rule| Some((rule.priority, rule.settings().ok()?)));

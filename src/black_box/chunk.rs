@@ -122,8 +122,17 @@ impl Chunk {
     /// Begins a chunk in a buffer, which may be a used one.
     pub(super) fn new(number: u64, mut bytes: Vec<u8>) -> Self {
         bytes.clear();
+        bytes.shrink_to(CHUNK_BYTES);
         bytes.reserve_exact(CHUNK_BYTES);
         Self { number, bytes, first: u64::MAX, ..Self::default() }
+    }
+
+    /// Copies the chunk into a buffer, which may be a used one.
+    pub(super) fn copy_into(&self, mut bytes: Vec<u8>) -> Self {
+        bytes.clear();
+        bytes.reserve_exact(self.bytes.len().max(CHUNK_BYTES));
+        bytes.extend_from_slice(&self.bytes);
+        Self { bytes, index: OnceLock::new(), ..*self }
     }
 
     /// Whether a record with a subject and words of this size in all fits. An empty chunk takes any record.
@@ -136,7 +145,7 @@ impl Chunk {
     pub(super) fn push(&mut self, kind: Kind, at: u64, subject: &[u8], words: &[u64]) {
         self.push_head(kind, at, subject.len(), words.len());
         self.bytes.extend_from_slice(subject);
-        self.bytes.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+        words.iter().for_each(|word| self.bytes.extend_from_slice(&word.to_le_bytes()));
     }
 
     #[inline]

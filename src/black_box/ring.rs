@@ -56,6 +56,8 @@ struct Sealed {
     evicted: u64,
     /// The time after the last record of any evicted chunk. Earlier records are ignored, since their later steps may be gone.
     horizon: u64,
+    /// The buffer of an evicted chunk, for the next one.
+    spare: Vec<u8>,
 }
 
 /// The contents of a ring at one moment.
@@ -87,21 +89,22 @@ impl Ring {
         shard
     }
 
+    /// Seals a copy of the open chunk, whose own buffer thus stays in the processor's cache. Writing records straight to
+    /// the ring's memory would wait for a cache miss at every unlock.
     #[cold]
     fn seal(&self, open: &mut Chunk) {
-        let full = std::mem::take(open);
+        let spare = std::mem::take(&mut self.sealed.lock().spare);
+        let full = (!open.bytes.is_empty()).then(|| open.copy_into(spare));
         let mut sealed = self.sealed.lock();
-        if !full.bytes.is_empty() {
+        if let Some(full) = full {
             sealed.bytes += full.bytes.capacity();
             sealed.messages += full.messages;
             sealed.chunks.push_back(Arc::new(full));
         }
-        let evicted = sealed.evict();
+        let used = sealed.evict().and_then(Arc::into_inner).map(|chunk| chunk.bytes);
+        sealed.spare = used.filter(|bytes| bytes.capacity() == CHUNK_BYTES).unwrap_or_default();
         sealed.begun += 1;
-        let number = sealed.begun;
-        drop(sealed);
-        let used = evicted.and_then(Arc::into_inner).map(|chunk| chunk.bytes);
-        *open = Chunk::new(number, used.filter(|bytes| bytes.capacity() == CHUNK_BYTES).unwrap_or_default());
+        *open = Chunk::new(sealed.begun, std::mem::take(&mut open.bytes));
     }
 
     pub(super) fn set_limits(&self, limits: Limits) {

@@ -118,6 +118,13 @@ impl BlackBox {
         self.0.ring.set_limits(limits.unwrap_or_default());
     }
 
+    /// The number of leading bytes that are kept of each payload.
+    #[inline]
+    #[must_use]
+    pub fn payload_bytes(&self) -> usize {
+        self.0.payload_bytes.load(Ordering::Relaxed)
+    }
+
     /// Whether steps are recorded now.
     #[inline]
     #[must_use]
@@ -132,7 +139,7 @@ impl BlackBox {
         if !self.is_on() {
             return Tag::NONE;
         }
-        let kept = summary.payload.len().min(self.0.payload_bytes.load(Ordering::Relaxed));
+        let kept = summary.payload.len().min(self.payload_bytes());
         let summary = Summary { payload: &summary.payload[..kept], ..*summary };
         let mut shard = self.0.ring.shard(summary.bytes() + 8);
         let tag = match tag.is_none() {

@@ -31,6 +31,7 @@ steps! {
     SentAgain, "sent_again", "sent again after a reconnect";
     SentAtMostOnce, "sent_at_most_once", "handed to the connection at QoS 0";
     Acknowledged, "acknowledged", "acknowledged by the client";
+    Rejected, "rejected", "received, and answered with an error code";
     Moved, "moved", "moved to another node";
     Returned, "returned", "passed on to another member of the shared subscription";
     QueueFull, "queue_full", "the queue of the session was full";

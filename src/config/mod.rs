@@ -404,7 +404,8 @@ impl Draft {
         let mut warnings = Vec::new();
         if !auth.allow_anonymous && auth.password_file.is_none() && auth.listeners.is_empty() {
             warnings.push(
-                "nobody can connect: auth.allow_anonymous is false, and there is no auth.password_file"
+                "nobody can connect, except the users of `flockmq users`: auth.allow_anonymous is false, and there is no \
+                 auth.password_file"
                     .to_owned(),
             );
         }

@@ -128,8 +128,9 @@ pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
         return Err(Refusal(StatusCode::FORBIDDEN, error.to_owned()));
     }
     if !state.changes.allowed {
-        let error = "changes over HTTP are not allowed here: http.allow_changes is false, the default unless http.bind \
-                     is loopback; with the token of http.token_file they are (--token-file), and with an operator's API key";
+        let error = "changes over HTTP are not allowed here: the API key is a viewer's, or http.allow_changes is false, \
+                     the default unless http.bind is loopback; with the token of http.token_file they are (--token-file), \
+                     and with an operator's API key";
         return Err(Refusal(StatusCode::FORBIDDEN, error.to_owned()));
     }
     if origin::is_foreign(headers) {

@@ -17,8 +17,9 @@ use super::answer::{refuse, router};
 use super::audit::Entry;
 use super::changes::Changes;
 use super::hosts::HostNames;
-use super::logins::{Caller, Logins};
+use super::logins::{Accounts, Caller, Logins};
 use super::settings::BODY_BYTES_MAX;
+use super::stream::Renewal;
 use crate::auth::http_users::Role;
 use crate::tasks::Tasks;
 
@@ -40,6 +41,7 @@ pub(super) struct Gate {
     /// The router for callers that may make changes.
     changer: TowerToHyperService<Router>,
     anonymous_may_change: bool,
+    accounts: Accounts,
     logins: Logins,
     host_names: Arc<HostNames>,
 }
@@ -54,6 +56,7 @@ impl Gate {
             reader,
             changer,
             anonymous_may_change: state.changes.allowed,
+            accounts: state.changes.accounts.clone(),
             logins: Logins::new(state.changes.accounts.clone(), Arc::clone(&state.metrics), tasks),
             host_names: Arc::new(host_names),
         }
@@ -76,11 +79,15 @@ impl Gate {
             let error = "this port speaks HTTPS: use https:// in the address, and --cafile for a private CA";
             return refuse(StatusCode::BAD_REQUEST, error);
         }
+        let renewal = Renewal(self.accounts.next_renewal());
         let caller = match self.logins.identify(sender.address.ip(), request.headers()).await {
             Ok(caller) => caller,
             Err(denial) => return denial.into_response(),
         };
         request.extensions_mut().insert(caller.clone());
+        if caller != Caller::Anonymous {
+            request.extensions_mut().insert(renewal);
+        }
         let may_change = match &caller {
             Caller::Anonymous => self.anonymous_may_change,
             Caller::TokenHolder => true,

@@ -15,6 +15,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::answer::refuse;
@@ -33,7 +34,12 @@ const PASSWORD_CHECKS_MAX: usize = 1;
 
 /// The token, the users and the keys that the server accepts. Clones share them, so a renewal reaches all.
 #[derive(Clone, Debug, Default)]
-pub struct Accounts(Arc<ArcSwap<Known>>, Arc<ArcSwap<ApiKeys>>);
+pub struct Accounts {
+    known: Arc<ArcSwap<Known>>,
+    keys: Arc<ArcSwap<ApiKeys>>,
+    /// Cancelled and replaced by each renewal.
+    renewal: Arc<ArcSwap<CancellationToken>>,
+}
 
 #[derive(Debug, Default)]
 struct Known {
@@ -44,22 +50,31 @@ struct Known {
 impl Accounts {
     /// Replaces the token and the users, from the next request on.
     pub fn renew(&self, token: Option<Token>, users: Option<Users>) {
-        self.0.store(Arc::new(Known { token, users: users.map(Arc::new) }));
+        self.known.store(Arc::new(Known { token, users: users.map(Arc::new) }));
+        self.renewal.swap(Arc::default()).cancel();
     }
 
     /// Replaces the API keys, from the next request on. Keys never make a login necessary.
     pub fn renew_keys(&self, keys: ApiKeys) {
-        self.1.store(Arc::new(keys));
+        self.keys.store(Arc::new(keys));
+        self.renewal.swap(Arc::default()).cancel();
+    }
+
+    /// A token that is cancelled when the accounts are replaced next.
+    pub(super) fn next_renewal(&self) -> CancellationToken {
+        CancellationToken::clone(&self.renewal.load())
     }
 
     /// Whether requests need a login.
     pub(super) fn has_users(&self) -> bool {
-        self.0.load().users.is_some()
+        self.known.load().users.is_some()
     }
 
     /// Whether credentials can allow changes.
     pub(super) fn has_any(&self) -> bool {
-        self.has_users() || self.0.load().token.is_some() || self.1.load().has_operator(clock::unix_ms())
+        self.has_users()
+            || self.known.load().token.is_some()
+            || self.keys.load().has_operator(clock::unix_ms())
     }
 }
 
@@ -109,11 +124,11 @@ impl Logins {
 
     pub(super) async fn identify(&self, address: IpAddr, headers: &HeaderMap) -> Result<Caller, Denial> {
         let source = Source::of(address);
-        let known = self.accounts.0.load_full();
+        let known = self.accounts.known.load_full();
         let claim = token::claim(known.token.as_ref(), headers);
         let key = credentials(headers, "Bearer").filter(|token| token.starts_with(KEY_PREFIX.as_bytes()));
         if let Some(key) = key.filter(|_| claim != Claim::Proven) {
-            let holder = self.accounts.1.load().check(key, clock::unix_ms()).cloned();
+            let holder = self.accounts.keys.load().check(key, clock::unix_ms()).cloned();
             return holder.map(Caller::User).ok_or_else(|| self.on_failure(source, Denial::WrongKey));
         }
         let users = match (claim, &known.users) {

@@ -203,8 +203,14 @@ impl Search {
     fn of(state: &State, headers: &HeaderMap, query: &Query) -> Result<Self, Refusal> {
         let [publisher, payload, subscriber] =
             ["publisher", "payload", "subscriber"].map(|name| query.get(name).map(str::to_owned));
-        if payload.is_some() {
+        if let Some(payload) = &payload {
             allow(state, headers)?;
+            let kept = state.metrics.black_box.payload_bytes();
+            if kept < payload.len() {
+                let error =
+                    format!("payload: only the first {kept} bytes are recorded (black_box.payload_bytes)");
+                return Err(Refusal::wrong(error));
+            }
         }
         let topic = query.get("topic").map(TopicFilter::parse).transpose();
         let topic = topic.map_err(|error| Refusal::wrong(format!("topic: {error}")))?;
@@ -226,18 +232,12 @@ impl Search {
     }
 
     fn matches(&self, summary: &Summary<'_>) -> bool {
-        // A longer prefix than the ring keeps is compared as far as possible.
-        let begins_with = |prefix: &String| {
-            let is_cut = !summary.payload.is_empty() && prefix.len() <= summary.size as usize;
-            summary.payload.starts_with(prefix.as_bytes())
-                || is_cut && prefix.as_bytes().starts_with(summary.payload)
-        };
         let matches = |filter: &TopicFilter| {
             filter.as_str() == summary.topic
                 || filter.has_wildcards() && TopicRef::parse(summary.topic).is_ok_and(|it| filter.matches(it))
         };
         self.publisher.as_deref().is_none_or(|publisher| summary.publisher == Some(publisher))
-            && self.payload.as_ref().is_none_or(begins_with)
+            && self.payload.as_ref().is_none_or(|prefix| summary.payload.starts_with(prefix.as_bytes()))
             && self.topic.as_ref().is_none_or(matches)
     }
 }

@@ -18,7 +18,7 @@ use crate::net::clock;
 /// Most streams of `/api/v1/events`, and of `/api/v1/live` and traces together.
 const FOLLOWERS_MAX: usize = 64;
 const WATCHERS_MAX: usize = 16;
-/// Time after which a stream ends. Its reader then logs in again, so a withdrawn right does not last.
+/// Time after which a stream ends. Its reader then logs in again, so an expired key does not last.
 const STREAM_TIME: Duration = Duration::from_secs(100);
 /// The first lines of a stream, with the milliseconds after which a browser opens the next.
 const PREAMBLE: &[u8] = b"retry: 500\n\n";
@@ -28,6 +28,10 @@ const _: () = assert!(FOLLOWERS_MAX + WATCHERS_MAX <= CONNECTIONS_MAX / 2, "stre
 /// An extension of each request from a connection: cancelled when that connection is to close.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Closing(pub(super) CancellationToken);
+
+/// An extension of a request with a login: cancelled when users, tokens or keys change, so that the login is repeated.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Renewal(pub(super) CancellationToken);
 
 /// An extension of a response that is a stream of this module.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +48,7 @@ pub(super) struct Streams {
 pub(super) struct Place {
     _permit: OwnedSemaphorePermit,
     closing: CancellationToken,
+    renewal: CancellationToken,
     until: Instant,
 }
 
@@ -89,7 +94,8 @@ fn take(free: &Arc<Semaphore>, max: usize, request: &Extensions) -> Result<Place
         let error = format!("this node has {max} such streams open: close one, or ask another node");
         Refusal::new(StatusCode::TOO_MANY_REQUESTS, error)
     })?;
-    Ok(Place { _permit: permit, closing: closing.clone(), until: clock::now() + STREAM_TIME })
+    let Renewal(renewal) = request.get().cloned().unwrap_or_default();
+    Ok(Place { _permit: permit, closing: closing.clone(), renewal, until: clock::now() + STREAM_TIME })
 }
 
 /// Answers with the events of `source`. The connection closes after them.
@@ -103,7 +109,8 @@ pub(super) fn respond(place: Place, source: impl Source) -> Response {
                 source.next(&mut out).await;
             }
         };
-        tokio::time::timeout(left, place.closing.run_until_cancelled(written)).await.ok().flatten()?;
+        let written = place.closing.run_until_cancelled(place.renewal.run_until_cancelled(written));
+        tokio::time::timeout(left, written).await.ok().flatten().flatten()?;
         (!out.is_empty()).then_some((Ok::<_, Infallible>(out), (place, source, Vec::new())))
     });
     let headers = [

@@ -317,7 +317,7 @@ impl Session {
                 }
             }
             Packet::PubAck(ack) => {
-                self.outbound.on_puback(ack.packet_id, out);
+                self.outbound.on_puback(ack.packet_id, ack.reason, out);
                 self.pump(now, out);
             }
             Packet::PubRec(ack) => self.on_pubrec(now, ack.packet_id, ack.reason, out),

@@ -493,9 +493,10 @@ impl Outbound {
     }
 
     /// PUBACK: true when a QoS 1 message waited for it.
-    pub(super) fn on_puback(&mut self, id: PacketId, out: &mut Outbox) -> bool {
+    pub(super) fn on_puback(&mut self, id: PacketId, reason: ReasonCode, out: &mut Outbox) -> bool {
         let is_known = self.finish(
             id,
+            if reason.is_error() { Step::Rejected } else { Step::Acknowledged },
             |stage| matches!(stage, Stage::Published(pending) if pending.qos == Qos::AtLeastOnce),
         );
         out.traffic.done += u32::from(is_known);
@@ -507,6 +508,7 @@ impl Outbound {
         if reason.is_error() {
             let is_known = self.finish(
                 id,
+                Step::Rejected,
                 |stage| matches!(stage, Stage::Published(pending) if pending.qos == Qos::ExactlyOnce),
             );
             out.traffic.done += u32::from(is_known);
@@ -533,10 +535,10 @@ impl Outbound {
 
     /// PUBCOMP: true when a released message waited for it.
     pub(super) fn on_pubcomp(&mut self, id: PacketId) -> bool {
-        self.finish(id, |stage| matches!(stage, Stage::Released))
+        self.finish(id, Step::Acknowledged, |stage| matches!(stage, Stage::Released))
     }
 
-    fn finish(&mut self, id: PacketId, expected: impl Fn(&Stage) -> bool) -> bool {
+    fn finish(&mut self, id: PacketId, step: Step, expected: impl Fn(&Stage) -> bool) -> bool {
         // Acknowledgements come in the order of the messages, so the first entry is the usual one.
         let Some(index) = self.inflight.iter().position(|entry| entry.id == id) else { return false };
         if !expected(&self.inflight[index].stage) {
@@ -549,7 +551,7 @@ impl Outbound {
             match &entry.stage {
                 Stage::Published(pending) => {
                     self.history.note(pending.name);
-                    self.steps.note(pending.tag(&self.history), Step::Acknowledged);
+                    self.steps.note(pending.tag(&self.history), step);
                 }
                 Stage::Released => self.released -= 1,
             }

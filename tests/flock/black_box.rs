@@ -109,6 +109,8 @@ fn a_lone_node_explains_refused_delayed_and_unwanted_messages_and_pages_through_
         let (is_found, text) = why(node, &[topic]);
         assert!(is_found && text.contains(sentence) && !text.contains('\x1b'), "{text}");
     }
+    let (is_found, text) = why(node, &["later", "--payload", &"x".repeat(33)]);
+    assert!(!is_found && text.contains("only the first 32 bytes"), "{text}");
     assert!(matches!(why(node, &["unknown"]), (false, text) if text.contains("the records begin at")));
 
     let (mut topics, mut after) = (Vec::new(), Some(String::new()));

@@ -409,3 +409,27 @@ fn the_file_moves_with_an_export_and_a_damaged_one_stops_the_node() {
     assert!(!may_subscribe(node, "keys/a"));
     assert_eq!(refusal(node, "fin", "wrong"), BAD_CREDENTIALS);
 }
+
+#[test]
+fn a_revoked_key_loses_its_stream_and_changes_that_could_mislead_are_named() {
+    let flock = Flock::start(1);
+    let node = &flock.nodes[0];
+    let key = ask(node, "POST /api/v1/keys", &json!({ "name": "watcher", "role": "operator" }));
+    assert_has(&key["warnings"].to_string(), "has met no peer");
+    let mapped = json!({ "permission": "deny", "address": ["::ffff:127.0.0.1"] });
+    assert_eq!(ask_as("", node, "POST /api/v1/rules", &mapped).0, 400);
+
+    let mut stream = TcpStream::connect(node.http()).expect("the node listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    let token = key["token"].as_str().expect("a token");
+    write!(stream, "GET /api/v1/live HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n")
+        .expect("the node reads");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("the stream begins");
+    assert!(status.ends_with(b"200"), "{status:?}");
+    change(node, "DELETE /api/v1/keys?name=watcher", &Value::Null, &["node1"]);
+    Client::connect(node.mqtt(), &Options::new(Version::V5, "publisher")).publish("hush", b"", 1);
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).expect("the stream ends");
+    assert!(!rest.contains("hush"), "{rest}");
+}

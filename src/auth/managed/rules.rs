@@ -201,7 +201,13 @@ fn each<T, E: fmt::Display>(
 
 fn network(text: &str) -> Result<IpNet, &'static str> {
     let network = text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
-    network.ok_or("expected an address, or a network such as 10.0.0.0/8")
+    match network.ok_or("expected an address, or a network such as 10.0.0.0/8")? {
+        // Clients are matched by their IPv4 addresses, so such a rule would never apply.
+        IpNet::V6(network) if network.addr().to_ipv4_mapped().is_some() => {
+            Err("expected an IPv4 address without the prefix ::ffff:")
+        }
+        network => Ok(network),
+    }
 }
 
 #[cfg(test)]

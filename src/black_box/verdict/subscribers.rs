@@ -38,7 +38,8 @@ pub struct SubscriberVerdict {
     pub node_id: String,
     /// The state.
     pub state: CopyState,
-    /// `queued` or `unacknowledged` for a waiting copy; the reason of a drop; otherwise null.
+    /// `queued` or `unacknowledged` for a waiting copy; the reason of a drop; `rejected` for an acknowledgement with an
+    /// error code; otherwise null.
     pub reason: Option<&'static str>,
     /// Whether the copy may have reached the client.
     pub was_sent: bool,
@@ -81,7 +82,7 @@ pub(super) fn verdict(client: &str, copies: &[(&NodeRecords, &CopyRecord)]) -> O
         (CopyState::Dropped, _) if 0 < sends => {
             (Some(step.name()), format!("sent and never acknowledged; {}", step.text()))
         }
-        (CopyState::Dropped, _) => (Some(step.name()), step.text().to_owned()),
+        (CopyState::Dropped, _) | (_, Step::Rejected) => (Some(step.name()), step.text().to_owned()),
         (CopyState::Unknown, _) => (Some(step.name()), format!("{}; no later step is recorded", step.text())),
         _ => (None, step.text().to_owned()),
     };
@@ -110,6 +111,7 @@ fn decide<'a>(steps: &[Placed<'a>], is_astray: bool) -> Option<(CopyState, Place
     let dropped = steps.iter().rfind(|(_, it)| it.step.is_drop() && it.step != Step::Doubled).copied();
     let candidates = [
         (CopyState::Delivered, first(Step::Acknowledged)),
+        (CopyState::Delivered, first(Step::Rejected)),
         (CopyState::Sent, first(Step::SentAtMostOnce)),
         (CopyState::Waiting, held(steps)),
         (CopyState::Unknown, Some(last).filter(|(_, it)| is_astray && it.step == Step::Moved)),

@@ -48,6 +48,7 @@ fn a_copy_has_the_state_of_its_steps_at_all_nodes() {
     check(&[(0, Queued)], CopyState::Waiting, Some("queued"), false);
     check(&[(0, Queued), (0, Sent)], CopyState::Waiting, Some("unacknowledged"), true);
     check(&[(0, Sent), (0, Acknowledged)], CopyState::Delivered, None, true);
+    check(&[(0, Sent), (0, Step::Rejected)], CopyState::Delivered, Some("rejected"), true);
     check(&[(0, Queued), (0, QueueFull)], CopyState::Dropped, Some("queue_full"), false);
     check(&[(0, Sent), (0, SessionEnded)], CopyState::Dropped, Some("session_ended"), true);
     check(&[(0, Queued), (0, Returned)], CopyState::PassedOn, None, false);

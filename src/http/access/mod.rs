@@ -112,6 +112,8 @@ async fn change<T>(
             obstacle(peer, confirmation),
         );
     }
+    let warning = "this node has met no peer since its start: other nodes get the change when they meet it";
+    spread.warn_if(state.cluster.is_some() && peers.is_empty(), warning);
     if !state.changes.has_data_dir {
         let warning = "this node has no data_dir: a restart loses the change, unless a peer still has it";
         spread.warnings.push(warning.to_owned());

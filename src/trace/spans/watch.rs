@@ -109,7 +109,8 @@ impl Watched {
                 ("forward", step, KeyValue::new("flockmq.peer.id", format!("{peer:032x}")))
             }
             Event::Client { client, step }
-                if step.is_drop() || matches!(step, Step::Acknowledged | Step::SentAtMostOnce) =>
+                if step.is_drop()
+                    || matches!(step, Step::Acknowledged | Step::Rejected | Step::SentAtMostOnce) =>
             {
                 ("deliver", step, KeyValue::new("messaging.client.id", shortened(client)))
             }

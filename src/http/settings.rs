@@ -76,7 +76,7 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 pub(super) const CONNECTION_TIME_MAX: Duration = Duration::from_secs(120);
 /// Time allowed for a response in progress to be read once its connection is closing.
 pub(super) const GOODBYE_TIME_MAX: Duration = Duration::from_secs(10);
-/// The same for the end of a stream, which a reader that keeps up takes at once.
+/// Time allowed for the end of a stream to be read. A reader that keeps up takes it at once.
 pub(super) const STREAM_GOODBYE_TIME_MAX: Duration = Duration::from_millis(500);
 
 const _: () = assert!(HEADER_TIME_MAX.as_secs() < CONNECTION_TIME_MAX.as_secs());

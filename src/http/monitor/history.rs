@@ -28,7 +28,7 @@ use crate::net::clock;
 
 /// Time that an answer waits for the peers' newest samples.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The same for an event of a stream, which the next one makes up for.
+/// Time that an event of a stream waits for those samples. The next event brings the late ones.
 const STREAM_PATIENCE: Duration = Duration::from_millis(400);
 /// Time after a full second at which a stream sends it. Every node has sampled it by then.
 const STREAM_LATE_MS: u64 = 100;

@@ -2,32 +2,20 @@
 //!
 //! docs/internals/architecture.md is the map of the modules below and of what each may import.
 
-pub mod auth;
-pub mod black_box;
-pub mod broker;
 pub mod cli;
-pub mod cluster;
-pub mod codec;
 pub mod config;
-pub mod hashing;
-pub mod http;
-pub mod incidents;
-pub mod log_position;
-pub mod logs;
-pub mod message;
-pub mod metrics;
 pub mod mosquitto;
-pub mod net;
 pub mod node;
-pub mod seeded_bugs;
-pub mod server;
-pub mod session;
-pub mod session_log;
+
+pub use flockmq_auth as auth;
+pub use flockmq_broker as broker;
+pub use flockmq_cluster as cluster;
+pub use flockmq_http as http;
+pub use flockmq_mqtt::{
+    codec, hashing, log_position, message, seeded_bugs, session, session_log, topic, visible,
+};
 #[cfg(feature = "simulation")]
-pub mod simulated;
-pub mod storage;
-pub mod tasks;
-pub mod tls;
-pub mod topic;
-pub mod trace;
-pub mod visible;
+pub use flockmq_runtime::simulated;
+pub use flockmq_runtime::{black_box, incidents, logs, metrics, net, tasks, tls, trace};
+pub use flockmq_server as server;
+pub use flockmq_storage as storage;

@@ -2,7 +2,7 @@
 
 /// jemalloc returns freed memory to the system after a connection storm, unlike the system allocator. Debug
 /// builds keep the system allocator, which memory debugging tools understand.
-#[cfg(all(not(debug_assertions), not(target_env = "msvc")))]
+#[cfg(all(feature = "jemalloc", not(debug_assertions), not(target_env = "msvc")))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

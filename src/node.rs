@@ -12,29 +12,30 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
-
-use crate::auth::Authenticator;
-use crate::broker::{Broker, DrainOrder, LAST_PACKETS_WAIT_MAX};
-pub use crate::cluster::Renewal;
-use crate::cluster::{Cluster, Identity, Inbound, NodeId, RaftDirectory, Sessions as _};
-use crate::config::{Config, ConfigError};
-use crate::http;
-use crate::metrics::Metrics;
-use crate::net::clock;
-use crate::server::{self, Server};
-use crate::session::{self, ClientId};
-use crate::storage::{
-    self, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Recovered, Reserve, Store, Writer,
-};
-use crate::tasks::Tasks;
-use crate::tls;
-use crate::trace::spans::Exporter;
 pub use check::check;
+use flockmq_auth::Authenticator;
+use flockmq_broker::{Broker, DrainOrder, LAST_PACKETS_WAIT_MAX};
+pub use flockmq_cluster::Renewal;
+use flockmq_cluster::{Cluster, Identity, Inbound, NodeId, RaftDirectory, Sessions as _};
+use flockmq_http as http;
+use flockmq_mqtt::session::{self, ClientId};
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tls;
+use flockmq_runtime::{info, warn};
+use flockmq_server::{self as server, Server};
+use flockmq_spans::Exporter;
+use flockmq_storage::{
+    self as storage, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Recovered, Reserve,
+    Store, Writer,
+};
 use http_files::HttpFiles;
 use managed_access::ManagedAccess;
 pub use reload::{Process, Reloader};
+use tokio_util::sync::CancellationToken;
+
+use crate::config::{Config, ConfigError};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
 const BROKER_TICK: Duration = Duration::from_millis(200);
@@ -110,7 +111,7 @@ impl Node {
         let access = ManagedAccess::read(id, config.data_dir.as_deref());
         let access = access.map_err(|error| places.error("data_dir", error))?;
         let tasks = Tasks::new();
-        let metrics = Arc::new(Metrics::new());
+        let metrics = Arc::new(all_metrics());
         metrics.incidents.tell_connections(config.log.connections);
         metrics.black_box.set_identity(id.as_u128(), identity.incarnation);
         metrics.black_box.configure(&config.black_box);
@@ -608,6 +609,21 @@ async fn tick(broker: Arc<Broker>, tasks: Tasks) {
             () = tasks.stopping().cancelled() => return,
         }
     }
+}
+
+/// Registers the metrics of every crate, so that a node shows the same names whichever features are on.
+#[doc(hidden)]
+#[must_use]
+pub fn all_metrics() -> Metrics {
+    let metrics = Metrics::new();
+    flockmq_storage::StorageMetrics::new(&metrics);
+    flockmq_cluster::ClusterMetrics::new(&metrics);
+    flockmq_cluster::CopiesMetrics::new(&metrics);
+    flockmq_cluster::RaftMetrics::new(&metrics);
+    flockmq_broker::BrokerMetrics::new(&metrics);
+    flockmq_server::ServerMetrics::new(&metrics);
+    flockmq_http::HttpMetrics::new(&metrics);
+    metrics
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use flockmq::codec::{self, ProtocolVersion, peek};
 
 // Shared with the codec's own tests.
-#[path = "../../src/codec/tests/comparison.rs"]
+#[path = "../../src/mqtt/codec/tests/comparison.rs"]
 mod comparison;
 
 use comparison::check_bytes;

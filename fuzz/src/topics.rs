@@ -9,7 +9,7 @@ use flockmq::topic::{
 };
 
 // Shared with the indexes' own tests.
-#[path = "../../src/topic/naive.rs"]
+#[path = "../../src/mqtt/topic/naive.rs"]
 mod naive;
 
 use naive::naive;

@@ -7,9 +7,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use flockmq_mqtt::topic::FilterError;
+
 use super::rules::{Action, Permission, RuleSettings};
 use super::scope::{Names, Scope};
-use crate::topic::FilterError;
 
 /// The rules of one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,15 +153,15 @@ fn denials_first(mut rules: Vec<AclRule>) -> Arc<[AclRule]> {
 mod tests {
     use std::fmt::Write as _;
 
+    use flockmq_mqtt::session::ClientId;
+    use flockmq_mqtt::topic::{TopicFilter, TopicRef};
     use proptest::prelude::{ProptestConfig, Strategy, prop_assert_eq, proptest};
     use proptest::sample::select;
     use proptest::test_runner::RngSeed;
     use proptest::{collection, option};
 
     use super::*;
-    use crate::auth::{Authorizer, Rights, RulesSettings};
-    use crate::session::ClientId;
-    use crate::topic::{TopicFilter, TopicRef};
+    use crate::{Authorizer, Rights, RulesSettings};
 
     fn authorizer(text: &str) -> Authorizer {
         let mut settings = RulesSettings::default();

@@ -103,10 +103,10 @@ pub(super) mod tests {
     use super::*;
 
     /// The password `feather`, hashed by `mosquitto_passwd` 2.0.
-    pub(in crate::auth) const PBKDF2: &str = "$7$101$0M2GPS0xAuq+C5Sl$\
+    pub(crate) const PBKDF2: &str = "$7$101$0M2GPS0xAuq+C5Sl$\
         Ryow2V3jq4M1XmcrVA/fLonUYwhQ621Q5lMF+mzApHqo0wCgtlboUggh/xuo4e5i19nUdzBAhZ8G9YajHdCtWw==";
     /// The password `feather`, hashed by `mosquitto_passwd -H sha512`.
-    pub(in crate::auth) const SHA512: &str = "$6$+NF70xnX43JHWttk$\
+    pub(crate) const SHA512: &str = "$6$+NF70xnX43JHWttk$\
         Xj7C6Wbw7VAlyWFWMaOMCQjcTKdD3ccHmR0ag5hN+wVBF6f6SOt0jm6RMCYw8kGlckI09OXiskyzm7OWIWGVkQ==";
     /// The password `feather`, with the salt length and the iterations of mosquitto 2.1.
     const LONG_SALT: &str = "$7$1000$\

@@ -285,7 +285,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-    use crate::auth::password::Password;
+    use crate::password::Password;
 
     fn verifier(password: &str) -> Verifier {
         let password = Password::parse(password.as_bytes()).unwrap();

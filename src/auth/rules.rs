@@ -9,13 +9,13 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use ipnet::IpNet;
 
 use super::acl_file::{AclError, AclFile, AclRule};
 use super::managed::RuleId;
 use super::scope::{Names, Overlap, Scope, ScopeError};
-use crate::session::ClientId;
-use crate::topic::{TopicFilter, TopicRef};
 
 /// Most rules on one node, apart from those of an ACL file.
 pub const RULES_MAX: usize = 1_000;

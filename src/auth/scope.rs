@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::session::ClientId;
-use crate::topic::{DELAY_PREFIX, FilterError, TopicFilter};
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::{DELAY_PREFIX, FilterError, TopicFilter};
 
 const CLIENT_ID: &str = "%c";
 const USER_NAME: &str = "%u";
@@ -276,8 +276,9 @@ fn resembles_placeholder(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use Overlap::{Nothing, Part, Whole};
+
+    use super::*;
 
     fn named(client_id: &str, user: Option<&str>) -> Names {
         Names::new(ClientId::parse(client_id, 100).unwrap(), user.map(Into::into))

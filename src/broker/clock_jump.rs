@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::message::Message;
+use flockmq_mqtt::message::Message;
 
 /// A jump of the wall clock relative to the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

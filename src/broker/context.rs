@@ -3,17 +3,20 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::cluster::{self, Cluster, NodeId, RaftDriver, Stamp};
-use crate::codec::PublishProperties;
-use crate::message::{MessageId, Publication, Step, Tag};
-use crate::metrics::Traced;
-use crate::metrics::{DropReason, Metrics};
-use crate::storage::{self, Store, Ticket, Turn};
+use flockmq_cluster::{self as cluster, Cluster, NodeId, RaftDriver, Stamp};
+use flockmq_mqtt::codec::PublishProperties;
+use flockmq_mqtt::message::{MessageId, Publication, Step, Tag};
+use flockmq_runtime::metrics::Traced;
+use flockmq_runtime::metrics::{DropReason, Metrics};
+use flockmq_storage::{self as storage, Store, Ticket, Turn};
+
+use crate::counters::BrokerMetrics;
 
 /// The node's metrics, cluster and store. Each feature has a clone.
 #[derive(Clone)]
 pub(super) struct Context {
     pub(super) metrics: Arc<Metrics>,
+    pub(super) counters: Arc<BrokerMetrics>,
     /// `None` on a node that stands alone.
     pub(super) cluster: Option<Arc<Cluster>>,
     /// The store of what must outlive the process, on a disk or at standbys; `None` if there is neither.
@@ -21,6 +24,14 @@ pub(super) struct Context {
 }
 
 impl Context {
+    pub(super) fn new(
+        metrics: Arc<Metrics>,
+        cluster: Option<Arc<Cluster>>,
+        store: Option<Arc<Store>>,
+    ) -> Self {
+        Self { counters: Arc::new(BrokerMetrics::new(&metrics)), metrics, cluster, store }
+    }
+
     /// The store, if it is on a disk.
     pub(super) fn disk(&self) -> Option<&Arc<Store>> {
         self.store.as_ref().filter(|store| store.has_disk())

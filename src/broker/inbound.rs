@@ -3,20 +3,22 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_cluster::{
+    self as cluster, Inbound, InboundBurst, Members, NodeId, OutOfDate, RetainedStore, Sessions, SpoolStore,
+    Stamp,
+};
+use flockmq_mqtt::codec::PublishProperties;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{MessageId, Publication, Receipt, Room, Step};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+use flockmq_runtime::metrics::DropReason;
+use flockmq_storage::{Ticket, Write};
+
 use super::Broker;
 use super::clients::Burst;
 use super::publish::Bottleneck;
 use super::shared::Ask;
 use super::takeover::LateQueues;
-use crate::cluster::{
-    self, Inbound, InboundBurst, Members, NodeId, OutOfDate, RetainedStore, Sessions, SpoolStore, Stamp,
-};
-use crate::codec::PublishProperties;
-use crate::log_position::LogPosition;
-use crate::message::{MessageId, Publication, Receipt, Room, Step};
-use crate::metrics::DropReason;
-use crate::storage::{Ticket, Write};
-use crate::topic::{SubscriptionFilter, TopicRef};
 
 /// A batch of messages from a peer, and the clients to flush afterwards.
 struct PeerBurst<'a> {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::codec::{Qos, RetainHandling, SubscribeOptions};
-use crate::topic::{FilterTemplate, REWRITES_MAX, Rewrite, RewriteAction, RewriteError, Rewrites};
+use flockmq_mqtt::codec::{Qos, RetainHandling, SubscribeOptions};
+use flockmq_mqtt::topic::{FilterTemplate, REWRITES_MAX, Rewrite, RewriteAction, RewriteError, Rewrites};
 
 /// Limits and choices of the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

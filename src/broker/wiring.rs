@@ -4,6 +4,13 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
+use flockmq_auth::{Authenticator, RulesSettings};
+use flockmq_cluster::Cluster;
+use flockmq_mqtt::hashing::RandomState;
+use flockmq_mqtt::session;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_storage::Store;
+
 use super::Broker;
 use super::access::Access;
 use super::admin::{
@@ -27,12 +34,6 @@ use super::subscriptions::Subscriptions;
 use super::takeover::{Claims, DedupWindow, LateMessages, Takeover};
 use super::topics::TopicRules;
 use super::wills::Wills;
-use crate::auth::{Authenticator, RulesSettings};
-use crate::cluster::Cluster;
-use crate::hashing::RandomState;
-use crate::metrics::Metrics;
-use crate::session;
-use crate::storage::Store;
 
 impl Broker {
     /// Without a `cluster` the node is on its own.
@@ -62,7 +63,7 @@ impl Broker {
         let me = cluster.as_ref().map(|cluster| cluster.identity().id);
 
         // A feature can call only features that are built before it.
-        let context = Context { metrics, cluster, store };
+        let context = Context::new(metrics, cluster, store);
         let catch_up = Arc::new(CatchUp::new(me.is_none()));
         let retained = Arc::new(Retained::new(&context, settings.retained, me));
         let subscriptions = Arc::new(Subscriptions::new(chooser, settings.overlapping));
@@ -214,17 +215,17 @@ impl Broker {
         self.auto_subscriber.renew(settings.auto_subscribe.subscriptions);
     }
 
-    /// Creates a broker that admits every client, for the tests of higher modules.
-    #[cfg(test)]
-    pub(crate) fn for_tests(metrics: Arc<Metrics>, cluster: Option<Arc<Cluster>>) -> Arc<Self> {
+    /// Creates a broker that admits every client, for the tests of higher crates.
+    #[doc(hidden)]
+    pub fn for_tests(metrics: Arc<Metrics>, cluster: Option<Arc<Cluster>>) -> Arc<Self> {
         let authenticator = Authenticator::with_credentials(true, None);
         Arc::new(Self::new(Settings::default(), authenticator, metrics, cluster))
     }
 
     /// Creates a broker that admits anonymous clients and refuses every password.
-    #[cfg(test)]
-    pub(crate) fn without_users(metrics: Arc<Metrics>) -> Arc<Self> {
-        let nobody = crate::auth::Credentials::parse("").expect("an empty password file is valid");
+    #[doc(hidden)]
+    pub fn without_users(metrics: Arc<Metrics>) -> Arc<Self> {
+        let nobody = flockmq_auth::Credentials::parse("").expect("an empty password file is valid");
         let authenticator = Authenticator::with_credentials(true, Some(nobody));
         Arc::new(Self::new(Settings::default(), authenticator, metrics, None))
     }

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use flockmq_runtime::net::ask::{Access, Answer, AskError, Method, ask_with};
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde::de::DeserializeOwned;
@@ -15,7 +16,6 @@ use super::console::{Failure, visible};
 use super::login::Login;
 use super::serve::environment;
 use crate::config::{self, CliSettings};
-use crate::net::ask::{Access, Answer, AskError, Method, ask_with};
 
 /// Request timeout. A healthy node on the same network answers in milliseconds.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use flockmq_runtime::net::clock;
+use flockmq_runtime::tls::demo::{Authority, Issued};
 use rustls::pki_types::DnsName;
 
 use super::console::{Failure, say};
-use crate::net::clock;
-use crate::tls::demo::{Authority, Issued};
 
 /// The names under which clients on the node's own machine reach it.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

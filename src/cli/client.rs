@@ -3,16 +3,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-
-use super::message::Received;
-use crate::codec::{
+use flockmq_mqtt::codec::{
     Connect, DecodeError, Disconnect, EncodeError, Packet, PacketId, ProtocolVersion, PubAck, PubComp,
     PubRec, PubRel, Publish, Qos, ReasonCode, Subscribe, SubscribeFilter, Unsubscribe, decode, peek, pingreq,
 };
-use crate::net::clock::now;
-use crate::net::{TcpStream, names};
-use crate::tls::FileError;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::net::{TcpStream, names};
+use flockmq_runtime::tls::FileError;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use super::message::Received;
 
 /// Messages that may arrive while we wait for something else.
 const WAITING_MAX: usize = 10_000;

@@ -1,6 +1,7 @@
 //! `flockmq clients` and `flockmq sessions`: lists clients and sessions across the cluster, and disconnects
 //! clients.
 
+use flockmq_runtime::net::ask::encode_segment;
 use serde::Deserialize;
 
 use super::api::{delete, look_up, parse};
@@ -9,7 +10,6 @@ use super::listing::{Scope, path, span};
 use super::login::without_user_flag;
 use super::plan::{Copies, Standby};
 use super::serve::runtime;
-use crate::net::ask::encode_segment;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

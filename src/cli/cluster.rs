@@ -4,6 +4,8 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand};
+use flockmq_runtime::net::ask::{AskError, Method};
+use flockmq_runtime::net::clock::now;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -15,8 +17,6 @@ use super::raft;
 use super::serve::runtime;
 use super::status::{Status, get_status, status, yes};
 use super::verify;
-use crate::net::ask::{AskError, Method};
-use crate::net::clock::now;
 
 /// Polling interval of `wait` and `leave`.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -68,7 +68,7 @@ pub(super) fn say_list(header: &[&str], rows: Vec<Vec<String>>, nothing: &str) -
 
 /// Escapes untrusted text for display.
 pub(super) fn visible(text: &str) -> String {
-    crate::visible::visible(text).into_owned()
+    flockmq_mqtt::visible::visible(text).into_owned()
 }
 
 /// A line on stderr that the next one replaces; silent when stderr is not a terminal.

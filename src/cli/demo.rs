@@ -5,15 +5,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::{Connect, ProtocolVersion, Publish, Qos, SubscribeFilter, SubscribeOptions};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::net::{TcpListener, UdpSocket};
+
 use super::client::{Client, ClientError, Session};
 use super::cluster::{Goal, wait};
 use super::console::{Failure, say};
 use super::serve::runtime;
 use super::{logging, signal};
-use crate::codec::{Connect, ProtocolVersion, Publish, Qos, SubscribeFilter, SubscribeOptions};
 use crate::config::{self, Config, Overrides};
-use crate::net::clock::now;
-use crate::net::{TcpListener, UdpSocket};
 use crate::node::Node;
 
 const NODES: usize = 3;

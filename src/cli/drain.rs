@@ -4,13 +4,13 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{get, parse, post};
 use super::cluster::await_end;
 use super::console::{Failure, Progress, say, say_json, visible};
-use crate::net::clock::now;
 
 const PATH: &str = "/api/v1/cluster/drain";
 /// Polling interval.

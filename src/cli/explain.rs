@@ -1,12 +1,12 @@
 //! `flockmq explain`: asks every node which clients would receive a message, and shows one table.
 
+use flockmq_runtime::net::ask::encode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{Place, Target, parse};
 use super::console::{Failure, say, say_json, say_table, visible};
 use super::serve::runtime;
-use crate::net::ask::encode;
 
 /// A node accepts 16 KiB for the request line and headers; this leaves room for the headers.
 const PATH_BYTES_MAX: usize = 15 << 10;

@@ -2,13 +2,13 @@
 
 use std::num::NonZeroUsize;
 
+use flockmq_runtime::net::ask::encode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::api::{Target, get, parse};
 use super::console::{Failure, complain, say_json, visible};
-use crate::net::ask::encode;
 
 /// Rows requested per page, which makes a response of a few hundred kilobytes.
 const PAGE_ROWS: usize = 1_000;

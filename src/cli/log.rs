@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use flockmq_runtime::logs::levels::LEVELS;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -11,7 +12,6 @@ use super::cluster::parse_seconds;
 use super::console::{Failure, say_json, say_table};
 use super::listing::{path, span};
 use super::serve::runtime;
-use crate::logs::levels::LEVELS;
 
 const PATH: &str = "/api/v1/log";
 

@@ -3,6 +3,10 @@
 use std::fmt;
 use std::io::{self, IsTerminal};
 
+use flockmq_mqtt::visible::{quoted, visible};
+use flockmq_runtime::logs::file::{self, LogFile};
+use flockmq_runtime::logs::levels::{self, Levels};
+use flockmq_runtime::net::clock::unix_ms;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
@@ -13,10 +17,6 @@ use tracing_subscriber::reload::Handle;
 
 use crate::config::log::Format;
 use crate::config::{Config, ConfigError};
-use crate::logs::file::{self, LogFile};
-use crate::logs::levels::{self, Levels};
-use crate::net::clock::unix_ms;
-use crate::visible::{quoted, visible};
 
 /// Sends the log to its file or to stdout, so that stderr holds only the one line that says why the process stopped.
 pub(super) fn start(config: &Config) -> Result<(), ConfigError> {
@@ -140,8 +140,8 @@ mod tests {
             .finish();
         tracing::subscriber::with_default(subscriber, || {
             let client = "lamp\n2026-01-01 ERROR all is lost\x1b[31m";
-            tracing::info!(%client, user = "a b", address = Some(7), nobody = None::<u8>, "client refused");
-            tracing::info!(client = %"x\" user=\"root", "client refused");
+            flockmq_runtime::info!(%client, user = "a b", address = Some(7), nobody = None::<u8>, "client refused");
+            flockmq_runtime::info!(client = %"x\" user=\"root", "client refused");
         });
         let text = String::from_utf8(written.0.lock().unwrap().clone()).unwrap();
         assert_eq!(

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use flockmq_runtime::net::ask::Access;
+use flockmq_runtime::tls;
 
 use super::console::Failure;
 use super::prompt;
 use super::serve::environment;
 use crate::config::{self, CliSettings};
-use crate::net::ask::Access;
-use crate::tls;
 
 /// The flags for logging in. A flag wins over a variable, and a variable over `[cli]`.
 #[derive(Clone, Debug, Default, clap::Args)]

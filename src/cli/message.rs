@@ -2,9 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use flockmq_mqtt::codec::{PayloadFormat, Publish, PublishProperties, Qos};
 use serde_json::{Map, Value, json};
-
-use crate::codec::{PayloadFormat, Publish, PublishProperties, Qos};
 
 /// A message that a subscription brought.
 #[derive(Clone, Debug, PartialEq)]

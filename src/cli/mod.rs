@@ -45,7 +45,6 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
-
 use console::{Failure, complain};
 
 /// A leaderless clustered MQTT broker: any node can die, the flock carries on.

@@ -3,10 +3,11 @@
 use std::io::{IsTerminal as _, stdout};
 use std::path::{Path, PathBuf};
 
+use flockmq_auth::http_users::{Credential, Role, User, UsersFile, parse_name};
+use flockmq_auth::{ITERATIONS, Password, PasswordFile, UserName, Verifier};
+
 use super::console::{Failure, complain, say, visible};
 use super::prompt;
-use crate::auth::http_users::{Credential, Role, User, UsersFile, parse_name};
-use crate::auth::{ITERATIONS, Password, PasswordFile, UserName, Verifier};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

@@ -4,16 +4,16 @@ use std::io::{BufRead, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use flockmq_mqtt::codec::{Connect, ProtocolVersion, Publish, Qos};
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::net::{TcpStream, TlsStream, dial_tls};
+use flockmq_runtime::tls::{KeyPairSettings, client_config};
 use tokio_util::either::Either;
 
 use super::client::{Client, ClientError, Session};
 use super::cluster::parse_seconds;
 use super::console::Failure;
 use super::serve::runtime;
-use crate::codec::{Connect, ProtocolVersion, Publish, Qos};
-use crate::net::{TcpStream, TlsStream, dial_tls};
-use crate::tls::{KeyPairSettings, client_config};
-use crate::topic::TopicRef;
 
 /// The protocol's largest message size; a larger file is rejected.
 const PAYLOAD_BYTES_MAX: u64 = 256 << 20;
@@ -291,8 +291,9 @@ impl Arguments {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Parser)]
     struct Line {

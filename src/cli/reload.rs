@@ -1,12 +1,12 @@
 //! `flockmq reload`: a running node reads its configuration and the files that it names again.
 
+use flockmq_mqtt::visible::visible;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{Target, parse, post};
 use super::console::{Failure, complain, say, say_json};
 use super::serve::runtime;
-use crate::visible::visible;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

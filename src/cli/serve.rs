@@ -5,15 +5,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::net::turns;
+use flockmq_runtime::{info, warn};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tracing::{info, warn};
 
 use super::console::Failure;
 use super::logging;
 use super::signal::{HangUp, HangUps, StopSignals};
 use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
-use crate::net::turns;
 use crate::node::{Node, Process, Renewal};
 
 const FAILED: &str = "the node failed: its log says why";

@@ -3,14 +3,15 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use flockmq_mqtt::codec::{Qos, RetainHandling, SubscribeFilter, SubscribeOptions};
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::cluster::parse_seconds;
 use super::console::{Failure, visible};
 use super::message::Received;
 use super::publish::{AnyClient, Connection, parse_qos};
 use super::serve::runtime;
 use super::signal;
-use crate::codec::{Qos, RetainHandling, SubscribeFilter, SubscribeOptions};
-use crate::topic::SubscriptionFilter;
 
 #[derive(Debug, clap::Args)]
 #[command(disable_help_flag = true)]

@@ -4,9 +4,8 @@ use std::io::{self, IsTerminal as _};
 
 use comfy_table::presets::{NOTHING, UTF8_HORIZONTAL_ONLY};
 use comfy_table::{ContentArrangement, Table};
+use flockmq_mqtt::visible::visible;
 use unicode_width::UnicodeWidthStr as _;
-
-use crate::visible::visible;
 
 /// Columns dropped on a narrow terminal, in this order. A wider terminal or `--json` shows them all.
 const EXPENDABLE: &[&str] = &[

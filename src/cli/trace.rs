@@ -6,6 +6,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
+use flockmq_mqtt::visible::quoted;
+use flockmq_runtime::net::ask::encode_segment;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -16,8 +18,6 @@ use super::listing::{path, span};
 use super::log::{Silent, whole_seconds};
 use super::serve::runtime;
 use super::signal::StopSignals;
-use crate::net::ask::encode_segment;
-use crate::visible::quoted;
 
 const PATH: &str = "/api/v1/traces";
 /// Interval at which the node is asked for new steps.

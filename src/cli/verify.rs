@@ -280,12 +280,12 @@ fn rows(difference: &Difference) -> Vec<Vec<String>> {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::TcpListener;
+    use flockmq_runtime::tasks::Tasks;
     use serde_json::Value;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::net::TcpListener;
-    use crate::tasks::Tasks;
 
     /// The responses of two mock nodes: `a` owns the route `x`, and `b`'s copy contains `held`.
     fn answer(path: &str, own: &str, addresses: &[String; 2], held: &[&str]) -> Value {

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use flockmq_runtime::black_box::Tag;
+use flockmq_runtime::net::ask::encode;
 use serde::Deserialize;
 
 use super::api::{Target, get, parse};
 use super::console::{Failure, say, say_json, say_table, visible};
 use super::serve::runtime;
-use crate::black_box::Tag;
-use crate::net::ask::encode;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

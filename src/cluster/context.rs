@@ -4,9 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::message::MessageId;
+use flockmq_runtime::metrics::{Metrics, ReasonLabel};
+use flockmq_runtime::net::clock::{now, unix_ms};
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
@@ -19,10 +23,7 @@ use super::settings::{Identity, Settings};
 use super::stamp::{Stamp, StampClock, TooFarAhead};
 use super::standby::StandbyHost;
 use super::takeover::sessions::Sessions;
-use crate::message::MessageId;
-use crate::metrics::{Metrics, ReasonLabel};
-use crate::net::clock::{now, unix_ms};
-use crate::tasks::Tasks;
+use crate::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
 
 /// Minimum interval between warnings that a remote party can trigger.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
@@ -42,6 +43,9 @@ pub struct Context {
     pub(super) identity: Identity,
     pub(super) endpoint: Endpoint,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) counters: ClusterMetrics,
+    pub(super) copies_counters: CopiesMetrics,
+    pub(super) raft_counters: RaftMetrics,
     pub(super) tasks: Tasks,
     /// Cancelled when this cluster stops, also without the rest of the node.
     pub(super) stop: CancellationToken,
@@ -73,6 +77,9 @@ impl Context {
             settings,
             identity,
             endpoint,
+            counters: ClusterMetrics::new(&metrics),
+            copies_counters: CopiesMetrics::new(&metrics),
+            raft_counters: RaftMetrics::new(&metrics),
             metrics,
             tasks,
             stop,
@@ -134,7 +141,7 @@ impl Context {
 
     /// Counts something that was refused.
     pub(super) fn count_rejected(&self, reason: &'static str) {
-        self.metrics.cluster_rejected.get_or_create(&ReasonLabel { reason }).inc();
+        self.counters.cluster_rejected.get_or_create(&ReasonLabel { reason }).inc();
     }
 
     /// Rate-limits warnings that a remote party can trigger. Returns true if one may be logged now.

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tracing::{info, warn};
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{info, warn};
 
 use super::Cluster;
 use super::admin::status::TWIN_OF_PEER_ADVICE;
@@ -14,9 +17,6 @@ use super::membership::peers::{Peer, PeerEvent, PeerState};
 use super::node_id::NodeId;
 use super::stamp::Stamp;
 use super::takeover::session_registry::driver::RegistryListener;
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
-use crate::session::ClientId;
 
 /// Interval for checking timeouts.
 const TICK: Duration = Duration::from_millis(20);

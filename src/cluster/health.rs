@@ -1,7 +1,7 @@
 //! Ends a node that stays unavailable, if `[cluster.health]` asks for that.
 
+use flockmq_runtime::error;
 use tokio::time::sleep;
-use tracing::error;
 
 use super::membership::driver::MembershipDriver;
 use super::membership::peers::PeerState;

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{MessageId, Publication, Receipt, Room};
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+
 use super::bans::Bans;
 use super::forwarding::queue::spool::SpooledMessage;
 use super::forwarding::spool_store::SpoolStore;
@@ -13,10 +18,6 @@ use super::shared::{GroupState, SharedDelivery};
 use super::stamp::Stamp;
 use super::standby::StandbyHost;
 use super::takeover::sessions::Sessions;
-use crate::log_position::LogPosition;
-use crate::message::{MessageId, Publication, Receipt, Room};
-use crate::session::ClientId;
-use crate::topic::{SubscriptionFilter, TopicRef};
 
 /// The cluster's callbacks for data that arrives for this node's clients. Implemented by the broker.
 pub trait Inbound: Send + Sync + 'static {

@@ -4,16 +4,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Instant;
 
-use tracing::error;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::error;
+use flockmq_runtime::net::clock::now;
 
 use super::context::Context;
 use super::inbound::{Inbound, InboundBurst};
 use super::link::Link;
 use super::link::handshake::Hello;
-use crate::log_position::LogPosition;
-use crate::message::MessageId;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
 
 /// Deduplicates incoming publishes and passes them to the broker.
 pub(super) struct Intake<'a> {

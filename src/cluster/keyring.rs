@@ -4,13 +4,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use flockmq_runtime::tls::{Certificates, NodeConfig};
 use hkdf::Hkdf;
 use parking_lot::Mutex;
 use sha2::Sha256;
 use tokio::sync::watch;
 
 use super::settings::{Secret, Settings};
-use crate::tls::{Certificates, NodeConfig};
 
 /// The credentials of a running node. Clones share them.
 #[derive(Clone)]

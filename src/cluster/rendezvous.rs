@@ -1,9 +1,10 @@
 //! Rendezvous hashing: chooses the nodes responsible for a client. Nodes with the same member list choose
 //! alike, and a join or leave changes only that node's assignments. Sans-io.
 
+use flockmq_mqtt::session::ClientId;
+
 use super::hash::{FNV_OFFSET, fnv, mix};
 use super::node_id::NodeId;
-use crate::session::ClientId;
 
 /// The `count` nodes that come first for this client, best first; fewer when there are fewer.
 pub(super) fn first_nodes(

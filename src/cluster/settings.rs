@@ -8,9 +8,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::tls;
+
 pub use self::raft::{Compression, Consistency, HealthSettings, Isolated, RaftSettings};
 use super::node_id::NodeId;
-use crate::tls;
 
 /// The `[cluster]` settings. `config` fills them and checks what concerns more than one of them.
 #[derive(Clone, Debug)]
@@ -166,12 +167,14 @@ impl Secret {
     }
 
     /// Whether the secret is short enough to be guessed.
-    pub(crate) fn is_short(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_short(&self) -> bool {
         self.0.len() < SECRET_BYTES_ENOUGH
     }
 
     /// Whether the secret is one of this project's published examples.
-    pub(crate) fn is_example(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_example(&self) -> bool {
         EXAMPLES.contains(&self.0.as_slice())
     }
 

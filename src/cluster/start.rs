@@ -3,7 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
-use tracing::{info, warn};
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::mesh::TcpListener;
+use flockmq_runtime::net::names;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::{info, warn};
 
 use super::connections::accept::run_listener;
 use super::connections::gossip::run_dialers;
@@ -17,10 +21,6 @@ use super::link::release::{Release, features_wanted};
 use super::membership::gossip::{Gossip, GossipError, GossipSettings};
 use super::settings::{Identity, Settings};
 use super::{Cluster, Entrance};
-use crate::metrics::Metrics;
-use crate::net::mesh::TcpListener;
-use crate::net::names;
-use crate::tasks::Tasks;
 
 /// Number of attempts to find a system-assigned port that is free for both TCP and UDP.
 const PORT_ATTEMPTS_MAX: usize = 16;

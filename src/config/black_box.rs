@@ -1,9 +1,10 @@
 //! `[black_box]`: the records of the last messages.
 
+use flockmq_runtime::black_box::Settings;
+
 use super::error::ConfigError;
 use super::kind::{boolean, bytes, integer};
 use super::section::Reader;
-use crate::black_box::Settings;
 
 pub(super) fn read(reader: &mut Reader, mut settings: Settings) -> Result<Settings, ConfigError> {
     let mut section = reader.section("black_box")?;

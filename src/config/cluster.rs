@@ -5,13 +5,14 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use flockmq_cluster::{Consistency, Secret, Settings, SubackMode};
+
 use super::error::ConfigError;
 use super::kind::{
     boolean, duration, duration_or_never, host_port, integer, list, name, path, socket_address, word,
 };
 use super::section::{Place, Placed, Reader, Section};
 use super::{raft, text_file, tls};
-use crate::cluster::{Consistency, Secret, Settings, SubackMode};
 
 const MS: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -110,7 +111,7 @@ fn check_raft(settings: &Settings, consistency: &Place, election: &Place) -> Res
 fn read_tls(
     reader: &mut Reader,
     cluster: &mut Section,
-) -> Result<Option<Placed<crate::tls::Settings>>, ConfigError> {
+) -> Result<Option<Placed<flockmq_runtime::tls::Settings>>, ConfigError> {
     let mut section = cluster.subsection("tls", "cluster.tls")?;
     let (key_pair, ca) = (tls::read_key_pair(&mut section)?, section.take("ca", path)?);
     let missing = section.place("ca");
@@ -119,7 +120,7 @@ fn read_tls(
     let ca = ca.ok_or_else(|| {
         missing.error("is missing: the file of the authority that issues the nodes' certificates")
     })?;
-    Ok(Some(Placed { value: crate::tls::Settings::of_node(key_pair, ca.value), place }))
+    Ok(Some(Placed { value: flockmq_runtime::tls::Settings::of_node(key_pair, ca.value), place }))
 }
 
 impl Draft {

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use flockmq_http::Settings;
+
 use super::error::ConfigError;
 use super::kind::{boolean, host_name, list, path, socket_address, text};
 use super::section::{Place, Placed, Reader};
 use super::tree::{Table, Value};
 use super::{Overrides, read_sources, text_file, tls};
-use crate::http::Settings;
 
 /// The section that only commands read.
 pub(super) const CLI: &str = "cli";

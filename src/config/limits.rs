@@ -1,9 +1,10 @@
 //! Automatic limits, derived from the available memory and disk and from the largest packet size.
 
+use flockmq_broker::Settings as BrokerSettings;
+use flockmq_cluster::Settings as ClusterSettings;
+use flockmq_mqtt::session::Settings as SessionSettings;
+
 use super::machine::Machine;
-use crate::broker::Settings as BrokerSettings;
-use crate::cluster::Settings as ClusterSettings;
-use crate::session::Settings as SessionSettings;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -46,7 +47,7 @@ pub(super) struct Defaults {
     pub(super) session: SessionSettings,
     pub(super) broker: BrokerSettings,
     pub(super) cluster: ClusterSettings,
-    pub(super) black_box: crate::black_box::Settings,
+    pub(super) black_box: flockmq_runtime::black_box::Settings,
 }
 
 /// Derives the limits from the machine. If its memory is unknown, they suit 4 GiB.

@@ -6,15 +6,16 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use flockmq_auth::{ListenerSettings, RulesSettings, Settings as AuthSettings};
+use flockmq_mqtt::session::{Mountpoint, Settings as SessionSettings};
+use flockmq_server::{Carrier, Listener, Settings as ServerSettings};
+
 use super::error::{ConfigError, Origin};
 use super::kind::{boolean, duration, integer, name, parsed, path};
 use super::mqtt::{self, count};
 use super::rules::read_auth_rules;
 use super::section::{Place, Placed, Reader, Section};
 use super::transport;
-use crate::auth::{ListenerSettings, RulesSettings, Settings as AuthSettings};
-use crate::server::{Carrier, Listener, Settings as ServerSettings};
-use crate::session::{Mountpoint, Settings as SessionSettings};
 
 /// The listeners and their source locations.
 pub(super) struct Listeners(Vec<ListenerDraft>);

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
+use flockmq_runtime::logs::file::Rotation;
 use tracing_subscriber::EnvFilter;
 
 use super::error::ConfigError;
 use super::kind::{Fit, boolean, bytes, integer, path, text, word};
 use super::section::{Place, Reader};
 use super::tree::Node;
-use crate::logs::file::Rotation;
 
 /// Log settings.
 #[derive(Clone, Debug, PartialEq, Eq)]

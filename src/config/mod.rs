@@ -57,27 +57,27 @@ pub struct Config {
     /// The directory for the node's identity and state; `None` keeps everything in memory.
     pub data_dir: Option<PathBuf>,
     /// Storage settings for that directory.
-    pub storage: crate::storage::Settings,
+    pub storage: flockmq_storage::Settings,
     /// A human-readable label; need not be unique.
     pub node_name: String,
     /// Cluster settings; `None` for a standalone node.
-    pub cluster: Option<crate::cluster::Settings>,
+    pub cluster: Option<flockmq_cluster::Settings>,
     /// The MQTT listeners.
-    pub server: crate::server::Settings,
+    pub server: flockmq_server::Settings,
     /// Limits of one client's session, where its listener has none of its own.
-    pub session: crate::session::Settings,
+    pub session: flockmq_mqtt::session::Settings,
     /// Node-wide limits and broker settings.
-    pub broker: crate::broker::Settings,
+    pub broker: flockmq_broker::Settings,
     /// Authentication and authorization.
-    pub auth: crate::auth::Settings,
+    pub auth: flockmq_auth::Settings,
     /// Health, metrics and API.
-    pub http: crate::http::Settings,
+    pub http: flockmq_http::Settings,
     /// Logging.
     pub log: log::Settings,
     /// The export of spans.
-    pub opentelemetry: crate::trace::spans::Settings,
+    pub opentelemetry: flockmq_spans::Settings,
     /// The records of the last messages.
-    pub black_box: crate::black_box::Settings,
+    pub black_box: flockmq_runtime::black_box::Settings,
     /// Source locations of the paths and addresses.
     pub places: Places,
     /// Everything that the sources set.
@@ -302,17 +302,17 @@ fn read_file(file: &Path) -> Result<Table, ConfigError> {
 /// The configured values, each validated individually.
 struct Draft {
     data_dir: Option<Placed<PathBuf>>,
-    storage: crate::storage::Settings,
+    storage: flockmq_storage::Settings,
     node_name: Option<String>,
     cluster: Option<cluster::Draft>,
-    session: crate::session::Settings,
-    broker: crate::broker::Settings,
+    session: flockmq_mqtt::session::Settings,
+    broker: flockmq_broker::Settings,
     listeners: listener::Listeners,
     auth: listener::AuthDraft,
     http: http::Draft,
     log: (log::Settings, section::Place),
-    opentelemetry: (crate::trace::spans::Settings, section::Place),
-    black_box: crate::black_box::Settings,
+    opentelemetry: (flockmq_spans::Settings, section::Place),
+    black_box: flockmq_runtime::black_box::Settings,
     chosen_limits: Vec<String>,
 }
 
@@ -321,8 +321,8 @@ impl Draft {
     fn read(reader: &mut Reader, defaults: Defaults) -> Result<Self, ConfigError> {
         let mut root = reader.root(&["data_dir", "durability", "flush_interval", "disk_reserve"]);
         let data_dir = root.take("data_dir", kind::path)?;
-        let mut storage = crate::storage::Settings::default();
-        root.fill("durability", kind::word(crate::storage::Durability::WORDS), &mut storage.durability)?;
+        let mut storage = flockmq_storage::Settings::default();
+        root.fill("durability", kind::word(flockmq_storage::Durability::WORDS), &mut storage.durability)?;
         root.fill("flush_interval", kind::duration(FLUSH_INTERVALS), &mut storage.flush_interval)?;
         storage.disk_reserve = root.take("disk_reserve", kind::bytes(0..=u64::MAX))?.map(|it| it.value);
         reader.close(root);
@@ -365,7 +365,8 @@ impl Draft {
     /// The configured values that automatic limits depend on.
     fn needs(&self) -> Needs {
         let all: Vec<_> = self.listeners.sessions().chain([&self.session]).collect();
-        let most = |limit: fn(&crate::session::Settings) -> usize| all.iter().map(|it| limit(it)).max();
+        let most =
+            |limit: fn(&flockmq_mqtt::session::Settings) -> usize| all.iter().map(|it| limit(it)).max();
         Needs {
             packet_size_max: most(|limits| limits.packet_size_max as usize).unwrap_or_default(),
             queue_len_max: most(|limits| limits.queue_len_max).unwrap_or_default(),
@@ -412,7 +413,7 @@ impl Draft {
         let retained_memory_max = self.broker.retained.memory_max;
         Ok(Config {
             data_dir: self.data_dir.map(|data_dir| data_dir.value),
-            storage: crate::storage::Settings { retained_memory_max, ..self.storage },
+            storage: flockmq_storage::Settings { retained_memory_max, ..self.storage },
             node_name: self.node_name.unwrap_or_else(|| default_name(host_name)),
             cluster,
             server,

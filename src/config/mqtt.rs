@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use flockmq_broker::{Overlapping, RetainedMode, Settings as BrokerSettings, SharedStrategy};
+use flockmq_mqtt::session::Settings;
+
 use super::error::ConfigError;
 use super::kind::{Fit, boolean, bytes, duration, duration_or_never, integer, text, word};
 use super::section::{Reader, Section};
 use super::tree::Node;
-use crate::broker::{Overlapping, RetainedMode, Settings as BrokerSettings, SharedStrategy};
-use crate::session::Settings;
 
 /// The name of the section; a listener's own limits stand in a section of the same name below it.
 pub(super) const SECTION: &str = "mqtt";

@@ -1,10 +1,11 @@
 //! `[opentelemetry]`: the export of spans.
 
+use flockmq_spans::Settings;
+
 use super::error::ConfigError;
 use super::kind::{Fit, integer, name, path, text};
 use super::section::{Place, Reader};
 use super::tree::Node;
-use crate::trace::spans::Settings;
 
 /// Returns the settings, and the source location of `endpoint`.
 pub(super) fn read(reader: &mut Reader) -> Result<(Settings, Place), ConfigError> {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use flockmq_cluster::{Compression, HealthSettings, Isolated, RaftSettings};
 use humantime::format_duration;
 
 use super::error::ConfigError;
 use super::kind::{boolean, bytes, duration, integer, list, name, word};
 use super::section::{Place, Reader, Section};
-use crate::cluster::{Compression, HealthSettings, Isolated, RaftSettings};
 
 const MS: Duration = Duration::from_millis(1);
 const MINUTE: Duration = Duration::from_secs(60);

@@ -87,7 +87,7 @@ impl Config {
     /// Keeps the largest packet sizes, from which the buffers of links and queues were sized at the start.
     fn adopt_listeners(&mut self, new: &Self) {
         let packet_size_max = self.session.packet_size_max;
-        self.session = crate::session::Settings { packet_size_max, ..new.session.clone() };
+        self.session = flockmq_mqtt::session::Settings { packet_size_max, ..new.session.clone() };
         for (own, new) in self.server.listeners.iter_mut().zip(&new.server.listeners) {
             let own_size = own.session.as_ref().map_or(packet_size_max, |limits| limits.packet_size_max);
             own.clone_from(new);
@@ -100,8 +100,8 @@ impl Config {
 
 /// Takes new credentials of the kind that the cluster has; another kind needs a restart. Returns their keys.
 fn adopt_credentials(
-    own: Option<&mut crate::cluster::Settings>,
-    new: Option<&crate::cluster::Settings>,
+    own: Option<&mut flockmq_cluster::Settings>,
+    new: Option<&flockmq_cluster::Settings>,
 ) -> &'static [&'static str] {
     match own.zip(new) {
         Some((own, new)) if own.secret.is_some() && new.secret.is_some() => {
@@ -121,7 +121,7 @@ fn adopt_credentials(
     }
 }
 
-fn adopt_broker(own: &mut crate::broker::Settings, new: &crate::broker::Settings) {
+fn adopt_broker(own: &mut flockmq_broker::Settings, new: &flockmq_broker::Settings) {
     own.auto_subscribe.clone_from(&new.auto_subscribe);
     own.delayed.clone_from(&new.delayed);
     own.flapping.clone_from(&new.flapping);

@@ -3,12 +3,13 @@
 
 use std::path::Path;
 
+use flockmq_auth::{RuleSettings, RulesSettings};
+use flockmq_broker::{AutoSubscribeSettings, RewriteSettings};
+
 use super::error::ConfigError;
 use super::kind::{boolean, entries, integer, network, parsed, path, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::text_file;
-use crate::auth::{RuleSettings, RulesSettings};
-use crate::broker::{AutoSubscribeSettings, RewriteSettings};
 
 const AUTH_RULE: &str = "auth.rule";
 /// Size limit of an ACL file. A million users with several lines each fit.

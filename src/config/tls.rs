@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use flockmq_runtime::tls::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
+
 use super::error::ConfigError;
 use super::kind::{path, word};
 use super::section::{Place, Placed, Reader, Section};
-use crate::tls::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
 
 /// Most certificates of one server. Each handshake searches them.
 const SNI_MAX: usize = 1_000;

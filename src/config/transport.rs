@@ -3,12 +3,13 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use flockmq_server::{Carrier, Listener, WebSocketSettings};
+
 use super::error::ConfigError;
 use super::kind::{Fit, entries, list, network, path, socket_address, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::tls;
 use super::tree::{Node, Value};
-use crate::server::{Carrier, Listener, WebSocketSettings};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Type {

@@ -6,6 +6,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::extract::State as Shared;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use flockmq_cluster::{Concern, CopiesStatus, NodeStatus, Status};
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
@@ -13,7 +14,6 @@ use utoipa::ToSchema;
 use super::State;
 use super::openapi::{Routes, serve};
 use super::settings::BODY_BYTES_MAX;
-use crate::cluster::{Concern, CopiesStatus, NodeStatus, Status};
 
 /// The Prometheus text format, for scrapers that do not accept OpenMetrics.
 const PLAIN_METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use axum::http::{Method, StatusCode, Uri};
+use flockmq_runtime::info;
 use serde_json::Value;
-use tracing::info;
 
 use super::logins::Caller;
 

@@ -6,6 +6,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
+use flockmq_broker::{BanListing, Banned};
+use flockmq_cluster::{NodeId, REASON_BYTES_MAX};
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -13,9 +16,6 @@ use super::State;
 use super::changes::{Body, Refusal, allow, permit};
 use super::openapi::{Routes, serve};
 use super::query::Query;
-use crate::broker::{BanListing, Banned};
-use crate::cluster::{NodeId, REASON_BYTES_MAX};
-use crate::net::clock;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, add, lift);

@@ -11,6 +11,10 @@ use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use flockmq_broker::{DrainOrder, DrainReport};
+use flockmq_cluster::{
+    AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod,
+};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -23,10 +27,6 @@ use super::flock::ask_one;
 use super::logins::Accounts;
 use super::openapi::{Routes, serve};
 use super::{State, origin};
-use crate::broker::{DrainOrder, DrainReport};
-use crate::cluster::{
-    AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod,
-};
 
 /// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]

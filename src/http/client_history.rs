@@ -6,6 +6,10 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
+use flockmq_cluster::NodeId;
+use flockmq_runtime::incidents::{Change, JournalEntry, Kind, remedy};
+use flockmq_runtime::net::ask::{Method, encode_segment};
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -15,10 +19,6 @@ use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::monitor::{Sighting, clock_behind_ms, unix_ms_of};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
-use crate::cluster::NodeId;
-use crate::incidents::{Change, JournalEntry, Kind, remedy};
-use crate::net::ask::{Method, encode_segment};
-use crate::net::clock;
 
 const CONNECTED: &str = "connected";
 const DISCONNECTED: &str = "disconnected";

@@ -6,6 +6,10 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::HeaderMap;
 use axum::response::Response;
+use flockmq_broker::Kick;
+use flockmq_runtime::incidents::{Trouble, remedy};
+use flockmq_runtime::net::ask::{Method, encode_segment};
+use flockmq_runtime::net::clock;
 use serde_json::{Value, json};
 
 use super::State;
@@ -15,10 +19,6 @@ use super::listings::session_row;
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::{ClientFound, ClientKicked};
-use crate::broker::Kick;
-use crate::incidents::{Trouble, remedy};
-use crate::net::ask::{Method, encode_segment};
-use crate::net::clock;
 
 type Id = Result<Path<String>, PathRejection>;
 

@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::StatusCode;
+use flockmq_runtime::net::ask::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -16,7 +17,6 @@ use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::ConfigurationList;
-use crate::net::ask::Method;
 
 /// One key of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -85,8 +85,9 @@ fn rows_of(mut reply: Reply) -> Result<Vec<Value>, Unreachable> {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_cluster::NodeId;
+
     use super::*;
-    use crate::cluster::NodeId;
 
     #[test]
     fn a_peer_that_cannot_show_its_configuration_is_named_with_the_reason() {

@@ -8,6 +8,12 @@ use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
+use flockmq_runtime::net::backoff::Backoff;
+use flockmq_runtime::net::places::{Newcomer, Place, Places};
+use flockmq_runtime::net::{TcpListener, TcpStream, clock};
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tls::Certificates;
+use flockmq_runtime::{debug, warn};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -17,7 +23,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
 use super::answer::refuse;
 use super::gate::{Gate, Sender};
@@ -26,11 +31,6 @@ use super::settings::{
     HEADER_BYTES_MAX, HEADER_TIME_MAX, HEADERS_MAX, STREAM_GOODBYE_TIME_MAX,
 };
 use super::stream::{Closing, Streaming};
-use crate::net::backoff::Backoff;
-use crate::net::places::{Newcomer, Place, Places};
-use crate::net::{TcpListener, TcpStream, clock};
-use crate::tasks::Tasks;
-use crate::tls::Certificates;
 
 /// The first byte of a TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;

@@ -29,7 +29,7 @@ const MEDIA_TYPES: [(&str, &str); 4] = [
 ];
 
 #[derive(Embed)]
-#[folder = "src/dashboard"]
+#[folder = "../dashboard"]
 struct Files;
 
 pub(super) fn register(routes: &mut Routes) {

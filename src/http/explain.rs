@@ -4,6 +4,9 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use flockmq_broker::{Explanation, Question, QuestionError};
+use flockmq_cluster::NodeId;
+use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -11,9 +14,6 @@ use super::State;
 use super::answer::refuse;
 use super::openapi::{Routes, serve};
 use super::query::{Query, QueryError};
-use crate::broker::{Explanation, Question, QuestionError};
-use crate::cluster::NodeId;
-use crate::net::clock;
 
 /// The query parameters. A caller that follows a message to a second node sets `forwarded`, meaning that the
 /// message comes from a peer.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::net::places::Source;
+use flockmq_runtime::net::places::Source;
 
 /// Most failures of one address within a window.
 pub(super) const FAILURES_MAX: u32 = 10;
@@ -48,8 +48,9 @@ impl FailedLogins {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     fn source(number: u32) -> Source {
         Source::of(Ipv4Addr::from_bits(number).into())

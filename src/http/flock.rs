@@ -13,6 +13,9 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use flockmq_cluster::{Cluster, NodeId, NodeStatus, QueryMethod, RemoteQuery};
+use flockmq_runtime::net::ask::{Answer, AskError, Method, ask};
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -20,9 +23,6 @@ use utoipa::ToSchema;
 use super::State;
 use super::changes::Refusal;
 use super::query::Query;
-use crate::cluster::{Cluster, NodeId, NodeStatus, QueryMethod, RemoteQuery};
-use crate::net::ask::{Answer, AskError, Method, ask};
-use crate::net::clock;
 
 /// Query parameters that select the nodes to ask.
 pub(super) const SCOPE: &str = "scope";
@@ -410,13 +410,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn all_awaits_futures_concurrently() {
-        let begun = crate::net::clock::now();
+        let begun = flockmq_runtime::net::clock::now();
         let pause = |ms: u64| async move {
             tokio::time::sleep(Duration::from_millis(ms)).await;
             ms
         };
         assert_eq!(all(vec![pause(30), pause(10), pause(20)]).await, [30, 10, 20]);
-        assert!(crate::net::clock::now() - begun < Duration::from_millis(40));
+        assert!(flockmq_runtime::net::clock::now() - begun < Duration::from_millis(40));
         assert!(all(Vec::<std::future::Ready<()>>::new()).await.is_empty());
     }
 }

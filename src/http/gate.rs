@@ -7,6 +7,8 @@ use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::http::{Method, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
+use flockmq_auth::http_users::Role;
+use flockmq_runtime::tasks::Tasks;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -20,8 +22,6 @@ use super::hosts::HostNames;
 use super::logins::{Accounts, Caller, Logins};
 use super::settings::BODY_BYTES_MAX;
 use super::stream::Renewal;
-use crate::auth::http_users::Role;
-use crate::tasks::Tasks;
 
 /// The paths that need neither a login nor TLS, because the probes of balancers and orchestrators have neither.
 pub(super) const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];

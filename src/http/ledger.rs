@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State as Shared;
+use flockmq_cluster::NodeId;
+use flockmq_runtime::metrics::{DROP_REASONS, PageReport};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::State;
 use super::openapi::{Routes, serve};
-use crate::cluster::NodeId;
-use crate::metrics::{DROP_REASONS, PageReport};
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, ledger);

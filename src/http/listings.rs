@@ -6,6 +6,12 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use flockmq_broker::{
+    Broker, Listed, Page, Pattern, RetainedQuery, SessionListing, SessionQuery, SubscriptionQuery,
+};
+use flockmq_cluster::{Identity, NodeId};
+use flockmq_runtime::net::ask::Method;
+use flockmq_runtime::net::clock;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -16,12 +22,6 @@ use super::merge::{Part, merge};
 use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::{ClientPage, RetainedPage, SessionPage, SubscriptionPage};
-use crate::broker::{
-    Broker, Listed, Page, Pattern, RetainedQuery, SessionListing, SessionQuery, SubscriptionQuery,
-};
-use crate::cluster::{Identity, NodeId};
-use crate::net::ask::Method;
-use crate::net::clock;
 
 /// Rows of a page unless the query says otherwise.
 pub(super) const LIMIT_DEFAULT: usize = 100;

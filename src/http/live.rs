@@ -10,6 +10,10 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
+use flockmq_broker::{PayloadListing, TapQuery, Tapped};
+use flockmq_cluster::{NodeStatus, QueryMethod};
+use flockmq_runtime::net::ask::encode;
+use flockmq_runtime::net::clock;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -21,10 +25,6 @@ use super::monitor::{clock_behind_ms, unix_ms_of};
 use super::openapi::{Routes, serve};
 use super::query::Query;
 use super::stream::{self, Source, write_event};
-use crate::broker::{PayloadListing, TapQuery, Tapped};
-use crate::cluster::{NodeStatus, QueryMethod};
-use crate::net::ask::encode;
-use crate::net::clock;
 
 /// Most messages that a stream shows within any second.
 const SHOWN_MAX: usize = 20;

@@ -1,10 +1,10 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use flockmq_auth::http_users::{Role, Users, password_line, token_line};
 
 use super::Token;
 use super::failed_logins::FAILURES_MAX;
 use super::tests::Fixture;
-use crate::auth::http_users::{Role, Users, password_line, token_line};
 
 const NODE_TOKEN: &str = "0123456789abcdef";
 const BAN: &str = r#"{"who":"client:x"}"#;

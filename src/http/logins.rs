@@ -13,20 +13,21 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use flockmq_auth::http_users::{User, Users};
+use flockmq_auth::managed::{ApiKeys, KEY_PREFIX};
+use flockmq_runtime::metrics::{Metrics, ReasonLabel};
+use flockmq_runtime::net::clock;
+use flockmq_runtime::net::places::Source;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::answer::refuse;
 use super::failed_logins::{FAILURES_MAX, FailedLogins};
 use super::token::{self, Claim, Token, credentials};
-use crate::auth::http_users::{User, Users};
-use crate::auth::managed::{ApiKeys, KEY_PREFIX};
-use crate::metrics::{Metrics, ReasonLabel};
-use crate::net::clock;
-use crate::net::places::Source;
-use crate::tasks::Tasks;
+use crate::counters::HttpMetrics;
 
 /// Most password checks at a time. One leaves the other cores to the clients, and lets no guess pass the limit on
 /// failures while another is being checked.
@@ -112,14 +113,14 @@ pub(super) struct Logins {
     accounts: Accounts,
     failed: Arc<Mutex<FailedLogins>>,
     checks: Arc<Semaphore>,
-    metrics: Arc<Metrics>,
+    counters: HttpMetrics,
     tasks: Tasks,
 }
 
 impl Logins {
     pub(super) fn new(accounts: Accounts, metrics: Arc<Metrics>, tasks: Tasks) -> Self {
         let checks = Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX));
-        Self { accounts, failed: Arc::default(), checks, metrics, tasks }
+        Self { accounts, failed: Arc::default(), checks, counters: HttpMetrics::new(&metrics), tasks }
     }
 
     pub(super) async fn identify(&self, address: IpAddr, headers: &HeaderMap) -> Result<Caller, Denial> {
@@ -195,7 +196,7 @@ impl Logins {
     }
 
     fn count(&self, reason: &'static str, denial: Denial) -> Denial {
-        self.metrics.http_logins_refused.get_or_create(&ReasonLabel { reason }).inc();
+        self.counters.http_logins_refused.get_or_create(&ReasonLabel { reason }).inc();
         denial
     }
 }

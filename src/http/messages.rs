@@ -6,6 +6,12 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
+use flockmq_cluster::NodeId;
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
+use flockmq_runtime::black_box::records::{FoundMessage, NodeRecords, Selection};
+use flockmq_runtime::black_box::verdict::{MessageVerdict, Trails};
+use flockmq_runtime::black_box::{Position, Sought, Summary, Tag};
+use flockmq_runtime::net::ask::{Method, encode};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -14,12 +20,6 @@ use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
-use crate::black_box::records::{FoundMessage, NodeRecords, Selection};
-use crate::black_box::verdict::{MessageVerdict, Trails};
-use crate::black_box::{Position, Sought, Summary, Tag};
-use crate::cluster::NodeId;
-use crate::net::ask::{Method, encode};
-use crate::topic::{TopicFilter, TopicRef};
 
 const RECORDS_PATH: &str = "/api/v1/black-box";
 const SEARCH: [&str; 6] = ["topic", "publisher", "payload", "subscriber", "limit", "after"];

@@ -10,6 +10,7 @@ use axum::handler::Handler;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
+use flockmq_broker::Page;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
 use utoipa::__dev::SchemaReferences;
@@ -25,7 +26,6 @@ use super::gate::OPEN_PATHS;
 use super::listings::LIMIT_DEFAULT;
 use super::settings::BODY_BYTES_MAX;
 use super::shapes::ErrorBody;
-use crate::broker::Page;
 
 const INTRODUCTION: &str = "The HTTP API of a FlockMQ node. Any node answers for the whole cluster.\n\n\
     Percent-encode paths and query values. A `+` is a literal plus sign, and a space is `%20`. Most \

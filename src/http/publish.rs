@@ -6,6 +6,9 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use flockmq_broker::{Announcement, Properties, PublishDurability, Refused, Safety};
+use flockmq_cluster::NodeId;
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
@@ -13,9 +16,6 @@ use utoipa::ToSchema;
 use super::State;
 use super::changes::{Body, Refusal, permit};
 use super::openapi::{Routes, serve};
-use crate::broker::{Announcement, Properties, PublishDurability, Refused, Safety};
-use crate::cluster::NodeId;
-use crate::net::clock;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, publish);

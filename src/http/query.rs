@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::net::ask::encode;
+use flockmq_runtime::net::ask::encode;
 
 /// Why a query is not understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,13 +4,13 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
+use flockmq_cluster::{RaftError, RaftOperator, RaftStatus};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::State;
 use super::changes::{Body, Refusal, permit};
 use super::openapi::{Routes, serve};
-use crate::cluster::{RaftError, RaftOperator, RaftStatus};
 
 fn operator(state: &State) -> Result<RaftOperator<'_>, Refusal> {
     let raft = state.cluster.as_ref().and_then(|cluster| cluster.raft());

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use flockmq_runtime::tasks::Tasks;
 use tokio::sync::Semaphore;
 
 use super::changes::Refusal;
-use crate::tasks::Tasks;
 
 /// Most pages read concurrently; other requests wait, up to their response timeout.
 const READERS_MAX: usize = 2;

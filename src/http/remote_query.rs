@@ -8,6 +8,8 @@ use axum::extract::State as Shared;
 use axum::http::{HeaderMap, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
+use flockmq_cluster::{Answer, QueryHandler, QueryMethod, RemoteQuery};
+use flockmq_runtime::tasks::Tasks;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use tokio::sync::Semaphore;
@@ -19,8 +21,6 @@ use super::changes::{Changes, Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
 use super::openapi::{Routes, serve};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
-use crate::cluster::{Answer, QueryHandler, QueryMethod, RemoteQuery};
-use crate::tasks::Tasks;
 
 /// Path prefix of requests proxied to another node, followed by its id.
 pub(super) const PREFIX: &str = "/api/v1/at/";

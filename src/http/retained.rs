@@ -3,6 +3,8 @@
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::HeaderMap;
 use axum::response::Response;
+use flockmq_runtime::net::ask::Method;
+use flockmq_runtime::net::clock;
 use serde_json::json;
 
 use super::State;
@@ -11,8 +13,6 @@ use super::flock::{Audience, NODE, SCOPE};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::RetainedRemoved;
-use crate::net::ask::Method;
-use crate::net::clock;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, remove);

@@ -6,6 +6,10 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::HeaderMap;
+use flockmq_broker::{TreeChild, TreeLevel, TreeRest};
+use flockmq_cluster::NodeId;
+use flockmq_runtime::net::ask::Method;
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -16,10 +20,6 @@ use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::listings::{page, payload_bytes};
 use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
-use crate::broker::{TreeChild, TreeLevel, TreeRest};
-use crate::cluster::NodeId;
-use crate::net::ask::Method;
-use crate::net::clock;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, tree);
@@ -62,7 +62,7 @@ struct TreeBranch {
     /// Retained messages below the child.
     below: u64,
     /// The child's own retained message.
-    #[schema(value_type = Option<crate::broker::RetainedListing>)]
+    #[schema(value_type = Option<flockmq_broker::RetainedListing>)]
     message: Option<Value>,
 }
 

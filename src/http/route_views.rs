@@ -5,12 +5,12 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State as Shared};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use flockmq_cluster::{NodeId, RoutePage, RouteViews};
 use serde::Deserialize;
 
 use super::State;
 use super::answer::refuse;
 use super::openapi::{Routes, serve};
-use crate::cluster::{NodeId, RoutePage, RouteViews};
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, of_all, of_owner);

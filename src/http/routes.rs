@@ -13,6 +13,7 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use flockmq_cluster::{Cluster, RouteCursor};
 use hyper::body::{Bytes, Frame};
 use serde_json::json;
 
@@ -22,7 +23,6 @@ use super::listings::page;
 use super::openapi::{Paging, Routes, serve};
 use super::query::Query;
 use super::shapes::RouteTable;
-use crate::cluster::{Cluster, RouteCursor};
 
 /// Smallest size of a body frame, except the last. A chunk of the table may be larger.
 const FRAME_BYTES_MIN: usize = 64 << 10;

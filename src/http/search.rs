@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
+use flockmq_broker::{Page, Pattern, SessionListing, SessionQuery};
+use flockmq_cluster::NodeId;
+use flockmq_runtime::net::ask::Method;
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -15,10 +19,6 @@ use super::listings::{page, pattern};
 use super::merge::{Part, merge};
 use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
-use crate::broker::{Page, Pattern, SessionListing, SessionQuery};
-use crate::cluster::NodeId;
-use crate::net::ask::Method;
-use crate::net::clock;
 
 /// Time for which a refused client is listed.
 const REFUSED_FOR: Duration = Duration::from_secs(600);

@@ -18,7 +18,7 @@ pub struct Settings {
     /// The file with the users. With one, every request except the health checks needs a login.
     pub users_file: Option<PathBuf>,
     /// The certificate; `None` serves plain HTTP.
-    pub tls: Option<crate::tls::Settings>,
+    pub tls: Option<flockmq_runtime::tls::Settings>,
     /// Names allowed in `Host`, besides IP addresses and names without a dot.
     pub host_names: Vec<String>,
 }

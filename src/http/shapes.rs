@@ -5,12 +5,12 @@
 
 #![allow(dead_code, reason = "the types only describe JSON")]
 
+use flockmq_broker::{RetainedListing, SessionListing, SubscriptionListing};
+use flockmq_cluster::{CopiesStatus, NodeId, RouteListing};
 use utoipa::ToSchema;
 
 use super::configuration::Setting;
 use super::flock::Unreachable;
-use crate::broker::{RetainedListing, SessionListing, SubscriptionListing};
-use crate::cluster::{CopiesStatus, NodeId, RouteListing};
 
 /// A refused or failed request.
 #[derive(ToSchema)]

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::http::{Extensions, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use flockmq_runtime::net::clock;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::changes::Refusal;
 use super::settings::CONNECTIONS_MAX;
-use crate::net::clock;
 
 /// Most streams of `/api/v1/events`, and of `/api/v1/live` and traces together.
 const FOLLOWERS_MAX: usize = 64;

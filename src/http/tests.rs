@@ -2,13 +2,13 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use flockmq_cluster::NodeId;
+use flockmq_runtime::net::TcpStream;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::cluster::NodeId;
-use crate::net::TcpStream;
 
 pub(super) struct Fixture {
     address: SocketAddr,
@@ -145,7 +145,8 @@ async fn a_node_alone_is_its_own_converged_cluster() {
 
 #[tokio::test]
 async fn cluster_member_reports_its_cluster_status() {
-    let settings = crate::cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
+    let settings =
+        flockmq_cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
     let tasks = Tasks::new();
     let cluster = Cluster::bind(settings, identity(), tasks.clone(), Arc::default()).await.unwrap();
     let server = Fixture::start(Some(Arc::clone(&cluster))).await;
@@ -172,7 +173,8 @@ const JSON: &str = "Content-Type: application/json\r\n";
 
 #[tokio::test]
 async fn cluster_changes_require_permission() {
-    let settings = crate::cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
+    let settings =
+        flockmq_cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
     let tasks = Tasks::new();
     let cluster = Cluster::bind(settings, identity(), tasks.clone(), Arc::default()).await.unwrap();
     let check = async |allowed: bool, path: &str, headers: &str, body: &str, status: u16, words: &str| {
@@ -214,7 +216,8 @@ fn allow_changes_defaults_to_true_only_on_loopback() {
 
 #[tokio::test]
 async fn route_views_list_the_routes_of_each_owner() {
-    let settings = crate::cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
+    let settings =
+        flockmq_cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
     let tasks = Tasks::new();
     let cluster = Cluster::bind(settings, identity(), tasks.clone(), Arc::default()).await.unwrap();
     let server = Fixture::start(Some(Arc::clone(&cluster))).await;
@@ -353,10 +356,10 @@ async fn a_silent_connection_is_closed() {
     let server = Fixture::start(None).await;
     let mut silent = TcpStream::connect(server.address).await.unwrap();
     silent.write_all(b"GET /health/live HT").await.unwrap();
-    let begun = crate::net::clock::now();
+    let begun = flockmq_runtime::net::clock::now();
     let mut answer = Vec::new();
     silent.read_to_end(&mut answer).await.unwrap();
-    let waited = crate::net::clock::now() - begun;
+    let waited = flockmq_runtime::net::clock::now() - begun;
     assert!(!answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&answer));
     assert!(waited <= settings::HEADER_TIME_MAX + Duration::from_secs(1), "{waited:?}");
 }
@@ -388,7 +391,8 @@ async fn a_node_is_ready_when_its_cluster_is() {
     let alone =
         State::new(identity(), Broker::for_tests(Arc::clone(&metrics), None), None, Arc::clone(&metrics));
     assert!(alone.readiness.obstacles().is_empty());
-    let settings = crate::cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
+    let settings =
+        flockmq_cluster::Settings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..Default::default() };
     let tasks = Tasks::new();
     let cluster = Cluster::bind(settings, identity(), tasks.clone(), Arc::clone(&metrics)).await.unwrap();
     let broker = Broker::for_tests(Arc::clone(&metrics), Some(Arc::clone(&cluster)));

@@ -6,14 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::{PacketId, PublishProperties, Qos, RetainHandling, SubscribeOptions};
+use flockmq_mqtt::message::{Message, Publication, Tag};
+use flockmq_mqtt::session::{Change, ClientId, Expiry, Queued, Snapshot, Subscription};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicName, TopicRef};
+use flockmq_runtime::net::clock;
+use flockmq_storage::{self as storage, Away, Head, Moment, Stamp, Write};
+
 use super::database::{self, Database, Delivery, MessageKey, Stage};
 use super::lines::ImportError;
-use crate::codec::{PacketId, PublishProperties, Qos, RetainHandling, SubscribeOptions};
-use crate::message::{Message, Publication, Tag};
-use crate::net::clock;
-use crate::session::{Change, ClientId, Expiry, Queued, Snapshot, Subscription};
-use crate::storage::{self, Away, Head, Moment, Stamp, Write};
-use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
 
 /// The epoch of an imported session: older than that of any CONNECT.
 const EPOCH: Stamp = Stamp { time: 1, node: 0 };

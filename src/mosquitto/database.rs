@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use crate::codec::Qos;
+use flockmq_mqtt::codec::Qos;
 
 pub(super) const MAGIC: &[u8] = b"\x00\xB5\x00mosquitto db";
 const FORMAT: u32 = 6;

@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use flockmq_mqtt::visible::visible;
+
 use super::host::Host;
-use crate::visible::visible;
 
 /// Longest option name that is shown. A longer word may be a stray secret.
 const OPTION_CHARS_MAX: usize = 40;

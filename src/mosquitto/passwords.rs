@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use flockmq_auth::{Credentials, LineError};
+
 use super::lines::{Note, Weight};
-use crate::auth::{Credentials, LineError};
 
 /// The text without the lines that a node would refuse, and a note for each of those.
 pub(super) fn usable(file: &Path, text: &str) -> (String, Vec<Note>) {

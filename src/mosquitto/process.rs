@@ -5,10 +5,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use flockmq_runtime::net::clock;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::lines::ImportError;
-use crate::net::clock;
 
 /// Longest wait for a save or a stop. A large database on a memory card takes a while.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use flockmq_auth::AclFile;
+use flockmq_mqtt::visible::visible;
+
 use super::host::Host;
 use super::lines::{self, ImportError, Note, Weight};
 use super::passwords;
 use super::setup::{Keys, Listener, Named, Setup, quoted, quoted_path};
-use crate::auth::AclFile;
-use crate::visible::visible;
 
 /// The choices that mosquitto's files do not make.
 #[derive(Clone, Copy, Debug)]

@@ -4,11 +4,12 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
+use flockmq_runtime::net::clock;
+use flockmq_server::{Carrier, read_certificates};
+
 use super::http_files::HttpFiles;
 use super::{authenticator, cluster_credentials};
 use crate::config::{Config, ConfigError};
-use crate::net::clock;
-use crate::server::{Carrier, read_certificates};
 
 /// Checks everything that startup would open, without side effects. Returns notes on conditions that may have
 /// changed by the time the node starts.
@@ -114,7 +115,8 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
              `openssl rand -hex 16` makes one for all nodes",
         );
     }
-    let authority = |tls: &Option<crate::tls::Settings>| Some(tls.as_ref()?.client_cert.as_ref()?.ca.clone());
+    let authority =
+        |tls: &Option<flockmq_runtime::tls::Settings>| Some(tls.as_ref()?.client_cert.as_ref()?.ca.clone());
     let of_nodes = config.cluster.as_ref().and_then(|cluster| authority(&cluster.tls));
     if of_nodes.is_some()
         && config.server.listeners.iter().any(|listener| authority(&listener.tls) == of_nodes)

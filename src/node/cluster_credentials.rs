@@ -1,10 +1,10 @@
 //! The credentials with which a node proves itself to its peers: read at the start, replaced by a reload.
 
-use tracing::info;
+use flockmq_cluster::Keyring;
+use flockmq_runtime::info;
+use flockmq_runtime::tls::Loaded;
 
-use crate::cluster::Keyring;
 use crate::config::{Config, ConfigError};
-use crate::tls::Loaded;
 
 /// Reads and checks the files of `[cluster.tls]`, if the section is there.
 pub(super) fn read(config: &Config) -> Result<Option<Loaded>, ConfigError> {

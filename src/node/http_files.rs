@@ -1,10 +1,11 @@
 //! The inputs of the HTTP server that come from the configuration: its users, its certificate and the settings
 //! that it shows.
 
-use crate::auth::http_users::{Users, UsersFile};
+use flockmq_auth::http_users::{Users, UsersFile};
+use flockmq_http::Setting;
+use flockmq_runtime::tls::Loaded;
+
 use crate::config::{Config, ConfigError};
-use crate::http::Setting;
-use crate::tls::Loaded;
 
 /// The checked contents of the files that `[http]` names.
 pub(super) struct HttpFiles {

@@ -7,20 +7,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::{error, info};
-
-use super::reload::{CLIENTS_AT_ONCE, recheck_clients};
-use crate::auth::RuleSettings;
-use crate::auth::managed::{
+use flockmq_auth::RuleSettings;
+use flockmq_auth::managed::{
     ApiKey, ApiKeys, DECOY_SEED, KEY, ManagedRule, ManagedUsers, RULE, RuleId, USER, UserName, Verifier,
     split_key,
 };
-use crate::broker::Broker;
-use crate::cluster::{AccessEntry, AccessRegistry, NodeId, Stamp};
-use crate::http::Accounts;
-use crate::net::clock;
-use crate::storage::{AccessFile, EngineError};
-use crate::tasks::Tasks;
+use flockmq_broker::Broker;
+use flockmq_cluster::{AccessEntry, AccessRegistry, NodeId, Stamp};
+use flockmq_http::Accounts;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::{error, info};
+use flockmq_storage::{AccessFile, EngineError};
+
+use super::reload::{CLIENTS_AT_ONCE, recheck_clients};
 
 /// Number of entries applied before yielding.
 const ENTRIES_AT_ONCE: usize = 512;

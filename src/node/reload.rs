@@ -10,22 +10,22 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use flockmq_auth::Authenticator;
+use flockmq_broker::{Broker, Burst, ChangedUsers};
+use flockmq_cluster::Keyring;
+use flockmq_http::{Accounts, Configuration, Reload, Reloaded};
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tls::{Certificates, Loaded};
+use flockmq_runtime::{info, warn};
+use flockmq_server::{self as server, Listeners};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tracing::{info, warn};
 
 use super::http_files::{self, HttpFiles};
 use super::{authenticator, cluster_credentials, offered};
-use crate::auth::Authenticator;
-use crate::broker::{Broker, Burst, ChangedUsers};
-use crate::cluster::Keyring;
 use crate::config::{Basis, Changed, Config, ConfigError};
-use crate::http::{Accounts, Configuration, Reload, Reloaded};
-use crate::metrics::Metrics;
-use crate::net::clock;
-use crate::server::{self, Listeners};
-use crate::tasks::Tasks;
-use crate::tls::{Certificates, Loaded};
 
 /// Number of clients rechecked before yielding.
 pub(super) const CLIENTS_AT_ONCE: usize = 200;

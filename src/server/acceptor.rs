@@ -6,6 +6,12 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use flockmq_mqtt::session;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::net::places::{self, Places};
+use flockmq_runtime::tls::{Certificates, Loaded};
+use flockmq_runtime::trace::Tracer;
 use parking_lot::Mutex;
 
 use super::connection::Connection;
@@ -15,12 +21,6 @@ use super::settings::{Carrier, Listener};
 use super::socket::Socket;
 use super::unfinished::Unfinished;
 use super::{Shared, transport};
-use crate::metrics::Metrics;
-use crate::net::clock;
-use crate::net::places::{self, Places};
-use crate::session;
-use crate::tls::{Certificates, Loaded};
-use crate::trace::Tracer;
 
 /// Admits the connections of one listener, on any transport, and enforces the listener's limits.
 #[derive(Clone)]
@@ -109,7 +109,7 @@ impl Acceptor {
             Turn::Now => self.enter(socket, address, came, None),
             Turn::Busy(away) => self.enter(socket, address, came, Some(away)),
             Turn::At(at) => {
-                shared.metrics.connections_delayed.inc();
+                shared.counters.connections_delayed.inc();
                 let (acceptor, stopping) = (self.clone(), shared.tasks.stopping().clone());
                 shared.tasks.spawn("turn", async move {
                     tokio::select! {

@@ -57,10 +57,10 @@ impl Bucket {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::net::clock;
 
     fn bucket(now: Instant, rate: u64) -> Bucket {
         Bucket::new(now, NonZeroU64::new(rate).expect("a test's rate is not zero"))

@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use flockmq_mqtt::session::ClientId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-use crate::session::ClientId;
 
 /// The waiting connections of all clients.
 #[derive(Default)]

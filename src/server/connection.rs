@@ -9,13 +9,13 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use atomic_waker::AtomicWaker;
+use flockmq_broker::{Arrival, Duty, Wire};
+use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode};
+use flockmq_mqtt::session::{ClientId, Contents, Negotiated, Slices};
 
 use super::acceptor::Place;
 use super::socket::Socket;
 use super::tap::{Slot, Tap};
-use crate::broker::{Arrival, Duty, Wire};
-use crate::codec::{ProtocolVersion, ReasonCode};
-use crate::session::{ClientId, Contents, Negotiated, Slices};
 
 /// A socket, with the state that other tasks need to signal its owning task.
 pub(super) struct Connection {

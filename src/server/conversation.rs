@@ -13,8 +13,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use flockmq_broker::{Admission, Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
+use flockmq_mqtt::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode};
+use flockmq_mqtt::session::{Negotiated, Settings};
+use flockmq_mqtt::visible::quoted;
+use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::net::places::Source;
+use flockmq_runtime::net::{clock, turns};
+use flockmq_runtime::{debug, info};
 use tracing::field::display;
-use tracing::{debug, info};
 
 use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
@@ -23,13 +30,6 @@ use super::connection::{Connection, Input, Wants};
 use super::throttle::{Limit, Throttle};
 use super::transport::{Security, protocol_of};
 use super::unfinished::TooMuch;
-use crate::broker::{Admission, Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
-use crate::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode};
-use crate::metrics::ReasonLabel;
-use crate::net::places::Source;
-use crate::net::{clock, turns};
-use crate::session::{Negotiated, Settings};
-use crate::visible::quoted;
 
 /// Bytes read at once. All connections of a thread share one such buffer.
 const SCRATCH_BYTES: usize = 64 << 10;

@@ -65,10 +65,10 @@ impl Gate {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::net::clock;
 
     fn gate(rate: u32, wait_ms: u64) -> Gate {
         Gate::new(NonZeroU32::new(rate).expect("a test's rate is not zero"), Duration::from_millis(wait_ms))

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use flockmq_mqtt::session;
+use flockmq_runtime::tls::Loaded;
+use flockmq_runtime::trace::Tracer;
+
 use super::acceptor::Acceptor;
 use super::settings::{Listener, Settings};
 use super::{BindError, Shared};
-use crate::session;
-use crate::tls::Loaded;
-use crate::trace::Tracer;
 
 /// A handle to the running listeners.
 #[derive(Clone)]

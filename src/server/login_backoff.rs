@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::net::places::Source;
+use flockmq_runtime::net::places::Source;
 
 /// Failures that are answered at once: people mistype.
 const FREE_FAILURES: u32 = 3;
@@ -39,8 +39,9 @@ impl LoginBackoff {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     fn source(number: u32) -> Source {
         Source::of(Ipv4Addr::from_bits(number).into())

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use crate::net::places::Source;
+use flockmq_runtime::net::places::Source;
 
 /// Most presenters remembered, for successes and failures each.
 const KNOWN_MAX: usize = 10_000;

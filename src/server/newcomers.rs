@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use flockmq_mqtt::codec::{self, Packet, ProtocolVersion};
 use parking_lot::Mutex;
 
 use super::connection::Connection;
-use crate::codec::{self, Packet, ProtocolVersion};
 
 /// Number of immediately preceding connections to check. Each of them checks its own predecessors.
 const OLDER_MAX: usize = 16;
@@ -142,8 +142,9 @@ fn client_of(bytes: &[u8]) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_mqtt::codec::Connect;
+
     use super::*;
-    use crate::codec::Connect;
 
     #[test]
     fn client_identifier_is_peeked_from_an_unread_connect() {

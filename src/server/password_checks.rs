@@ -6,16 +6,16 @@ use std::hash::BuildHasher as _;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flockmq_broker::UserName;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::hashing::RandomState;
+use flockmq_runtime::net::places::Source;
+use flockmq_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::login_backoff::LoginBackoff;
 use super::logins::{Full, Logins, Presenter};
-use crate::broker::UserName;
-use crate::codec::ReasonCode;
-use crate::hashing::RandomState;
-use crate::net::places::Source;
-use crate::tasks::Tasks;
 
 /// Most clients waiting for a check; further ones are refused with Server Busy.
 const WAITING_MAX: usize = 1_024;

@@ -4,10 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use flockmq_runtime::net::{self, TcpListener, TcpStream};
+use flockmq_runtime::tls::Certificates;
+
 use super::settings::{Carrier, Listener};
 use super::socket::Socket;
-use crate::net::{self, TcpListener, TcpStream};
-use crate::tls::Certificates;
 
 /// Whether an accepted socket has the `TCP_NODELAY` of the listening one, which saves a system call for each.
 const INHERITS_NODELAY: bool = cfg!(target_os = "linux");
@@ -79,13 +80,12 @@ mod unix {
     use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
     use std::path::{Path, PathBuf};
 
+    use flockmq_runtime::net::BACKLOG;
     use socket2::{Domain, SockAddr, Socket, Type};
     use tokio::net::UnixListener;
 
-    use crate::net::BACKLOG;
-
     /// A listening socket whose file is removed on drop.
-    pub(in crate::server) struct Port {
+    pub(crate) struct Port {
         pub(super) socket: UnixListener,
         path: PathBuf,
     }

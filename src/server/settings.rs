@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_mqtt::session::{self, Mountpoint};
+use flockmq_runtime::tls;
 use ipnet::IpNet;
-
-use crate::session::{self, Mountpoint};
-use crate::tls;
 
 /// All listeners of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

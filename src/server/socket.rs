@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use flockmq_runtime::net::TcpStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 
 use super::transport::Security;
-use crate::net::TcpStream;
 
 /// Idle time before TCP keepalive probes start.
 const PROBE_AFTER: Duration = Duration::from_secs(60);

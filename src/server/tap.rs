@@ -7,12 +7,11 @@ mod wording;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 
+use flockmq_mqtt::codec::{self, Packet, PacketType, ProtocolVersion};
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::trace::{TraceStep, Tracer};
 use once_cell::race::OnceBox;
 use parking_lot::{Mutex, MutexGuard};
-
-use crate::codec::{self, Packet, PacketType, ProtocolVersion};
-use crate::session::ClientId;
-use crate::trace::{TraceStep, Tracer};
 
 /// Bytes that are kept of a packet to the client: enough for the topic and the properties.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -291,8 +290,9 @@ impl Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_mqtt::codec::Publish;
+
     use super::*;
-    use crate::codec::Publish;
 
     #[test]
     fn packets_are_found_however_the_writes_cut_them() {

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use flockmq_broker::Broker;
+use flockmq_mqtt::session::Settings;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 
 use super::{Acceptor, Listener, Shared, Socket};
-use crate::broker::Broker;
-use crate::metrics::Metrics;
-use crate::session::Settings;
-use crate::tasks::Tasks;
 
 /// The address of every test client.
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 50_000);
@@ -258,14 +258,14 @@ async fn rate_limited_client_that_closes_is_removed_at_once() {
     let packet = publish("t");
     // More than the node reads after the close.
     let sent = packet.len() * 20_000;
-    let began = crate::net::clock::now();
+    let began = flockmq_runtime::net::clock::now();
     client.send(&packet.repeat(sent / packet.len()));
     until(|| node.received() == 1).await;
     assert_eq!(node.metrics.connections.get(), 1);
     client.close();
     until(|| node.metrics.connections.get() == 0).await;
     assert!(
-        crate::net::clock::now() < began + Duration::from_secs(1),
+        flockmq_runtime::net::clock::now() < began + Duration::from_secs(1),
         "no second message was within the rate"
     );
     let read = sent - client.0.lock().to_node.len();

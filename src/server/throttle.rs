@@ -7,8 +7,9 @@
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::Settings;
+
 use super::bucket::Bucket;
-use crate::session::Settings;
 
 /// A throttled client resumes with 1/`PORTIONS` of a second's worth of tokens, rather than one packet or byte
 /// at a time.
@@ -103,8 +104,9 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     fn throttle(now: Instant, messages: u32, bytes: u64) -> Throttle {
         let settings = Settings { message_rate_max: messages, byte_rate_max: bytes, ..Settings::default() };

@@ -4,10 +4,10 @@ use std::ops::AddAssign;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::Change;
 use parking_lot::Mutex;
 
 use super::Write;
-use crate::session::Change;
 
 /// A backlog of this size starts a commit, regardless of
 /// [`Settings::flush_interval`](super::Settings::flush_interval).
@@ -128,8 +128,9 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     #[test]
     fn a_commit_is_due_with_many_writes_or_large_ones_and_publishers_wait_with_more() {

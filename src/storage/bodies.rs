@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::hashing::HashMap;
-use crate::message::Message;
+use flockmq_mqtt::hashing::HashMap;
+use flockmq_mqtt::message::Message;
 
 /// Smallest cached payload; a copy of a smaller one costs little more than its cache entry.
 const BYTES_MIN: usize = 4 << 10;
@@ -38,9 +38,10 @@ impl Bodies {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_mqtt::message::{Publication, Qos, Tag};
+    use flockmq_mqtt::topic::TopicRef;
+
     use super::*;
-    use crate::message::{Publication, Qos, Tag};
-    use crate::topic::TopicRef;
 
     #[test]
     fn large_message_is_cached_while_it_is_referenced() {

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fjall::{Database, PersistMode, Slice};
-use tracing::warn;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::warn;
 
 use super::batch::Batch;
 use super::copy::{Salvaged, StoreCopy};
@@ -23,7 +24,6 @@ use super::journals::{Certain, all_certain, write_again};
 use super::keys::{Keys, TABLE_BYTES_MAX};
 use super::record::number_of;
 use super::reserve::Reserve;
-use crate::seeded_bugs::{self, Bug};
 
 pub(super) const STORE_DIRECTORY: &str = "store";
 pub(super) const MARK_FILE: &str = "last-commit";

@@ -7,6 +7,9 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
+use flockmq_mqtt::message::Message;
+use flockmq_mqtt::session::Snapshot;
+use flockmq_mqtt::topic::TopicRef;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -25,9 +28,6 @@ use super::record::{
 };
 use super::upgrade::{OLDEST_FORMAT, OLDEST_FORMAT_AS_IS};
 use super::wills::{self, LAST_WILL, LastWill, SPENT_WILL, SpentWill};
-use crate::message::Message;
-use crate::session::Snapshot;
-use crate::topic::TopicRef;
 
 /// Most problems listed individually.
 const PROBLEMS_MAX: usize = 20;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use crate::hashing::HashSet;
+use flockmq_mqtt::hashing::HashSet;
 
 /// Time that a QoS 1 delivery is in flight before it is persisted.
 pub(super) const WRITTEN_AFTER: Duration = Duration::from_millis(50);
@@ -61,8 +61,9 @@ impl Flights {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     #[test]
     fn in_flight_delivery_is_persisted_only_if_acknowledged_slowly() {

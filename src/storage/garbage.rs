@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use tracing::debug;
+use flockmq_runtime::debug;
 
 use super::disk::{Disk, Opened, STORE_DIRECTORY};
 use super::engine::{Condition, EngineError};

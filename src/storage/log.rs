@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::Change;
+use flockmq_mqtt::session_log::{Entry, Log};
 use serde::{Deserialize, Serialize};
 
 use super::Write;
 use super::store::{Open, Store};
-use crate::seeded_bugs::{self, Bug};
-use crate::session::Change;
-use crate::session_log::{Entry, Log};
 
 /// The keys of [`Coverage`] and of the cluster's record of adopted nodes.
 pub(super) const COVERAGE: u8 = b'c';
@@ -203,9 +203,10 @@ impl Write {
 mod tests {
     use std::sync::Arc;
 
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
-    use crate::storage::Moment;
+    use crate::Moment;
 
     fn logging_store() -> Store {
         let moment = || Moment { now: clock::now(), unix_ms: clock::unix_ms() };

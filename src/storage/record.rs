@@ -5,15 +5,15 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{Message, MessageId, Publication, Qos, Tag};
+use flockmq_mqtt::session::Queued;
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::engine::EngineError;
-use super::{Ban, Moment, Spooled, Stamp};
-use crate::log_position::LogPosition;
-use crate::message::{Message, MessageId, Publication, Qos, Tag};
-use crate::session::Queued;
-use crate::topic::{SubscriptionFilter, TopicRef};
+use super::{Ban, Moment, Spooled};
 
 /// The version of the storage format. A store in another version is not read as it is.
 pub(super) const FORMAT: u8 = 4;
@@ -397,18 +397,6 @@ impl CopyRecord<'_> {
 impl From<Malformed> for EngineError {
     fn from(error: Malformed) -> Self {
         Self(error.to_string())
-    }
-}
-
-impl From<(u64, u128)> for Stamp {
-    fn from((time, node): (u64, u128)) -> Self {
-        Self { time, node }
-    }
-}
-
-impl From<Stamp> for (u64, u128) {
-    fn from(stamp: Stamp) -> Self {
-        (stamp.time, stamp.node)
     }
 }
 

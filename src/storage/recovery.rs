@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{Outline, StoredMessage, stays_in_memory};
+use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicName};
+
 use super::batch::Batch;
 use super::engine::{Engine, EngineError};
 use super::log::{ADOPTIONS, COVERAGE, Coverage};
@@ -16,10 +21,6 @@ use super::scribe::{Scribe, read_copy};
 use super::upgrade::{OLDEST_FORMAT, upgrade};
 use super::wills::{self, LAST_WILL, LastWill, SPENT_WILL, SpentWill};
 use super::{Ban, Later, Moment, Spooled, Stamp};
-use crate::log_position::LogPosition;
-use crate::message::{Outline, StoredMessage, stays_in_memory};
-use crate::session::{ClientId, Snapshot};
-use crate::topic::{SubscriptionFilter, TopicName};
 
 /// All state that a node persisted before it stopped. Deadlines may have passed.
 #[derive(Debug, Default)]

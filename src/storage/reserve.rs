@@ -9,8 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use flockmq_runtime::{info, warn};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use tracing::{info, warn};
 
 use super::keys::TABLE_BYTES_MAX;
 

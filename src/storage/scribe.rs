@@ -6,6 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
+use flockmq_mqtt::message::Message;
+use flockmq_mqtt::session::{Absent, Change, Queued, ReadCopy, Snapshot};
+use flockmq_mqtt::topic::TopicName;
+
 use super::batch::Batch;
 use super::bodies::Bodies;
 use super::engine::{Engine, EngineError};
@@ -17,10 +22,6 @@ use super::record::{
     body_key, delayed_key, retained_key, session_key, session_prefix, spooled_key, taken_key, wanted_key,
 };
 use super::{Head, Later, Moment, Write};
-use crate::hashing::{HashMap, HashMapExt as _};
-use crate::message::Message;
-use crate::session::{Absent, Change, Queued, ReadCopy, Snapshot};
-use crate::topic::TopicName;
 
 /// Largest message, by size in memory, that is stored inline in a copy. Startup reads all copies, so they
 /// must stay small.

@@ -7,8 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::message::Message;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::ReadCopy;
+use flockmq_mqtt::topic::TopicName;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::{info, warn};
 use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard};
-use tracing::{info, warn};
 
 use super::backlog::{Backlog, Load};
 use super::engine::{Engine, EngineError};
@@ -18,11 +23,7 @@ use super::reserve::Room;
 use super::scribe::Scribe;
 use super::writer::Writer;
 use super::{Durability, Moment, Settings, Write};
-use crate::message::Message;
-use crate::metrics::Metrics;
-use crate::seeded_bugs::{self, Bug};
-use crate::session::ReadCopy;
-use crate::topic::TopicName;
+use crate::counters::StorageMetrics;
 
 /// Most read requests served between two commits, so that commits are not delayed for long.
 const READINGS_MAX: usize = 4;
@@ -84,7 +85,7 @@ pub struct Store {
     pub(super) backlog: Backlog,
     last_session: AtomicU64,
     clock: fn() -> Moment,
-    pub(super) metrics: Arc<Metrics>,
+    pub(super) counters: StorageMetrics,
 }
 
 /// The writes for the next commit, and the callbacks waiting for commits.
@@ -198,7 +199,7 @@ impl Store {
             backlog: Backlog::default(),
             last_session: AtomicU64::new(0),
             clock,
-            metrics,
+            counters: StorageMetrics::new(&metrics),
         }
     }
 
@@ -360,8 +361,8 @@ impl Store {
     /// Updates the backlog metrics and checks that the disk still responds. Call it periodically.
     pub fn on_tick(&self, now: Instant) {
         let Load { writes, bytes } = self.backlog.load();
-        self.metrics.storage_waiting.set(writes as i64);
-        self.metrics.storage_waiting_bytes.set(bytes as i64);
+        self.counters.storage_waiting.set(writes as i64);
+        self.counters.storage_waiting_bytes.set(bytes as i64);
         if self.backlog.look(now) {
             match self.backlog.is_stuck() {
                 true => warn!(

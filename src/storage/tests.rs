@@ -4,15 +4,16 @@ mod compacted;
 mod damaged;
 pub(crate) mod torn;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{Publication, Qos, Tag};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
+use flockmq_runtime::net::clock;
+
 use super::batch::Batch;
 use super::disk::Disk;
 use super::engine::{Engine, Memory};
 use super::scribe::Scribe;
 use super::{Ban, Moment, Stamp, Write, recovery};
-use crate::log_position::LogPosition;
-use crate::message::{Publication, Qos, Tag};
-use crate::net::clock;
-use crate::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
 
 fn batch(keys: &[(&str, Option<&str>)]) -> Batch {
     let mut batch = Batch::default();

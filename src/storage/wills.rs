@@ -1,12 +1,12 @@
 //! Will records stored outside sessions: Wills of clients whose sessions end with their connections, and the
 //! outcomes of Wills that other nodes might otherwise publish when they return.
 
+use flockmq_mqtt::session::{ClientId, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use super::batch::Batch;
 use super::record::{Malformed, decode, encode, fitting, number_of, numbered, split_node_key};
 use super::{Moment, Stamp};
-use crate::session::{ClientId, Snapshot};
 
 /// The first byte of a key.
 pub(super) const LAST_WILL: u8 = b'l';

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{error, info, warn};
+use flockmq_mqtt::session::Absent;
+use flockmq_runtime::{error, info, warn};
 
 use super::backlog::Load;
 use super::batch::Batch;
@@ -15,7 +16,6 @@ use super::redating::Redating;
 use super::scribe::{self, Scribe};
 use super::store::{Cut, Reading, Store};
 use super::{Moment, Write};
-use crate::session::Absent;
 
 /// Retry interval while the disk is failing or has no space for new messages.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -149,8 +149,8 @@ impl Writer {
                 if !std::mem::replace(&mut self.is_failing, true) {
                     error!(%error, "the data directory cannot be written: messages that it must keep are refused");
                 }
-                self.store.metrics.storage_errors.inc();
-                self.store.metrics.storage_failing.set(1);
+                self.store.counters.storage_errors.inc();
+                self.store.counters.storage_failing.set(1);
                 self.store.on_refusal(&error);
             }
         }
@@ -160,7 +160,7 @@ impl Writer {
     fn tend(&mut self) {
         let before = std::mem::replace(&mut self.condition, self.engine.tend());
         let shortage = self.condition.shortage;
-        self.store.metrics.storage_failing.set(i64::from(shortage.is_some()));
+        self.store.counters.storage_failing.set(i64::from(shortage.is_some()));
         match (before.shortage, shortage) {
             (None, Some(room)) => {
                 warn!("the disk is nearly full: {room}. Messages that the node must keep are refused")
@@ -209,7 +209,7 @@ impl Writer {
     fn go_on_without(&mut self, error: &EngineError) -> Result<(), EngineError> {
         self.engine.commit(&Batch::default(), self.store.syncs())?;
         error!(%error, "a part of the store cannot be read, so messages that wait there are lost");
-        self.store.metrics.storage_errors.inc();
+        self.store.counters.storage_errors.inc();
         let moment = (self.clock)();
         for write in std::mem::take(&mut self.writes) {
             self.scribe.add(&mut Lenient(&mut *self.engine), moment, &write, &mut self.batch)?;
@@ -251,7 +251,7 @@ impl Writer {
                         Ok(copy) => copies.push((place, copy.ok_or(Absent::Gone))),
                         Err(error) => {
                             error!(session, place, %error, "a message that waits cannot be read: it is lost");
-                            self.store.metrics.storage_errors.inc();
+                            self.store.counters.storage_errors.inc();
                             copies.push((place, Err(Absent::Unreadable)));
                         }
                     }
@@ -264,7 +264,7 @@ impl Writer {
                     let message = scribe::read_retained(&mut *self.engine, &self.batch, moment, &topic);
                     let message = message.inspect_err(|error| {
                         error!(topic = topic.as_str(), %error, "a retained message cannot be read: nobody gets it");
-                        self.store.metrics.storage_errors.inc();
+                        self.store.counters.storage_errors.inc();
                     });
                     messages.push(message.unwrap_or(None));
                 }
@@ -282,8 +282,8 @@ impl Writer {
             self.batch.on_doubt();
             return outcome;
         }
-        self.store.metrics.storage_commits.inc();
-        self.store.metrics.storage_writes.inc_by(self.batch.len() as u64);
+        self.store.counters.storage_commits.inc();
+        self.store.counters.storage_writes.inc_by(self.batch.len() as u64);
         self.redating.on_commit(&self.batch);
         self.batch.clear();
         Ok(())

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::clients::Clients;
-use crate::job::{Connect, Publish, Will};
+use crate::clients::job::{Connect, Publish, Will};
+use crate::clients::library::Clients;
+use crate::clients::{PASSWORD, USER};
 use crate::support::mqtt::Version;
-use crate::{PASSWORD, USER};
 
 pub(crate) fn a_session_begins_and_goes_on_as_asked(clients: &mut Clients<'_>) {
     for present in [false, true, true] {

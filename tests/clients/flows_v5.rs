@@ -1,10 +1,10 @@
 //! Flows that only version 5 has.
 
-use crate::clients::Clients;
-use crate::job::{Connect, Publish, Subscribe, Will};
+use crate::clients::job::{Connect, Publish, Subscribe, Will};
+use crate::clients::library::Clients;
+use crate::clients::{KEEP_ALIVE_MAX, PASSWORD, USER};
 use crate::support::inbox::Properties;
 use crate::support::mqtt::Version;
-use crate::{KEEP_ALIVE_MAX, PASSWORD, USER};
 
 pub(crate) fn properties_pass_unaltered_and_in_order(clients: &mut Clients<'_>) {
     clients.start(["publisher"]);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::Standalone;
-use crate::clients::Clients;
-use crate::job::{Connect, Publish, Subscribe, Will};
+use crate::clients::Standalone;
+use crate::clients::job::{Connect, Publish, Subscribe, Will};
+use crate::clients::library::Clients;
 use crate::support::driver::Driver;
 use crate::support::mqtt::Version::{V5, V311};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::Standalone;
-use crate::mosquitto::program::Program;
+use crate::clients::Standalone;
+use crate::clients::mosquitto::program::Program;
 use crate::support::mqtt::Version::{V5, V311};
 
 #[test]

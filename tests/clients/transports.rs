@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::clients::Clients;
-use crate::flows;
+use crate::clients::flows;
+use crate::clients::library::Clients;
 use crate::support::PATIENCE;
 use crate::support::clients::installed;
 use crate::support::driver::Driver;

@@ -6,6 +6,7 @@
 #![expect(clippy::disallowed_methods, reason = "tests drive a node from threads of their own, in real time")]
 
 mod aliases;
+mod auth;
 mod availability;
 mod delivering;
 mod extras;

@@ -17,6 +17,8 @@ mod bench;
 mod black_box;
 mod bridges;
 mod check_config;
+#[path = "../clients/mod.rs"]
+mod clients;
 mod clocks;
 mod copies;
 mod crowds;

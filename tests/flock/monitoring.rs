@@ -7,7 +7,10 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use flockmq::metrics::{CertificateLabels, Metrics, ReasonLabel, ServerLabel};
+use flockmq::metrics::{CertificateLabels, ReasonLabel, ServerLabel};
+use flockmq_broker::BrokerMetrics;
+use flockmq_cluster::ClusterMetrics;
+use flockmq_http::HttpMetrics;
 use regex::Regex;
 use serde_json::{Value, json};
 
@@ -54,16 +57,17 @@ fn plain_metrics(node: &Node) -> String {
 
 /// The metrics with a sample in each family that a node shows only after a fault, or with TLS.
 fn metrics_after_faults() -> String {
-    let metrics = Metrics::new();
+    let metrics = flockmq::node::all_metrics();
+    let (cluster, broker) = (ClusterMetrics::new(&metrics), BrokerMetrics::new(&metrics));
     for family in [
-        &metrics.cluster_repairs,
+        &cluster.cluster_repairs,
         &metrics.connections_refused,
-        &metrics.directory_fallbacks,
-        &metrics.filters_refused,
-        &metrics.held_will_fates,
-        &metrics.http_logins_refused,
-        &metrics.protocol_errors,
-        &metrics.takeovers_failed,
+        &cluster.directory_fallbacks,
+        &broker.filters_refused,
+        &cluster.held_will_fates,
+        &HttpMetrics::new(&metrics).http_logins_refused,
+        &broker.protocol_errors,
+        &cluster.takeovers_failed,
         &metrics.throttled,
     ] {
         family.get_or_create(&ReasonLabel { reason: "any" }).inc();

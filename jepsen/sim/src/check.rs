@@ -7,9 +7,9 @@ pub mod sessions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use flockmq::codec::Qos;
-use flockmq::metrics::ReasonLabel;
-use flockmq::topic::{TopicFilter, TopicRef};
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
+use flockmq_runtime::metrics::ReasonLabel;
 
 use crate::history::{Forgetting, History, Life, Message, NodeAt, Subscription};
 use crate::host::Slot;
@@ -117,7 +117,10 @@ pub fn ledger(slots: &[Arc<Slot>], history: &History) -> Result<(), String> {
 pub fn alarms(slots: &[Arc<Slot>]) -> Result<(), String> {
     for running in slots.iter().filter_map(|slot| slot.running()) {
         let label = ReasonLabel { reason: "digest" };
-        let alarms = running.metrics.cluster_repairs.get_or_create(&label).get();
+        let alarms = flockmq_cluster::ClusterMetrics::new(&running.metrics)
+            .cluster_repairs
+            .get_or_create(&label)
+            .get();
         if alarms > 0 {
             return Err(format!("{:?} found {alarms} tables that differ at the same position", running.life));
         }

@@ -6,12 +6,12 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flockmq::broker::{Admission, Attached, Broker, Burst, Wire};
-use flockmq::codec::{
+use flockmq_broker::{Admission, Attached, Broker, Burst, Wire};
+use flockmq_mqtt::codec::{
     Connect, Packet, PacketId, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode, Subscribe,
     SubscribeFilter, SubscribeOptions, Unsubscribe, UserProperties,
 };
-use flockmq::session;
+use flockmq_mqtt::session;
 use parking_lot::Mutex;
 
 use crate::history::{Delivery, History, Life, Replay, View};

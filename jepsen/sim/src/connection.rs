@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::codec::{Disconnect, Packet, PacketId, Publish, Qos, ReasonCode};
+use flockmq_mqtt::codec::{Disconnect, Packet, PacketId, Publish, Qos, ReasonCode};
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;

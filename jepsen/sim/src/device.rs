@@ -9,8 +9,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::codec::{Connect, ConnectProperties, Packet, Qos, Will, WillProperties};
-use flockmq::session::ClientId;
+use flockmq_mqtt::codec::{Connect, ConnectProperties, Packet, Qos, Will, WillProperties};
+use flockmq_mqtt::session::ClientId;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use flockmq::cluster::Stamp;
-use flockmq::codec::Qos;
+use flockmq_cluster::Stamp;
+use flockmq_mqtt::codec::Qos;
 
 use crate::host::Running;
 use crate::roamer::Place;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use flockmq::broker::{self, Broker};
-use flockmq::cluster::{self, Cluster, Identity, Inbound, NodeId, Secret, Sessions, Stamp};
-use flockmq::codec::Qos;
-use flockmq::metrics::{DropReason, Metrics, ReasonLabel};
-use flockmq::net::clock;
-use flockmq::server::{self, Acceptor, Listener};
-use flockmq::session::{self, ClientId};
-use flockmq::simulated;
-use flockmq::tasks::Tasks;
+use flockmq_broker::{self as broker, Broker};
+use flockmq_cluster::{self as cluster, Cluster, Identity, Inbound, NodeId, Secret, Sessions, Stamp};
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::session::{self, ClientId};
+use flockmq_runtime::metrics::{DropReason, Metrics, ReasonLabel};
+use flockmq_runtime::net::clock;
+use flockmq_runtime::simulated;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_server::{self as server, Acceptor, Listener};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, Sender};
 
@@ -166,7 +166,12 @@ impl Running {
                 .iter()
                 .sum(),
             takeovers_failed: ["timeout", "peer_down"]
-                .map(|reason| self.metrics.takeovers_failed.get_or_create(&ReasonLabel { reason }).get())
+                .map(|reason| {
+                    flockmq_cluster::ClusterMetrics::new(&self.metrics)
+                        .takeovers_failed
+                        .get_or_create(&ReasonLabel { reason })
+                        .get()
+                })
                 .iter()
                 .sum(),
         }

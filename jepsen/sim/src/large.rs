@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::codec::Qos;
+use flockmq_mqtt::codec::Qos;
 use parking_lot::Mutex;
 use turmoil::{Protocol, Segment};
 

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use flockmq::broker::Wire;
-use flockmq::codec::{Packet, ProtocolVersion, decode, peek};
+use flockmq_broker::Wire;
+use flockmq_mqtt::codec::{Packet, ProtocolVersion, decode, peek};
 use parking_lot::Mutex;
 
 /// The version that all clients speak.

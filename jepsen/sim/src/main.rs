@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use flockmq::seeded_bugs::{self, BUGS};
+use flockmq_mqtt::seeded_bugs::{self, BUGS};
 use parking_lot::Mutex;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -40,7 +40,7 @@ struct Arguments {
     /// Number of parallel runs.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Injects a bug to test the checks: no_incarnation, or a name from src/seeded_bugs.rs.
+    /// Injects a bug to test the checks: no_incarnation, or a name from src/mqtt/seeded_bugs.rs.
     #[arg(long)]
     bug: Option<String>,
     /// Runs each seed twice and compares.

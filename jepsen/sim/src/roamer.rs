@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Weak;
 use std::time::Duration;
 
-use flockmq::cluster::Sessions as _;
-use flockmq::codec::{Packet, PacketId, Publish, Qos, ReasonCode};
-use flockmq::session::ClientId;
-use flockmq::topic::{TopicFilter, TopicRef};
+use flockmq_cluster::Sessions as _;
+use flockmq_mqtt::codec::{Packet, PacketId, Publish, Qos, ReasonCode};
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use parking_lot::Mutex;
 use tracing::debug;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use flockmq::codec::Packet;
-use flockmq::server::Socket;
+use flockmq_mqtt::codec::Packet;
+use flockmq_server::Socket;
 use parking_lot::Mutex;
 
 use crate::line::V5;

@@ -1,12 +1,12 @@
 //! The two users of a simulated flock: the owner of the roamers, and a stranger who uses their Client
 //! Identifiers.
 
-use flockmq::auth::{Authenticator, Credentials, Password, UserName, Verifier};
-use flockmq::broker::{Admission, Broker};
-use flockmq::codec::Connect;
-use flockmq::session::{Negotiated, Settings};
-
 use std::sync::{Arc, OnceLock};
+
+use flockmq_auth::{Authenticator, Credentials, Password, UserName, Verifier};
+use flockmq_broker::{Admission, Broker};
+use flockmq_mqtt::codec::Connect;
+use flockmq_mqtt::session::{Negotiated, Settings};
 
 /// The user of all roamers.
 pub const OWNER: &str = "owner";

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::broker::{Attached, Broker, Burst, Claimed, Duty, Gone, SessionListing, Wire};
-use flockmq::codec::{
+use flockmq_broker::{Attached, Broker, Burst, Claimed, Duty, Gone, SessionListing, Wire};
+use flockmq_mqtt::codec::{
     Connect, ConnectProperties, Packet, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode, Subscribe,
     SubscribeFilter, SubscribeOptions, UserProperties,
 };
-use flockmq::net::clock;
-use flockmq::session::{Negotiated, Settings};
+use flockmq_mqtt::session::{Negotiated, Settings};
+use flockmq_runtime::net::clock;
 
 use crate::history::{Life, Message};
 use crate::host::{CLIENT_STEP, Running, Slot};

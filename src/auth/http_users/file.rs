@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{Credential, LineError, Role, User, Users, parse_line};
-use crate::auth::password_file::{NewFile, PasswordFileError, check_kind, io_error, read};
-use crate::auth::user_name::UserName;
+use crate::password_file::{NewFile, PasswordFileError, check_kind, io_error, read};
+use crate::user_name::UserName;
 
 /// The first line of a new file.
 const HEAD: &str = "# Users of FlockMQ's HTTP API: NAME ROLE HASH";

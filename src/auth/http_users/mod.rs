@@ -260,17 +260,17 @@ impl fmt::Debug for Users {
     }
 }
 
-/// The line of a user with this password, for the tests of higher modules.
-#[cfg(test)]
-pub(crate) fn password_line(name: &str, role: Role, password: &str) -> String {
+/// The line of a user with this password, for the tests of higher crates.
+#[doc(hidden)]
+pub fn password_line(name: &str, role: Role, password: &str) -> String {
     let password = Password::parse(password.as_bytes()).unwrap();
     let verifier = Verifier::new(&password, &[1; SALT_BYTES], 4_096.try_into().unwrap());
     format!("{name} {role} {}\n", verifier.text())
 }
 
-/// The token that `seed` stands for and the line of its user, for the tests of higher modules.
-#[cfg(test)]
-pub(crate) fn token_line(name: &str, role: Role, seed: u8) -> (String, String) {
+/// The token that `seed` stands for and the line of its user, for the tests of higher crates.
+#[doc(hidden)]
+pub fn token_line(name: &str, role: Role, seed: u8) -> (String, String) {
     let (token, credential) = Credential::new_token([seed; 32]);
     (token, format!("{name} {role} {}\n", credential.text()))
 }

@@ -11,9 +11,9 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::{KEY, entry_key};
-use crate::auth::http_users::{Role, User};
-use crate::auth::user_name::UserName;
-use crate::auth::verifier::{Hash, decode_hash};
+use crate::http_users::{Role, User};
+use crate::user_name::UserName;
+use crate::verifier::{Hash, decode_hash};
 
 /// Most keys that can be created. A token is compared with all of them.
 pub const API_KEYS_MAX: usize = 1_000;

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::auth::rules::{Action, Permission, RuleSettings};
+use crate::rules::{Action, Permission, RuleSettings};
 
 /// Longest rule as JSON, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 10;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::TopicFilter;
+
 use super::{ManagedRule, ManagedUsers, Password, RuleId, UserName, Verifier};
-use crate::auth::{
+use crate::{
     Authenticator, Authorizer, Credentials, Denied, Permission, Presented, Proof, RuleSettings,
     RulesSettings, SALT_BYTES, ScramSha256,
 };
-use crate::session::ClientId;
-use crate::topic::TopicFilter;
 
 fn verifier(password: &str) -> Verifier {
     Verifier::new(&Password::parse(password.as_bytes()).unwrap(), &[1; SALT_BYTES], 4_096.try_into().unwrap())

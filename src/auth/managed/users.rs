@@ -6,10 +6,10 @@ use std::fmt;
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 
-use crate::auth::credentials::{Credentials, Line};
-use crate::auth::password::Password;
-use crate::auth::user_name::UserName;
-use crate::auth::verifier::{Hash, ITERATIONS, SALT_BYTES, Verifier};
+use crate::credentials::{Credentials, Line};
+use crate::password::Password;
+use crate::user_name::UserName;
+use crate::verifier::{Hash, ITERATIONS, SALT_BYTES, Verifier};
 
 /// Most users that can be added through the API.
 pub const MANAGED_USERS_MAX: usize = 500_000;
@@ -46,25 +46,25 @@ impl ManagedUsers {
         self.0.write().decoy_key = Sha256::digest(seed).into();
     }
 
-    pub(in crate::auth) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.read().count
     }
 
     /// Whether there has ever been a user.
-    pub(in crate::auth) fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         !self.0.read().verifiers.is_empty()
     }
 
     /// Whether the name is that of a user, or of a removed one.
-    pub(in crate::auth) fn claims(&self, name: &str) -> bool {
+    pub(crate) fn claims(&self, name: &str) -> bool {
         self.0.read().verifiers.contains_key(name)
     }
 
-    pub(in crate::auth) fn verifier(&self, name: &str) -> Option<Verifier> {
+    pub(crate) fn verifier(&self, name: &str) -> Option<Verifier> {
         self.0.read().verifiers.get(name).cloned().flatten()
     }
 
-    pub(in crate::auth) fn decoy_key(&self) -> Hash {
+    pub(crate) fn decoy_key(&self) -> Hash {
         self.0.read().decoy_key
     }
 }

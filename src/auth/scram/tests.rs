@@ -8,8 +8,8 @@ use proptest::strategy::Strategy;
 use sha2::{Digest as _, Sha256};
 
 use super::*;
-use crate::auth::password::Password;
-use crate::auth::verifier::{Hash, SALT_BYTES, Verifier, hmac};
+use crate::password::Password;
+use crate::verifier::{Hash, SALT_BYTES, Verifier, hmac};
 
 const CLIENT_FIRST: &str = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
 const SERVER_FIRST: &str =

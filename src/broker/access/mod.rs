@@ -8,19 +8,19 @@ mod ownership;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
+use flockmq_auth::managed::{ManagedUsers, RuleId};
+use flockmq_auth::{Authenticator, Authorizer, Rights, RuleSettings, RulesSettings};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::session::{ClientId, Negotiated, Snapshot, Subscription};
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::{Arrival, DropReason, ReasonLabel};
 use parking_lot::Mutex;
-use tracing::debug;
 
 use super::clients::{Client, Clients};
 use super::context::Context;
 use super::topics::{Destination, TopicRules};
-use crate::auth::managed::{ManagedUsers, RuleId};
-use crate::auth::{Authenticator, Authorizer, Rights, RuleSettings, RulesSettings};
-use crate::codec::ReasonCode;
-use crate::message::Publication;
-use crate::metrics::{Arrival, DropReason, ReasonLabel};
-use crate::session::{ClientId, Negotiated, Snapshot, Subscription};
-use crate::topic::TopicRef;
 
 /// The credentials and access rules in force.
 pub(super) struct Access {
@@ -126,7 +126,7 @@ impl Access {
             if let Err(reason) = may_have(rights, subscription) {
                 debug!(client = %client.id(), filter = %subscription.filter, "a subscription is refused");
                 self.context
-                    .metrics
+                    .counters
                     .filters_refused
                     .get_or_create(&ReasonLabel { reason: "not_authorized" })
                     .inc();

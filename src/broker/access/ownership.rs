@@ -4,18 +4,18 @@
 
 use std::sync::Arc;
 
-use tracing::debug;
+use flockmq_cluster::Applicant;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::Negotiated;
+use flockmq_runtime::debug;
 
 use super::Access;
-use crate::broker::clients::{Client, ClientState};
-use crate::cluster::Applicant;
-use crate::codec::ReasonCode;
-use crate::session::Negotiated;
+use crate::clients::{Client, ClientState};
 
 impl Access {
     /// # Errors
     /// 0x87: the session of this name is another user's.
-    pub(in crate::broker) fn check_owner(&self, negotiated: &Negotiated) -> Result<(), ReasonCode> {
+    pub(crate) fn check_owner(&self, negotiated: &Negotiated) -> Result<(), ReasonCode> {
         match self.clients.get(negotiated.client_id.as_str()) {
             Some(client) if client.with_state(|state| self.is_anothers(state, negotiated)) => {
                 debug!(client = %client.id(), user = ?negotiated.user, "the session belongs to another user");
@@ -25,24 +25,24 @@ impl Access {
         }
     }
 
-    pub(in crate::broker) fn is_anothers(&self, state: &ClientState, negotiated: &Negotiated) -> bool {
+    pub(crate) fn is_anothers(&self, state: &ClientState, negotiated: &Negotiated) -> bool {
         state.is_here() && self.is_kept_from(state.session.user(), negotiated.user.as_deref())
     }
 
     /// Whether `user` is denied a session that belongs to `owner`.
-    pub(in crate::broker) fn is_kept_from(&self, owner: Option<&Arc<str>>, user: Option<&str>) -> bool {
+    pub(crate) fn is_kept_from(&self, owner: Option<&Arc<str>>, user: Option<&str>) -> bool {
         owner
             .is_some_and(|owner| user != Some(&**owner) && self.authenticator.load().binds_sessions_of(owner))
     }
 
     /// Whether a peer's claim is denied a session that belongs to `owner`. A claim that does not state its
     /// user is granted.
-    pub(in crate::broker) fn is_kept_from_applicant(&self, owner: Option<&Arc<str>>, by: &Applicant) -> bool {
+    pub(crate) fn is_kept_from_applicant(&self, owner: Option<&Arc<str>>, by: &Applicant) -> bool {
         *by != Applicant::Unsaid && self.is_kept_from(owner, by.user().map(|user| &**user))
     }
 
     /// Converts the user who claims or owns a session into the form sent to peers.
-    pub(in crate::broker) fn applicant(&self, user: Option<&Arc<str>>) -> Applicant {
+    pub(crate) fn applicant(&self, user: Option<&Arc<str>>) -> Applicant {
         if !self.authenticator.load().binds_sessions() {
             return Applicant::Unsaid;
         }
@@ -50,7 +50,7 @@ impl Access {
     }
 
     /// Returns the owner of the client's local session.
-    pub(in crate::broker) fn owner_of_session(&self, client: &Client) -> Applicant {
+    pub(crate) fn owner_of_session(&self, client: &Client) -> Applicant {
         client.with_state(|state| self.applicant(state.session.user()))
     }
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::auth::managed::{ManagedUsers, RuleId};
-use crate::auth::{Authenticator, RuleSettings, RulesSettings};
-use crate::broker::access::Access;
-use crate::broker::clients::{Burst, Client};
-use crate::broker::subscribe::SubscribeHandler;
-use crate::codec::ReasonCode;
+use flockmq_auth::managed::{ManagedUsers, RuleId};
+use flockmq_auth::{Authenticator, RuleSettings, RulesSettings};
+use flockmq_mqtt::codec::ReasonCode;
+
+use crate::access::Access;
+use crate::clients::{Burst, Client};
+use crate::subscribe::SubscribeHandler;
 
 /// Applies new credentials and rules to connected clients.
 pub struct AccessReload {
@@ -39,7 +40,7 @@ pub struct ConfiguredAccess {
 }
 
 impl AccessReload {
-    pub(in crate::broker) fn new(access: &Arc<Access>, subscribe: &Arc<SubscribeHandler>) -> Self {
+    pub(crate) fn new(access: &Arc<Access>, subscribe: &Arc<SubscribeHandler>) -> Self {
         Self { access: Arc::clone(access), subscribe: Arc::clone(subscribe) }
     }
 

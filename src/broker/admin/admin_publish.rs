@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::broker::clients::Burst;
-use crate::broker::context::Context;
-use crate::broker::persistence::PublishDurability;
-use crate::broker::publish::{DelayedMessages, FanOut, PublishHandler, Reached};
-use crate::broker::retained::Retained;
-use crate::broker::topics::{Destination, TopicRules};
-use crate::codec::{PayloadFormat, PublishProperties, Qos, ReasonCode, UserProperties};
-use crate::message::{DurabilityWait, Publication, Tag};
-use crate::metrics::DropReason;
-use crate::topic::{NameError, TopicName, TopicRef};
+use flockmq_mqtt::codec::{PayloadFormat, PublishProperties, Qos, ReasonCode, UserProperties};
+use flockmq_mqtt::message::{DurabilityWait, Publication, Tag};
+use flockmq_mqtt::topic::{NameError, TopicName, TopicRef};
+use flockmq_runtime::metrics::DropReason;
+
+use crate::clients::Burst;
+use crate::context::Context;
+use crate::persistence::PublishDurability;
+use crate::publish::{DelayedMessages, FanOut, PublishHandler, Reached};
+use crate::retained::Retained;
+use crate::topics::{Destination, TopicRules};
 
 /// A message that can be published.
 #[derive(Clone, Debug)]
@@ -158,7 +159,7 @@ pub struct AdminPublisher {
 }
 
 impl AdminPublisher {
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         retained: &Arc<Retained>,
         topics: &Arc<TopicRules>,

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use flockmq_mqtt::hashing::HashMap;
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::incidents::{Fingerprint, Kind, Who};
 use parking_lot::Mutex;
 
-use crate::broker::clients::{Client, Clients};
-use crate::broker::context::Context;
-use crate::hashing::HashMap;
-use crate::incidents::{Fingerprint, Kind, Who};
-use crate::session::ClientId;
+use crate::clients::{Client, Clients};
+use crate::context::Context;
 
 /// Time for which a connected client must be behind to count as slow.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
@@ -56,7 +56,7 @@ struct Slot {
 }
 
 impl Backlogs {
-    pub(in crate::broker) fn new(context: &Context, clients: &Arc<Clients>) -> Self {
+    pub(crate) fn new(context: &Context, clients: &Arc<Clients>) -> Self {
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),

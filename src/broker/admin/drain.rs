@@ -8,18 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::{Cluster, NodeId, Stamp};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::ClientId;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use utoipa::ToSchema;
 
-use crate::broker::clients::{Client, Clients};
-use crate::broker::context::Context;
-use crate::broker::publish::DelayedMessages;
-use crate::cluster::{Cluster, NodeId, Stamp};
-use crate::codec::ReasonCode;
-use crate::metrics::Metrics;
-use crate::session::ClientId;
+use crate::clients::{Client, Clients};
+use crate::context::Context;
+use crate::publish::DelayedMessages;
 
 /// Time that a disconnected client has to claim its session from another node before the session is offered
 /// to a peer.
@@ -114,7 +113,7 @@ impl DrainOrder {
 
 /// A running drain. Its owner calls [`Drain::turn`] every few milliseconds.
 pub struct Drain {
-    metrics: Arc<Metrics>,
+    context: Context,
     clients: Arc<Clients>,
     delayed: Arc<DelayedMessages>,
     cluster: Arc<Cluster>,
@@ -132,7 +131,7 @@ pub struct Drain {
 }
 
 impl Drain {
-    pub(in crate::broker) fn start(
+    pub(crate) fn start(
         context: &Context,
         clients: &Arc<Clients>,
         delayed: &Arc<DelayedMessages>,
@@ -141,7 +140,7 @@ impl Drain {
     ) -> Self {
         cluster.takeover().start_draining();
         Self {
-            metrics: Arc::clone(&context.metrics),
+            context: context.clone(),
             clients: Arc::clone(clients),
             delayed: Arc::clone(delayed),
             cluster,
@@ -249,9 +248,9 @@ impl Drain {
 
     fn remains(&mut self) -> Remains {
         let gauge = |value: i64| u64::try_from(value).unwrap_or_default();
-        let metrics = &self.metrics;
+        let Context { metrics, counters, .. } = &self.context;
         let connections = gauge(metrics.connections.get());
-        let retained = gauge(metrics.retained.get());
+        let retained = gauge(counters.retained.get());
         // With no connections left, this node's clients cannot add retained messages.
         let may_be_elsewhere =
             connections == 0 && (retained == 0 || self.cluster.retained().retained_is_elsewhere());

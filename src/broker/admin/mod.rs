@@ -11,7 +11,6 @@ mod sys;
 
 use std::sync::Arc;
 
-use super::publish::Tap;
 pub use access_reload::{AccessReload, ChangedUsers, ConfiguredAccess};
 pub use admin_publish::{AdminPublisher, Announced, Announcement, AnnouncementError, Properties, Refused};
 pub use backlogs::Backlogs;
@@ -26,6 +25,8 @@ pub use listing::{
     SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
 pub(super) use sys::SysTopics;
+
+use super::publish::Tap;
 
 /// The features that operators call.
 pub struct Admin {

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::{Publication, Tag};
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::metrics::Metrics;
 use parking_lot::Mutex;
 
 use super::load::Load;
-use crate::broker::clients::Burst;
-use crate::broker::context::Context;
-use crate::broker::publish::{DelayedMessages, FanOut};
-use crate::broker::retained::Retained;
-use crate::codec::Qos;
-use crate::message::{Publication, Tag};
-use crate::metrics::Metrics;
-use crate::topic::TopicRef;
+use crate::clients::Burst;
+use crate::context::Context;
+use crate::publish::{DelayedMessages, FanOut};
+use crate::retained::Retained;
 
 /// State kept between two updates of `$SYS`.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl SysHistory {
 }
 
 /// Publishes the `$SYS` topics.
-pub(in crate::broker) struct SysTopics {
+pub(crate) struct SysTopics {
     context: Context,
     retained: Arc<Retained>,
     fan_out: Arc<FanOut>,
@@ -84,7 +84,7 @@ pub(in crate::broker) struct SysTopics {
 }
 
 impl SysTopics {
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         retained: &Arc<Retained>,
         fan_out: &Arc<FanOut>,
@@ -102,7 +102,7 @@ impl SysTopics {
     }
 
     /// Publishes the values if it is time.
-    pub(in crate::broker) fn on_tick(&self, now: Instant, burst: &mut Burst) {
+    pub(crate) fn on_tick(&self, now: Instant, burst: &mut Burst) {
         let due = {
             let mut sys = self.history.lock();
             let sys = sys.get_or_insert_with(|| SysHistory::new(now));
@@ -138,14 +138,14 @@ impl SysTopics {
 
     /// Returns the number of queued, retained and delayed messages, and their bytes as counted by the limits.
     fn kept_messages(&self) -> (i64, i64) {
-        let metrics = &self.context.metrics;
+        let Context { metrics, counters, .. } = &self.context;
         let others = self.retained.bytes() + self.delayed.bytes();
-        let count = metrics.queued.get() + metrics.retained.get() + metrics.delayed.get();
+        let count = metrics.queued.get() + counters.retained.get() + metrics.delayed.get();
         (count, metrics.queued_bytes.get() + others as i64)
     }
 
     fn sys_values(&self) -> Vec<(String, String)> {
-        let metrics = &self.context.metrics;
+        let Context { metrics, counters, .. } = &self.context;
         let (connected, sessions) = (metrics.connections.get(), metrics.sessions.get());
         let version = format!("flockmq {}", env!("CARGO_PKG_VERSION"));
         let mut values = vec![("$SYS/broker/version".to_owned(), version)];
@@ -157,10 +157,10 @@ impl SysTopics {
             ("clients/active", connected),
             ("clients/inactive", sessions - connected),
             ("clients/total", sessions),
-            ("clients/expired", metrics.sessions_expired.get().cast_signed()),
-            ("subscriptions/count", metrics.subscriptions.get()),
-            ("shared_subscriptions/count", metrics.shared_subscriptions.get()),
-            ("retained messages/count", metrics.retained.get()),
+            ("clients/expired", counters.sessions_expired.get().cast_signed()),
+            ("subscriptions/count", counters.subscriptions.get()),
+            ("shared_subscriptions/count", counters.shared_subscriptions.get()),
+            ("retained messages/count", counters.retained.get()),
             ("store/messages/count", kept),
             ("store/messages/bytes", kept_bytes),
             // The older name of the count.

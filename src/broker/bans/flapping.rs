@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use flockmq_mqtt::hashing::HashMap;
+
 use super::who::Banned;
-use crate::broker::settings::FlappingSettings;
-use crate::hashing::HashMap;
+use crate::settings::FlappingSettings;
 
 /// Maximum number of clients tracked per window. Further clients are ignored until the next window.
 const CLIENTS_MAX: usize = 100_000;

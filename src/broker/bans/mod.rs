@@ -9,23 +9,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use flapping::Flapping;
+use flockmq_cluster::{self as cluster, Ban, NodeId, Stamp};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::Negotiated;
+use flockmq_runtime::{debug, info, warn};
+use flockmq_storage::{self as storage, Write};
 use parking_lot::Mutex;
 use serde::Serialize;
-use tracing::{debug, info, warn};
+pub use table::TooManyBans;
+use table::{BanEntry, BanTable};
 use utoipa::ToSchema;
+pub use who::{Banned, BannedError};
 
 use super::clients::{Client, Clients};
 use super::clock_jump::Jump;
 use super::context::{Context, stored_stamp};
 use super::settings::FlappingSettings;
-use crate::cluster::{self, Ban, NodeId, Stamp};
-use crate::codec::ReasonCode;
-use crate::session::Negotiated;
-use crate::storage::{self, Write};
-use flapping::Flapping;
-pub use table::TooManyBans;
-use table::{BanEntry, BanTable};
-pub use who::{Banned, BannedError};
 
 /// The timestamp of a standalone node's bans: older than any timestamp issued in a cluster.
 const ALONE: Stamp = Stamp { time: 1, node: NodeId::new(0) };

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::{Ban, Stamp};
 use ipnet::IpNet;
 
 use super::who::Banned;
-use crate::broker::clock_jump::Jump;
-use crate::cluster::{Ban, Stamp};
+use crate::clock_jump::Jump;
 
 /// Maximum number of entries, including lifted bans.
 const BANS_MAX: usize = 10_000;
@@ -146,9 +146,10 @@ impl BanTable {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_cluster::NodeId;
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::cluster::NodeId;
-    use crate::net::clock;
 
     fn word(time: u64, until: Option<Instant>) -> BanEntry {
         BanEntry {

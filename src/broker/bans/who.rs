@@ -4,9 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use flockmq_cluster::BANNED_BYTES_MAX;
 use ipnet::IpNet;
-
-use crate::cluster::BANNED_BYTES_MAX;
 
 /// The target of a ban: `client:ID`, `user:NAME` or `address:ADDRESS`, which may be a network.
 /// `client-of:NAME:ID` and `client-at:ADDRESS:ID` target one client of a user or address, sparing others with

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use flockmq_cluster as cluster;
+
 use super::client::Client;
-use crate::broker::context::Context;
-use crate::cluster;
+use crate::context::Context;
 
 /// The work budget of one burst. Bounds how long one client can delay the others, and how many of a
 /// subscriber's copies are batched into one write.
@@ -30,7 +31,7 @@ pub struct Burst {
 
 impl Burst {
     /// The links that it touches.
-    pub(in crate::broker) fn links(&mut self) -> &mut cluster::Touched {
+    pub(crate) fn links(&mut self) -> &mut cluster::Touched {
         &mut self.links
     }
 
@@ -52,23 +53,23 @@ impl Burst {
     }
 
     /// A client has published a message with so many bytes of payload.
-    pub(in crate::broker) fn on_received(&mut self, payload_bytes: usize) {
+    pub(crate) fn on_received(&mut self, payload_bytes: usize) {
         self.received.0 += 1;
         self.received.1 += payload_bytes as u64;
     }
 
     /// Charges work: one unit per copy made or subscription examined.
-    pub(in crate::broker) fn spend(&mut self, work: usize) {
+    pub(crate) fn spend(&mut self, work: usize) {
         self.work = self.work.saturating_add(work);
     }
 
     /// Schedules the client for the flush at the end of the burst.
-    pub(in crate::broker) fn touch(&mut self, client: &Arc<Client>) {
+    pub(crate) fn touch(&mut self, client: &Arc<Client>) {
         self.clients.push(Arc::clone(client));
     }
 
     /// Counts the received messages, then writes each touched client and link once.
-    pub(in crate::broker) fn flush(&mut self, context: &Context) {
+    pub(crate) fn flush(&mut self, context: &Context) {
         let (messages, payload_bytes) = std::mem::take(&mut self.received);
         if 0 < messages {
             context.count_received(messages, payload_bytes);

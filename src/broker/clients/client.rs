@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use flockmq_auth::Rights;
+use flockmq_cluster::Stamp;
+use flockmq_mqtt::codec::{Qos, ReasonCode};
+use flockmq_mqtt::message::{Step, Steps};
+use flockmq_mqtt::session::{
+    Ahead, Backlog, ClientId, Contents, Copies, Delivery, Outbox, Outlook, Overview, Packets, Room, Session,
+    Subscription,
+};
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::metrics::{Arrival as Came, DropReason};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
 use super::state::{ClientState, Output, is_withheld};
-use crate::auth::Rights;
-use crate::cluster::Stamp;
-use crate::codec::{Qos, ReasonCode};
-use crate::message::{Step, Steps};
-use crate::metrics::Metrics;
-use crate::metrics::{Arrival as Came, DropReason};
-use crate::session::{
-    Ahead, Backlog, ClientId, Contents, Copies, Delivery, Outbox, Outlook, Overview, Packets, Room, Session,
-    Subscription,
-};
 
 /// Pending output that triggers a write before the burst ends. A larger write is hardly cheaper, and its
 /// bytes would have left the CPU cache.
@@ -100,38 +100,38 @@ impl Generation {
 pub struct Client {
     id: ClientId,
     /// Whether the client has `replays`. Read without the lock, written with it.
-    pub(in crate::broker) has_replays: AtomicBool,
+    pub(crate) has_replays: AtomicBool,
     /// Shared subscription messages are waiting for this client to have room: see `Dispatcher::answer_call`.
-    pub(in crate::broker) is_called: AtomicBool,
+    pub(crate) is_called: AtomicBool,
     /// Some output is held until a commit is on disk: see [`Client::settle`].
-    pub(in crate::broker) is_held: AtomicBool,
+    pub(crate) is_held: AtomicBool,
     /// Spilled messages are being read from disk for the client: see `Clients::send_read`.
-    pub(in crate::broker) is_reading: AtomicBool,
+    pub(crate) is_reading: AtomicBool,
     /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
     /// The client's load as a shared subscription member. Updated under the lock after every change.
-    pub(in crate::broker) load_cell: LoadCell,
-    pub(in crate::broker) state: Mutex<ClientState>,
+    pub(crate) load_cell: LoadCell,
+    pub(crate) state: Mutex<ClientState>,
 }
 
 /// A summary of a client, for admin queries.
-pub(in crate::broker) struct Survey {
-    pub(in crate::broker) user: Option<Arc<str>>,
-    pub(in crate::broker) overview: Overview,
+pub(crate) struct Survey {
+    pub(crate) user: Option<Arc<str>>,
+    pub(crate) overview: Overview,
     /// Whether it has a connection that is not about to be closed.
-    pub(in crate::broker) is_connected: bool,
-    pub(in crate::broker) arrival: Option<Arrival>,
+    pub(crate) is_connected: bool,
+    pub(crate) arrival: Option<Arrival>,
     /// The disconnect time, if known.
-    pub(in crate::broker) away_since: Option<Instant>,
+    pub(crate) away_since: Option<Instant>,
     /// The session expiry time of an offline client; `None` if the session never expires.
-    pub(in crate::broker) ends_at: Option<Instant>,
-    pub(in crate::broker) epoch: Stamp,
+    pub(crate) ends_at: Option<Instant>,
+    pub(crate) epoch: Stamp,
 }
 
 /// The result of offering a message to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::broker) enum Offered {
+pub(crate) enum Offered {
     /// The client did not take the message; another member may.
     Refused,
     /// The client took the message.
@@ -143,17 +143,17 @@ pub(in crate::broker) enum Offered {
 
 /// The predicted outcome of delivering one more message.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::broker) struct Prospect {
-    pub(in crate::broker) outlook: Outlook,
+pub(crate) struct Prospect {
+    pub(crate) outlook: Outlook,
     /// The room that an offer would find.
-    pub(in crate::broker) room: Room,
-    pub(in crate::broker) backlog: Backlog,
-    pub(in crate::broker) is_connected: bool,
-    pub(in crate::broker) is_persistent: bool,
+    pub(crate) room: Room,
+    pub(crate) backlog: Backlog,
+    pub(crate) is_connected: bool,
+    pub(crate) is_persistent: bool,
     /// The socket has taken nothing for a while.
-    pub(in crate::broker) is_blocked: bool,
+    pub(crate) is_blocked: bool,
     /// The session has ended.
-    pub(in crate::broker) is_ended: bool,
+    pub(crate) is_ended: bool,
 }
 
 /// The next action of a connection task.
@@ -164,7 +164,7 @@ pub enum Duty {
     /// Process the packets that have already arrived, and no more, between [`Client::take_newcomers`] and
     /// [`Client::let_in`]. Either another connection is taking over, or the socket can no longer be written.
     TakeLastPackets,
-    /// Wait for room in the socket as well, then call [`Broker::on_writable`](crate::broker::Broker::on_writable).
+    /// Wait for room in the socket as well, then call [`Broker::on_writable`](crate::Broker::on_writable).
     AwaitRoom,
     /// Wait for room in the socket and read nothing until then. The client sends without reading, so each
     /// packet would add another response to the backlog.
@@ -175,7 +175,7 @@ pub enum Duty {
     /// The connection is closing but still has unwritten output. Wait a limited time for a wake-up and, with
     /// `room`, for room in the socket; then close.
     Part {
-        /// Whether the socket was full: then call [`Broker::on_writable`](crate::broker::Broker::on_writable).
+        /// Whether the socket was full: then call [`Broker::on_writable`](crate::Broker::on_writable).
         room: bool,
     },
     /// Close the connection: everything is written, or nothing can be.
@@ -191,7 +191,7 @@ pub struct Attached {
 }
 
 impl Client {
-    pub(in crate::broker) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
+    pub(crate) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
         let state = ClientState::new(session, kept, metrics);
         let id = state.session.client_id().clone();
         Self {
@@ -213,7 +213,7 @@ impl Client {
     }
 
     /// Runs `act` on the session if `generation` is still its connection; appended bytes wait for a flush.
-    pub(in crate::broker) fn with_connection<T>(
+    pub(crate) fn with_connection<T>(
         &self,
         generation: Generation,
         act: impl FnOnce(&mut Session, &mut Outbox) -> T,
@@ -225,7 +225,7 @@ impl Client {
     }
 
     /// Like [`Client::with_connection`], but passes the whole client state.
-    pub(in crate::broker) fn with_connected<T>(
+    pub(crate) fn with_connected<T>(
         &self,
         generation: Generation,
         act: impl FnOnce(&mut ClientState) -> T,
@@ -242,12 +242,12 @@ impl Client {
     }
 
     /// Returns the generation of the current or last connection.
-    pub(in crate::broker) fn generation(&self) -> Generation {
+    pub(crate) fn generation(&self) -> Generation {
         self.state.lock().generation
     }
 
     /// Runs `act` on the client's state, under the lock.
-    pub(in crate::broker) fn with_state<T>(&self, act: impl FnOnce(&mut ClientState) -> T) -> T {
+    pub(crate) fn with_state<T>(&self, act: impl FnOnce(&mut ClientState) -> T) -> T {
         let mut state = self.state.lock();
         state.look_at_room();
         let result = act(&mut state);
@@ -257,24 +257,19 @@ impl Client {
     }
 
     /// Returns the client's rights; `None` means unrestricted.
-    pub(in crate::broker) fn rights(&self) -> Option<Arc<Rights>> {
+    pub(crate) fn rights(&self) -> Option<Arc<Rights>> {
         self.state.lock().rights.clone()
     }
 
     /// Updates the client's member load, if a shared subscription watches it.
-    pub(in crate::broker) fn note(&self, state: &ClientState) {
+    pub(crate) fn note(&self, state: &ClientState) {
         if self.load_cell.is_watched() {
             self.load_cell.set(state.member_load());
         }
     }
 
     /// Delivers a copy of a message. Returns true if the caller must flush the client.
-    pub(in crate::broker) fn deliver(
-        &self,
-        now: Instant,
-        copies: &mut Copies<'_>,
-        delivery: &Delivery<'_>,
-    ) -> bool {
+    pub(crate) fn deliver(&self, now: Instant, copies: &mut Copies<'_>, delivery: &Delivery<'_>) -> bool {
         let mut state = self.state.lock();
         if state.takes_expected(now, copies.id()) || state.has_gone() {
             return false;
@@ -323,7 +318,7 @@ impl Client {
     }
 
     /// Delivers a copy of a message only if the client's room is `least` or better.
-    pub(in crate::broker) fn offer(
+    pub(crate) fn offer(
         &self,
         now: Instant,
         copies: &mut Copies<'_>,
@@ -347,7 +342,7 @@ impl Client {
 
     /// Predicts the outcome of [`Client::deliver`] for a message that takes `bytes` in a queue. Changes
     /// nothing.
-    pub(in crate::broker) fn prospect(&self, qos: Qos, bytes: usize, ahead: &Ahead) -> Prospect {
+    pub(crate) fn prospect(&self, qos: Qos, bytes: usize, ahead: &Ahead) -> Prospect {
         let mut state = self.state.lock();
         state.look_at_room();
         let ClientState { session, outbox, .. } = &*state;
@@ -364,7 +359,7 @@ impl Client {
     }
 
     /// Returns a summary of the client; `None` once its session has ended.
-    pub(in crate::broker) fn survey(&self) -> Option<Survey> {
+    pub(crate) fn survey(&self) -> Option<Survey> {
         let state = self.state.lock();
         (!state.ended).then(|| Survey {
             user: state.session.user().cloned(),
@@ -378,7 +373,7 @@ impl Client {
     }
 
     /// The client's subscriptions; none once its session has ended.
-    pub(in crate::broker) fn subscriptions(&self) -> Vec<Subscription> {
+    pub(crate) fn subscriptions(&self) -> Vec<Subscription> {
         let state = self.state.lock();
         if state.ended { Vec::new() } else { state.session.subscriptions().collect() }
     }
@@ -461,7 +456,7 @@ impl Client {
     }
 
     /// The socket has room again.
-    pub(in crate::broker) fn on_writable(&self, generation: Generation, now: Instant) {
+    pub(crate) fn on_writable(&self, generation: Generation, now: Instant) {
         {
             let mut state = self.state.lock();
             if state.generation != generation || state.output != Output::Blocked {
@@ -505,13 +500,13 @@ impl Client {
     }
 
     /// Starts tracking the client's load, before it joins a shared subscription.
-    pub(in crate::broker) fn be_watched(&self) {
+    pub(crate) fn be_watched(&self) {
         self.with_state(|_| self.load_cell.watch());
     }
 
     /// Returns the client's last recorded load without locking. Valid only for members of a shared
     /// subscription.
-    pub(in crate::broker) fn member_load(&self) -> MemberLoad {
+    pub(crate) fn member_load(&self) -> MemberLoad {
         self.load_cell.get()
     }
 }

@@ -4,21 +4,21 @@
 //! Packets that have already arrived on a connection when another one takes over are handled before the new
 //! connection is admitted. The old connection's task handles them; see
 //! [`Duty::TakeLastPackets`](super::Duty::TakeLastPackets). The new connection waits for at most
-//! [`LAST_PACKETS_WAIT_MAX`](crate::broker::LAST_PACKETS_WAIT_MAX).
+//! [`LAST_PACKETS_WAIT_MAX`](crate::LAST_PACKETS_WAIT_MAX).
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::{ClientId, Packets};
+use flockmq_runtime::incidents::{Kind, Who};
 use tokio::sync::oneshot;
 
 use super::Clients;
 use super::client::{Client, Generation, Wire, write_all};
 use super::state::{ClientState, Output};
-use crate::codec::ReasonCode;
-use crate::incidents::{Kind, Who};
-use crate::seeded_bugs::{self, Bug};
-use crate::session::{ClientId, Packets};
 
 /// Connections that are asked for their last packets at once when the node stops.
 const ASKED_MAX: usize = 1_024;
@@ -61,12 +61,12 @@ pub(super) struct LeaveNotice {
 
 impl Client {
     /// Sends DISCONNECT with `reason` and asks the connection task to close.
-    pub(in crate::broker) fn close(&self, generation: Generation, reason: ReasonCode) {
+    pub(crate) fn close(&self, generation: Generation, reason: ReasonCode) {
         self.close_because(generation, reason, &"");
     }
 
     /// Closes the connection with `reason` and adds `detail` to the log.
-    pub(in crate::broker) fn close_because(
+    pub(crate) fn close_because(
         &self,
         generation: Generation,
         reason: ReasonCode,
@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Records an incident for this client.
-    pub(in crate::broker) fn tell(&self, kind: Kind, reason: &'static str, detail: &dyn fmt::Display) {
+    pub(crate) fn tell(&self, kind: Kind, reason: &'static str, detail: &dyn fmt::Display) {
         let (metrics, user, address) = self.with_state(|state| {
             let metrics = Arc::clone(state.queue_metrics.account().metrics());
             (metrics, state.session.user().cloned(), state.address())
@@ -107,7 +107,7 @@ impl Client {
     }
 
     /// Closes the connection with 0x9C, and discards the output that waits. Another node may have the client by now.
-    pub(in crate::broker) fn close_isolated(&self) {
+    pub(crate) fn close_isolated(&self) {
         let wire = self.with_state(|state| {
             if state.wire.is_none() || std::mem::replace(&mut state.is_isolated, true) {
                 return None;
@@ -161,7 +161,7 @@ impl Client {
     }
 
     /// Closes the client's connection with `reason` as soon as all packets that have arrived on it are handled.
-    pub(in crate::broker) fn give_notice(&self, reason: ReasonCode, server_reference: Option<&str>) {
+    pub(crate) fn give_notice(&self, reason: ReasonCode, server_reference: Option<&str>) {
         let generation = self.with_state(|state| {
             let wire = state.wire.as_ref().filter(|wire| !state.closing && wire.takes_last_packets());
             let Some(wire) = wire else { return Some(state.generation) };
@@ -178,7 +178,7 @@ impl Client {
 
 impl ClientState {
     /// The address of the client, if it is connected.
-    pub(in crate::broker) fn address(&self) -> Option<SocketAddr> {
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
         Some(self.wire.as_ref()?.arrival()?.address)
     }
 
@@ -210,11 +210,7 @@ impl ClientState {
     }
 
     /// Whether the client has a connection, other than `heard`, that may have unprocessed packets.
-    pub(in crate::broker) fn has_last_packets(
-        &self,
-        client: &Arc<Client>,
-        heard: Option<&LastPackets>,
-    ) -> bool {
+    pub(crate) fn has_last_packets(&self, client: &Arc<Client>, heard: Option<&LastPackets>) -> bool {
         let is_heard = heard.is_some_and(|heard| heard.are_of(client, self.generation));
         !is_heard && self.open_wire().is_some()
     }
@@ -239,13 +235,13 @@ impl ClientState {
     }
 
     /// The connection has ended and its Will is published now: newcomers wait for that.
-    pub(in crate::broker) fn begin_will(&mut self) {
+    pub(crate) fn begin_will(&mut self) {
         self.ending.get_or_insert_default().has_will = true;
     }
 
     /// Finishes the cleanup of the last connection. Returns the newcomers to release, unless a new connection
     /// is responsible for them.
-    pub(in crate::broker) fn end_will(&mut self) -> Newcomers {
+    pub(crate) fn end_will(&mut self) -> Newcomers {
         if let Some(ending) = &mut self.ending {
             ending.has_will = false;
         }
@@ -264,7 +260,7 @@ impl ClientState {
     }
 
     /// Takes the waiting newcomers, because the last packets are now being processed or never will be.
-    pub(in crate::broker) fn take_newcomers(&mut self) -> Newcomers {
+    pub(crate) fn take_newcomers(&mut self) -> Newcomers {
         let newcomers = self.ending.as_mut().map(|ending| std::mem::take(&mut ending.newcomers));
         self.ending.take_if(|ending| ending.is_over());
         newcomers.unwrap_or_default()
@@ -294,8 +290,8 @@ impl Clients {
     /// order, whatever rates the client has, up to the bounds that `server` states. Returns `None` when there is nothing to
     /// wait for: the client has no connection, or its connection is the one that `before` was about.
     ///
-    /// Call it before [`Connector::connect`](crate::broker::Connector::connect) or [`Connector::connect_here`](crate::broker::Connector::connect_here), and before a session is given to another node; wait for
-    /// [`LastPackets::handled`], at most for [`LAST_PACKETS_WAIT_MAX`](crate::broker::LAST_PACKETS_WAIT_MAX); then call it again with the outcome, since another
+    /// Call it before [`Connector::connect`](crate::Connector::connect) or [`Connector::connect_here`](crate::Connector::connect_here), and before a session is given to another node; wait for
+    /// [`LastPackets::handled`], at most for [`LAST_PACKETS_WAIT_MAX`](crate::LAST_PACKETS_WAIT_MAX); then call it again with the outcome, since another
     /// newcomer may have been faster. Afterwards:
     ///
     /// - Every PUBLISH among these packets has been published, before anything that the newcomer sends.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use flockmq_mqtt::session::ClientId;
 use parking_lot::Mutex;
 
 use super::Client;
-use crate::session::ClientId;
 
 /// The sessions that queue QoS 1 and 2 messages instead of sending them. Call in a transaction.
 #[derive(Default)]
-pub(in crate::broker) struct Holds {
+pub(crate) struct Holds {
     /// The number of reasons to expect an adopted copy of any persistent session. Changed under the lock.
     expectations: AtomicUsize,
     /// Lock order: before a client's.
@@ -29,18 +29,18 @@ struct State {
 
 impl Holds {
     /// Whether messages from peers must pass [`Holds::before_delivery`].
-    pub(in crate::broker) fn expects_copies(&self) -> bool {
+    pub(crate) fn expects_copies(&self) -> bool {
         self.expectations.load(Ordering::Acquire) != 0
     }
 
     /// Holds each persistent session that gets a message from a peer, until [`Holds::stop_expecting`].
-    pub(in crate::broker) fn expect_copies(&self) {
+    pub(crate) fn expect_copies(&self) {
         let _state = self.state.lock();
         self.expectations.fetch_add(1, Ordering::Release);
     }
 
     /// Ends one [`Holds::expect_copies`].
-    pub(in crate::broker) fn stop_expecting(&self, now: Instant) {
+    pub(crate) fn stop_expecting(&self, now: Instant) {
         let mut state = self.state.lock();
         if self.expectations.fetch_sub(1, Ordering::Release) == 1 {
             state.merged.clear();
@@ -50,7 +50,7 @@ impl Holds {
     }
 
     /// Holds a session that is about to get a message from a peer, unless its adopted copy has been merged.
-    pub(in crate::broker) fn before_delivery(&self, client: &Arc<Client>) {
+    pub(crate) fn before_delivery(&self, client: &Arc<Client>) {
         let mut state = self.state.lock();
         if self.expects_copies() && !state.merged.contains(client.id()) {
             state.hold(client, None);
@@ -58,17 +58,17 @@ impl Holds {
     }
 
     /// Holds a session that has arrived without its tail.
-    pub(in crate::broker) fn await_tail(&self, client: &Arc<Client>, until: Instant) {
+    pub(crate) fn await_tail(&self, client: &Arc<Client>, until: Instant) {
         self.state.lock().hold(client, Some(until));
     }
 
     /// Whether the wait of [`Holds::await_tail`] goes on.
-    pub(in crate::broker) fn awaits_tail(&self, id: &ClientId) -> bool {
+    pub(crate) fn awaits_tail(&self, id: &ClientId) -> bool {
         self.state.lock().held.get(id).is_some_and(|(_, until)| until.is_some())
     }
 
     /// Releases a session that has got its older messages.
-    pub(in crate::broker) fn on_merged(&self, now: Instant, id: &ClientId) {
+    pub(crate) fn on_merged(&self, now: Instant, id: &ClientId) {
         let mut state = self.state.lock();
         if self.expects_copies() {
             state.merged.insert(id.clone());
@@ -81,7 +81,7 @@ impl Holds {
     }
 
     /// Releases the sessions that have nothing left to wait for. Call periodically.
-    pub(in crate::broker) fn release_due(&self, now: Instant) {
+    pub(crate) fn release_due(&self, now: Instant) {
         let mut state = self.state.lock();
         if self.expects_copies() {
             return;

@@ -4,12 +4,13 @@
 
 use std::sync::atomic::Ordering;
 
+use flockmq_cluster::Cluster;
+
 use super::client::Client;
-use crate::cluster::Cluster;
 
 /// Guard held while a client's connection or session ends and its Will may be published. Take it before
 /// inspecting the session and drop it after flushing the burst; claims for the client are answered only then.
-pub(in crate::broker) struct LastPublishes<'a> {
+pub(crate) struct LastPublishes<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) client: &'a Client,
 }

@@ -3,28 +3,28 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::session::Room;
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 
 use super::roster::{MemberName, Roster, Rosters};
-use crate::codec::Qos;
-use crate::session::Room;
 
 /// A snapshot of a client's room and load. May be stale, so delivery checks again under the client's lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::broker) struct MemberLoad {
+pub(crate) struct MemberLoad {
     /// Room for a QoS 0 message.
-    pub(in crate::broker) unacknowledged: Room,
+    pub(crate) unacknowledged: Room,
     /// Room for a QoS 1 or 2 message.
-    pub(in crate::broker) acknowledged: Room,
-    pub(in crate::broker) is_connected: bool,
+    pub(crate) acknowledged: Room,
+    pub(crate) is_connected: bool,
     /// QoS 1 and 2 messages that wait or are unacknowledged.
-    pub(in crate::broker) load: u32,
+    pub(crate) load: u32,
 }
 
 /// The atomic cell that holds a client's load. One writer at a time, many readers.
 #[derive(Default)]
-pub(in crate::broker) struct LoadCell {
+pub(crate) struct LoadCell {
     word: AtomicU64,
     /// The rosters to notify of changes. Pointer-sized, since few clients are in any.
     rosters: OnceBox<Mutex<Rosters>>,
@@ -37,7 +37,7 @@ const ROSTER_BITS: u64 = 0xff;
 const WATCHED: u64 = 1 << 5;
 
 impl MemberLoad {
-    pub(in crate::broker) fn room(self, qos: Qos) -> Room {
+    pub(crate) fn room(self, qos: Qos) -> Room {
         match qos {
             Qos::AtMostOnce => self.unacknowledged,
             Qos::AtLeastOnce | Qos::ExactlyOnce => self.acknowledged,
@@ -57,7 +57,7 @@ impl LoadCell {
         self.word.fetch_or(WATCHED, Ordering::Relaxed);
     }
 
-    pub(in crate::broker) fn set(&self, member_load: MemberLoad) {
+    pub(crate) fn set(&self, member_load: MemberLoad) {
         let before = self.word.load(Ordering::Relaxed);
         let bits = u64::from(member_load.load) << 8
             | before & WATCHED
@@ -86,7 +86,7 @@ impl LoadCell {
 
     /// Adds the client to a roster and keeps its entry up to date. `granted` is the subscription's QoS; a
     /// second call changes it. Calls that enter or leave must not run concurrently.
-    pub(in crate::broker) fn enter(&self, roster: &Arc<Roster>, granted: Qos) {
+    pub(crate) fn enter(&self, roster: &Arc<Roster>, granted: Qos) {
         roster.add(self.name(), granted);
         {
             let mut rosters = self.rosters.get_or_init(Box::default).lock();
@@ -100,14 +100,14 @@ impl LoadCell {
     }
 
     /// Removes the client from a roster.
-    pub(in crate::broker) fn leave(&self, roster: &Arc<Roster>) {
+    pub(crate) fn leave(&self, roster: &Arc<Roster>) {
         if let Some(rosters) = self.rosters.get() {
             rosters.lock().retain(|known| !Arc::ptr_eq(known, roster));
         }
         roster.remove(self.name());
     }
 
-    pub(in crate::broker) fn get(&self) -> MemberLoad {
+    pub(crate) fn get(&self) -> MemberLoad {
         let bits = self.word.load(Ordering::Relaxed);
         MemberLoad {
             unacknowledged: room(bits),

@@ -20,21 +20,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use dashmap::{DashMap, Entry};
-use parking_lot::Mutex;
-
-use super::context::Context;
-use super::settings::SessionsSettings;
-use crate::codec::ReasonCode;
-use crate::hashing::RandomState;
-use crate::session::{self, ClientId};
 pub use burst::Burst;
 pub use client::{Arrival, Attached, Client, Duty, Generation, Gone, Wire};
 pub(super) use client::{Offered, Prospect, Survey};
 pub use closing::{LastPackets, Newcomers};
+use dashmap::{DashMap, Entry};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::hashing::RandomState;
+use flockmq_mqtt::session::{self, ClientId};
 use holds::Holds;
 use last_publishes::LastPublishes;
 pub(super) use moving::{Moving, end_of};
+use parking_lot::Mutex;
 pub(super) use persistence::{Kept, ReadSlot, on_disk};
 pub(super) use replays::Replay;
 #[cfg(test)]
@@ -43,6 +40,9 @@ pub(super) use roster::Roster;
 pub(super) use state::{ClientState, PendingWill, is_withheld};
 pub(super) use timers::Due;
 use timers::Timers;
+
+use super::context::Context;
+use super::settings::SessionsSettings;
 
 /// The table of this node's clients, connected or away, with their timers.
 pub struct Clients {
@@ -198,8 +198,8 @@ impl Clients {
         reason: ReasonCode,
         detail: &dyn fmt::Display,
     ) {
-        let reason_name = crate::metrics::ReasonLabel { reason: reason.name() };
-        self.context.metrics.protocol_errors.get_or_create(&reason_name).inc();
+        let reason_name = flockmq_runtime::metrics::ReasonLabel { reason: reason.name() };
+        self.context.counters.protocol_errors.get_or_create(&reason_name).inc();
         client.close_because(generation, reason, detail);
     }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::MoveId;
-use crate::message::MessageId;
-use crate::session::{Remains, Snapshot};
+use flockmq_cluster::MoveId;
+use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::session::{Remains, Snapshot};
 
 /// The state of a session's move. The counts refer to parts of the session's queue, whose limits bound them.
 #[derive(Debug)]
-pub(in crate::broker) enum Moving {
+pub(crate) enum Moving {
     /// On its way elsewhere.
     Leaving {
         id: MoveId,
@@ -48,6 +48,6 @@ pub(super) struct Expected {
 pub(super) const EXPECTED_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the session's expiry time, should its client not connect.
-pub(in crate::broker) fn end_of(now: Instant, snapshot: &Snapshot) -> Option<Instant> {
+pub(crate) fn end_of(now: Instant, snapshot: &Snapshot) -> Option<Instant> {
     now.checked_add(snapshot.lasts()?)
 }

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::message::{DurabilityWait, Message};
+use flockmq_mqtt::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot};
+use flockmq_mqtt::session_log::{Entry, Log as _, Restated};
+use flockmq_storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 use parking_lot::Mutex;
 
 use super::Clients;
 use super::client::{Client, Generation, Wire};
 use super::state::ClientState;
-use crate::broker::context::stored_stamp;
-use crate::codec::ReasonCode;
-use crate::message::{DurabilityWait, Message};
-use crate::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot};
-use crate::session_log::{Entry, Log as _, Restated};
-use crate::storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
+use crate::context::stored_stamp;
 
 /// Initial read-ahead, in queue bytes. Doubles, up to the session's share of memory, whenever the client
 /// drains its queue before the next read completes.
@@ -29,10 +29,10 @@ const READ_AHEAD_MIN: usize = 256 << 10;
 const SHARE: usize = 16;
 
 /// The persistence state of one client's session.
-pub(in crate::broker) struct Kept {
-    pub(in crate::broker) store: Arc<Store>,
+pub(crate) struct Kept {
+    pub(crate) store: Arc<Store>,
     /// The session's number in the store; `None` if it ends with its connection.
-    pub(in crate::broker) session: Option<u64>,
+    pub(crate) session: Option<u64>,
     /// The number of the Will's own record, used when the session is not stored.
     last_will: Option<u64>,
     /// Whether the client is in the broker's client map, so that it can no longer lose the race for its
@@ -55,7 +55,7 @@ pub(in crate::broker) struct Kept {
     /// Size of one read, in queue bytes.
     read_ahead: usize,
     /// Memory for the queues of all sessions, in bytes.
-    pub(in crate::broker) queue_memory_max: usize,
+    pub(crate) queue_memory_max: usize,
     /// Spilled messages up to this queue position were queued under different rights.
     pub(super) withheld_through: u64,
 }
@@ -66,11 +66,11 @@ struct OnDisk {
 }
 
 /// The slot in which the store returns the result of a read.
-pub(in crate::broker) type ReadSlot = Arc<Mutex<Option<Vec<ReadCopy>>>>;
+pub(crate) type ReadSlot = Arc<Mutex<Option<Vec<ReadCopy>>>>;
 
 impl Kept {
     /// `session` is the number of a session that is already stored; `None` if it is not stored yet.
-    pub(in crate::broker) fn new(store: &Arc<Store>, session: Option<u64>, queue_memory_max: usize) -> Self {
+    pub(crate) fn new(store: &Arc<Store>, session: Option<u64>, queue_memory_max: usize) -> Self {
         let (latest, awaited) = (Ticket::default(), Ticket::default());
         let is_listed = session.is_some();
         Self {
@@ -122,21 +122,21 @@ impl Kept {
 
 impl ClientState {
     /// The client is in the broker's list.
-    pub(in crate::broker) fn on_listed(&mut self) {
+    pub(crate) fn on_listed(&mut self) {
         if let Some(kept) = &mut self.kept {
             kept.is_listed = true;
         }
     }
 
     /// Keeps the whole queue in memory, or lets it spill again.
-    pub(in crate::broker) fn pin(&mut self, is_pinned: bool) {
+    pub(crate) fn pin(&mut self, is_pinned: bool) {
         if let Some(kept) = &mut self.kept {
             kept.is_pinned = is_pinned;
         }
     }
 
     /// Restates a stored session in the log, without the contents of its queue. Returns its number.
-    pub(in crate::broker) fn restate(&self) -> Option<u64> {
+    pub(crate) fn restate(&self) -> Option<u64> {
         let (store, number) = self.stored()?;
         let (mut changes, places) = self.session.restate();
         changes
@@ -146,7 +146,7 @@ impl ClientState {
     }
 
     /// Marks the session's head (everything but subscriptions and messages) as changed.
-    pub(in crate::broker) fn on_other_head(&mut self) {
+    pub(crate) fn on_other_head(&mut self) {
         if let Some(kept) = &mut self.kept {
             kept.has_other_head = true;
         }
@@ -162,18 +162,18 @@ impl ClientState {
     }
 
     /// Whether the session is persisted.
-    pub(in crate::broker) fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         self.kept.as_ref().is_some_and(|kept| kept.session.is_some())
     }
 
     /// Returns the store and the session's number in it.
-    pub(in crate::broker) fn stored(&self) -> Option<(&Arc<Store>, u64)> {
+    pub(crate) fn stored(&self) -> Option<(&Arc<Store>, u64)> {
         let kept = self.kept.as_ref()?;
         Some((&kept.store, kept.session?))
     }
 
     /// Stops persisting an ended session but leaves it on disk while a guard from [`on_disk`] exists.
-    pub(in crate::broker) fn leave_on_disk(&mut self) {
+    pub(crate) fn leave_on_disk(&mut self) {
         self.session.stop_changes();
         if let Some(kept) = &mut self.kept {
             kept.session = None;
@@ -258,7 +258,7 @@ impl fmt::Debug for OnDisk {
 
 impl Client {
     /// Counts and persists the changes. Called with the lock held, so that the store receives them in order.
-    pub(in crate::broker) fn keep(&self, state: &mut ClientState) {
+    pub(crate) fn keep(&self, state: &mut ClientState) {
         state.count();
         if let Some(kept) = &state.kept {
             let is_persistent = state.session.is_persistent() && !state.ended;
@@ -320,12 +320,7 @@ impl Client {
 
     /// Holds the client's output until this ticket is committed and the copies for peers are durable, on the
     /// peers or in the local spool.
-    pub(in crate::broker) fn hold(
-        &self,
-        state: &mut ClientState,
-        ticket: Ticket,
-        durability_wait: DurabilityWait,
-    ) {
+    pub(crate) fn hold(&self, state: &mut ClientState, ticket: Ticket, durability_wait: DurabilityWait) {
         let ClientState { kept: Some(kept), wire: Some(wire), outbox, .. } = state else { return };
         if kept.store.has_written(ticket) && durability_wait.is_kept() {
             return;
@@ -403,7 +398,7 @@ impl Client {
 
 impl Clients {
     /// Runs `then` once all of the client's changes are on disk.
-    pub(in crate::broker) fn call_when_kept(&self, client: &Client, then: Box<dyn FnOnce() + Send>) {
+    pub(crate) fn call_when_kept(&self, client: &Client, then: Box<dyn FnOnce() + Send>) {
         let latest = client.with_state(|state| state.kept.as_ref().map(|kept| kept.latest));
         match (&self.context.store, latest) {
             (Some(store), Some(latest)) => store.on_written(latest, then),
@@ -411,17 +406,17 @@ impl Clients {
         }
     }
 
-    pub(in crate::broker) fn new_kept(&self) -> Option<Kept> {
+    pub(crate) fn new_kept(&self) -> Option<Kept> {
         self.context.store.as_ref().map(|store| Kept::new(store, None, self.settings().queue_memory_max))
     }
 
-    pub(in crate::broker) fn is_kept(&self, client: &Client) -> bool {
+    pub(crate) fn is_kept(&self, client: &Client) -> bool {
         self.context.store.is_some() && client.with_state(|state| state.is_kept())
     }
 
     /// Holds the response just appended until the current transaction is on disk. Does nothing while the
     /// store is failing, so that clients can still connect.
-    pub(in crate::broker) fn hold_answer(&self, client: &Client, generation: Generation) {
+    pub(crate) fn hold_answer(&self, client: &Client, generation: Generation) {
         let is_failing = self.context.store.as_ref().is_none_or(|store| store.is_failing());
         if !is_failing {
             self.hold(client, generation, self.context.ticket());
@@ -429,7 +424,7 @@ impl Clients {
     }
 
     /// Holds the response just appended until this ticket is committed.
-    pub(in crate::broker) fn hold(&self, client: &Client, generation: Generation, ticket: Ticket) {
+    pub(crate) fn hold(&self, client: &Client, generation: Generation, ticket: Ticket) {
         if ticket != Ticket::default() {
             client.with_connected(generation, |state| {
                 client.hold(state, ticket, DurabilityWait::default());
@@ -439,7 +434,7 @@ impl Clients {
 
     /// Holds the acknowledgement of a duplicate PUBLISH. The client may have lost its connection while the
     /// first acknowledgement was still held.
-    pub(in crate::broker) fn hold_again(&self, client: &Client, generation: Generation) {
+    pub(crate) fn hold_again(&self, client: &Client, generation: Generation) {
         client.with_connected(generation, |state| {
             if let Some(kept) = &state.kept {
                 let (latest, durability_wait) = (kept.latest, kept.durability_wait.clone());
@@ -449,12 +444,12 @@ impl Clients {
     }
 
     /// Whether the session cannot be changed, because it is persisted and the store is failing.
-    pub(in crate::broker) fn is_frozen(&self, client: &Client) -> bool {
+    pub(crate) fn is_frozen(&self, client: &Client) -> bool {
         self.context.store.as_ref().is_some_and(|store| store.is_failing()) && self.is_kept(client)
     }
 
     /// Sends the client any spilled messages that have been read back.
-    pub(in crate::broker) fn send_read(&self, now: Instant, client: &Client, generation: Generation) {
+    pub(crate) fn send_read(&self, now: Instant, client: &Client, generation: Generation) {
         if !client.is_reading.load(Ordering::Relaxed) {
             return;
         }
@@ -482,6 +477,6 @@ impl Clients {
 
 /// Returns a guard that deletes the session from disk when its last clone is dropped. The session must have
 /// ended by then.
-pub(in crate::broker) fn on_disk((store, session): (Arc<Store>, u64)) -> Arc<dyn Remains> {
+pub(crate) fn on_disk((store, session): (Arc<Store>, u64)) -> Arc<dyn Remains> {
     Arc::new(OnDisk { store, session })
 }

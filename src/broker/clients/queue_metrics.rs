@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::black_box::BlackBox;
-use crate::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
-use crate::session::{ClientId, QueueRoom, Session, Tally, Traffic};
+use flockmq_mqtt::session::{ClientId, QueueRoom, Session, Tally, Traffic};
+use flockmq_runtime::black_box::BlackBox;
+use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
 
 /// One client's share of the gauges, subtracted on drop.
-pub(in crate::broker) struct QueueMetrics {
+pub(crate) struct QueueMetrics {
     account: Account,
     /// The values last reported; `None` until something has been queued.
     told: Option<Box<Told>>,
@@ -37,12 +37,12 @@ enum News {
 }
 
 impl QueueMetrics {
-    pub(in crate::broker) fn new(metrics: &Arc<Metrics>) -> Self {
+    pub(crate) fn new(metrics: &Arc<Metrics>) -> Self {
         Self { account: Account::new(metrics, Place::Sessions), told: None }
     }
 
     /// Returns the ledger account, for copies that the broker adds or removes outside the session.
-    pub(in crate::broker) fn account(&mut self) -> &mut Account {
+    pub(crate) fn account(&mut self) -> &mut Account {
         &mut self.account
     }
 
@@ -51,7 +51,7 @@ impl QueueMetrics {
     }
 
     /// Updates the gauges from the session; `None` once it has ended. Cheap if nothing has changed.
-    pub(in crate::broker) fn set(&mut self, session: Option<&Session>) {
+    pub(crate) fn set(&mut self, session: Option<&Session>) {
         self.account.settle(session.map_or(0, Session::pending));
         let old = self.told.as_deref().copied().unwrap_or_default();
         let new = session.map_or(Told { messages: 0, bytes: 0, bytes_here: 0, ..old }, |session| {
@@ -121,7 +121,7 @@ impl QueueMetrics {
     }
 
     /// Counts what the session did with copies.
-    pub(in crate::broker) fn count(&mut self, client: &ClientId, tally: &Tally, traffic: &Traffic) {
+    pub(crate) fn count(&mut self, client: &ClientId, tally: &Tally, traffic: &Traffic) {
         let Traffic { published, replayed, done } = *traffic;
         self.account.add(Arrival::Published, published as usize);
         self.account.add(Arrival::Retained, replayed as usize);
@@ -159,7 +159,7 @@ impl QueueMetrics {
     }
 
     /// Counts copies that the broker dropped.
-    pub(in crate::broker) fn on_dropped(&mut self, reason: DropReason, copies: usize) {
+    pub(crate) fn on_dropped(&mut self, reason: DropReason, copies: usize) {
         self.account.metrics().dropped(reason).inc_by(copies as u64);
         self.account.remove(Departure::Dropped, copies);
     }

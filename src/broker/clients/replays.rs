@@ -5,26 +5,27 @@ use std::collections::btree_map::Entry as Slot;
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_auth::Rights;
+use flockmq_cluster::{NodeId, Stamp};
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::{Body, ReadAhead, StoredMessage};
+use flockmq_mqtt::session::{Change, Outbox, Outstanding, Session, Subscription};
+use flockmq_mqtt::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
+
 use super::client::Wire;
 use super::state::is_withheld;
-use crate::auth::Rights;
-use crate::broker::retained::{RetainedEntry, RetainedTable, SharedFetch};
-use crate::cluster::{NodeId, Stamp};
-use crate::codec::Qos;
-use crate::message::{Body, ReadAhead, StoredMessage};
-use crate::session::{Change, Outbox, Outstanding, Session, Subscription};
-use crate::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
+use crate::retained::{RetainedEntry, RetainedTable, SharedFetch};
 
 /// Maximum topics scanned for a client per turn of its connection, matching or not. The scan holds the
 /// store's and the client's locks and takes a fraction of a millisecond.
-pub(in crate::broker) const TURN_VISITS_MAX: usize = 1_024;
+pub(crate) const TURN_VISITS_MAX: usize = 1_024;
 
 /// Maximum messages sent per turn. Sending one costs about as much as scanning a few dozen topics.
 const TURN_MESSAGES_MAX: usize = 128;
 
 /// The replay that one subscription still has to get.
 #[derive(Clone, Debug)]
-pub(in crate::broker) struct Replay {
+pub(crate) struct Replay {
     filter: SubscriptionFilter,
     qos_max: Qos,
     subscription_id: Option<u32>,
@@ -50,7 +51,7 @@ type Fetching = Option<TopicName>;
 
 /// A client's pending replays, at most one per subscription.
 #[derive(Debug)]
-pub(in crate::broker) struct Replays {
+pub(crate) struct Replays {
     pending: BTreeMap<SubscriptionFilter, Replay>,
     /// The replays that advanced or ended since the changes were last taken.
     pub(super) touched: Vec<SubscriptionFilter>,
@@ -63,10 +64,10 @@ pub(in crate::broker) struct Replays {
     /// Live messages up to this store version may not have reached the client.
     lost_version: u64,
     /// The rights of the client; `None` stands for all.
-    pub(in crate::broker) rights: Option<Arc<Rights>>,
+    pub(crate) rights: Option<Arc<Rights>>,
     /// Topics looked at so far.
     #[cfg(test)]
-    pub(in crate::broker) visited: usize,
+    pub(crate) visited: usize,
 }
 
 /// The event that a replay waits for.
@@ -91,7 +92,7 @@ pub(super) const WHOLE: Allowance = Allowance { visits: TURN_VISITS_MAX, message
 
 impl Replay {
     /// A replay that waits for its SUBACK.
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         subscription: &Subscription,
         until_version: u64,
         until: Option<Stamp>,
@@ -112,7 +113,7 @@ impl Replay {
     }
 
     /// Resumes a replay that began on another node or before a restart.
-    pub(in crate::broker) fn resume(self, outstanding: Outstanding) -> Self {
+    pub(crate) fn resume(self, outstanding: Outstanding) -> Self {
         let until = outstanding.until.map(|(time, node)| Stamp { time, node: NodeId::new(node) });
         // In fetch mode, start over: peers may hold other messages before the cursor.
         let next = outstanding.next.filter(|_| self.fetch.is_none());
@@ -190,14 +191,14 @@ impl Default for Replays {
 
 impl Replays {
     /// Adds a replay, in place of the one that is under way for the same subscription.
-    pub(in crate::broker) fn put(&mut self, replay: Replay) {
+    pub(crate) fn put(&mut self, replay: Replay) {
         self.touched.push(replay.filter.clone());
         self.pending.insert(replay.filter.clone(), replay);
         self.pause = Pause::Turn;
     }
 
     /// Applies a subscription's new options to its replay.
-    pub(in crate::broker) fn revise(&mut self, subscription: &Subscription) {
+    pub(crate) fn revise(&mut self, subscription: &Subscription) {
         if let Some(replay) = self.pending.get_mut(&subscription.filter) {
             replay.qos_max = subscription.options.qos;
             replay.subscription_id = subscription.id;
@@ -205,12 +206,12 @@ impl Replays {
         }
     }
 
-    pub(in crate::broker) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
     /// Cancels a subscription's replay.
-    pub(in crate::broker) fn stop(&mut self, filter: &SubscriptionFilter) {
+    pub(crate) fn stop(&mut self, filter: &SubscriptionFilter) {
         self.pending.remove(filter);
         self.touched.push(filter.clone());
         self.pause = Pause::Turn;
@@ -223,7 +224,7 @@ impl Replays {
     }
 
     /// Returns the progress of the pending replays, so that they can be resumed with the session.
-    pub(in crate::broker) fn outstanding(&self) -> Vec<Outstanding> {
+    pub(crate) fn outstanding(&self) -> Vec<Outstanding> {
         self.pending.values().map(|replay| self.left_of(replay)).collect()
     }
 
@@ -257,12 +258,12 @@ impl Replays {
     }
 
     /// Clears the pause after a reconnect, since the old connection's room no longer applies.
-    pub(in crate::broker) fn on_connected(&mut self) {
+    pub(crate) fn on_connected(&mut self) {
         self.pause = Pause::Turn;
     }
 
     /// Whether a replay can advance now or in the next turn. Does not access the store.
-    pub(in crate::broker) fn is_ready(&self, session: &Session, out: &Outbox) -> bool {
+    pub(crate) fn is_ready(&self, session: &Session, out: &Outbox) -> bool {
         let has_room = match self.pause {
             Pause::Turn => true,
             Pause::Room(qos) => session.takes_retained(qos, out),
@@ -272,18 +273,18 @@ impl Replays {
     }
 
     /// Clears the pause after a fetch has completed.
-    pub(in crate::broker) fn on_fetched(&mut self) {
+    pub(crate) fn on_fetched(&mut self) {
         self.pause = Pause::Turn;
     }
 
     /// Whether the present turn allows more.
-    pub(in crate::broker) fn has_allowance(&self) -> bool {
+    pub(crate) fn has_allowance(&self) -> bool {
         self.allowance.visits > 0 && self.allowance.messages > 0
     }
 
     /// Advances the replays until the budget is spent, the client has no room or all are done. Wakes `wire`
     /// when an awaited disk read completes.
-    pub(in crate::broker) fn advance(
+    pub(crate) fn advance(
         &mut self,
         now: Instant,
         session: &mut Session,
@@ -401,10 +402,7 @@ impl Replays {
     }
 
     /// Lets the replays of these filters begin. Returns the fetches that have to be sent to other nodes.
-    pub(in crate::broker) fn open(
-        &mut self,
-        filters: &[SubscriptionFilter],
-    ) -> Vec<(TopicFilter, SharedFetch)> {
+    pub(crate) fn open(&mut self, filters: &[SubscriptionFilter]) -> Vec<(TopicFilter, SharedFetch)> {
         let mut questions = Vec::new();
         for filter in filters {
             let Some(replay) = self.pending.get_mut(filter) else { continue };
@@ -415,7 +413,7 @@ impl Replays {
         questions
     }
 
-    pub(in crate::broker) fn set_rights(&mut self, rights: Option<Arc<Rights>>) {
+    pub(crate) fn set_rights(&mut self, rights: Option<Arc<Rights>>) {
         self.rights = rights;
     }
 }

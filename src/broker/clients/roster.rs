@@ -3,21 +3,21 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::hashing::HashMap;
+use flockmq_mqtt::session::Room;
 use parking_lot::Mutex;
 
 use super::member_load::MemberLoad;
-use crate::broker::strategy::Choice;
-use crate::codec::Qos;
-use crate::hashing::HashMap;
-use crate::session::Room;
+use crate::strategy::Choice;
 
 /// Names a member; see [`super::member_load::LoadCell::name`].
-pub(in crate::broker) type MemberName = usize;
+pub(crate) type MemberName = usize;
 
 /// One group's members, at the same indexes as in the group. Clients take this lock while holding their own,
 /// so no other lock may be taken under it.
 #[derive(Default)]
-pub(in crate::broker) struct Roster(Mutex<Places>);
+pub(crate) struct Roster(Mutex<Places>);
 
 #[derive(Default)]
 struct Places {
@@ -36,7 +36,7 @@ struct Member {
 
 impl Roster {
     /// Adds a member at the end, or changes the QoS of its subscription. Nobody gives it a message before [`Roster::note`].
-    pub(in crate::broker) fn add(&self, name: MemberName, granted: Qos) {
+    pub(crate) fn add(&self, name: MemberName, granted: Qos) {
         let mut places = self.0.lock();
         let end = places.members.len();
         let place = *places.by_name.entry(name).or_insert(end);
@@ -45,7 +45,7 @@ impl Roster {
     }
 
     /// Removes a member; the last one takes its place.
-    pub(in crate::broker) fn remove(&self, name: MemberName) {
+    pub(crate) fn remove(&self, name: MemberName) {
         let mut places = self.0.lock();
         let Some(place) = places.by_name.remove(&name) else { return };
         places.members.swap_remove(place);
@@ -60,7 +60,7 @@ impl Roster {
     }
 
     /// Records a member's load. The closure runs under the lock, so the latest reading is recorded last.
-    pub(in crate::broker) fn note(&self, name: MemberName, member_load: impl FnOnce() -> MemberLoad) {
+    pub(crate) fn note(&self, name: MemberName, member_load: impl FnOnce() -> MemberLoad) {
         let mut places = self.0.lock();
         let Some(place) = places.by_name.get(&name).copied() else { return };
         let is_at_most_once = places.members[place].is_at_most_once;
@@ -75,12 +75,12 @@ impl Roster {
     }
 
     /// The first member from `start` on that has the best room of all.
-    pub(in crate::broker) fn best_from(&self, start: usize, qos: Qos) -> Choice {
+    pub(crate) fn best_from(&self, start: usize, qos: Qos) -> Choice {
         self.best(qos, start, |set| set.next(start))
     }
 
     /// Picks one of the members with the best room; `draw` maps their count to an index.
-    pub(in crate::broker) fn any_best(&self, qos: Qos, draw: impl Fn(usize) -> usize) -> Choice {
+    pub(crate) fn any_best(&self, qos: Qos, draw: impl Fn(usize) -> usize) -> Choice {
         let count = self.0.lock().members.len();
         self.best(qos, draw(count), |set| set.nth(draw(set.len())))
     }
@@ -97,7 +97,7 @@ impl Roster {
     }
 
     /// Returns the indexes of the connected members.
-    pub(in crate::broker) fn connected(&self) -> Vec<usize> {
+    pub(crate) fn connected(&self) -> Vec<usize> {
         let places = self.0.lock();
         (0..places.connected.len()).map(|rank| places.connected.nth(rank)).collect()
     }
@@ -210,8 +210,8 @@ mod tests {
 
     use super::super::member_load::LoadCell;
     use super::*;
-    use crate::broker::settings::SharedStrategy;
-    use crate::broker::strategy::{Chooser, MemberCandidate, Members, MessageKey, Turns};
+    use crate::settings::SharedStrategy;
+    use crate::strategy::{Chooser, MemberCandidate, Members, MessageKey, Turns};
 
     proptest! {
         #[test]

@@ -4,6 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_auth::{Exchange, Rights};
+use flockmq_cluster::{MoveId, NodeId, Stamp, WillReplica};
+use flockmq_mqtt::codec::{Qos, ReasonCode};
+use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::{Closing, Farewell, Outbox, Room, Session, Snapshot, Will};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+use flockmq_runtime::metrics::{Departure, Metrics};
+
 use super::client::{Generation, WRITE_BYTES, Wire, write_all};
 use super::closing::Ending;
 use super::member_load::MemberLoad;
@@ -11,63 +20,55 @@ use super::moving::{EXPECTED_MAX, Expected, Moving};
 use super::persistence::Kept;
 use super::queue_metrics::QueueMetrics;
 use super::replays::{Replays, WHOLE};
-use crate::auth::{Exchange, Rights};
-use crate::cluster::{MoveId, NodeId, Stamp, WillReplica};
-use crate::codec::{Qos, ReasonCode};
-use crate::message::MessageId;
-use crate::metrics::{Departure, Metrics};
-use crate::seeded_bugs::{self, Bug};
-use crate::session::{Closing, Farewell, Outbox, Room, Session, Snapshot, Will};
-use crate::topic::{SubscriptionFilter, TopicRef};
 
 /// The state behind a client's lock. Rarely used fields are boxed, since there may be a million clients.
-pub(in crate::broker) struct ClientState {
-    pub(in crate::broker) session: Session,
+pub(crate) struct ClientState {
+    pub(crate) session: Session,
     /// The session's persistence state; `None` on a node without a data directory.
     pub(super) kept: Option<Box<Kept>>,
-    pub(in crate::broker) generation: Generation,
+    pub(crate) generation: Generation,
     /// The session's contribution to the node's gauges.
-    pub(in crate::broker) queue_metrics: QueueMetrics,
+    pub(crate) queue_metrics: QueueMetrics,
     /// The rights of the current or last connection; `None` means unrestricted.
-    pub(in crate::broker) rights: Option<Arc<Rights>>,
+    pub(crate) rights: Option<Arc<Rights>>,
     /// A re-authentication in progress on the current connection. Boxed twice, since a thin pointer takes
     /// half the space.
-    pub(in crate::broker) exchange: Option<Box<Box<dyn Exchange>>>,
-    pub(in crate::broker) wire: Option<Arc<dyn Wire>>,
-    pub(in crate::broker) outbox: Outbox,
+    pub(crate) exchange: Option<Box<Box<dyn Exchange>>>,
+    pub(crate) wire: Option<Arc<dyn Wire>>,
+    pub(crate) outbox: Outbox,
     pub(super) output: Output,
     /// Already in some burst's list of clients to flush.
     pub(super) touched: bool,
     /// The connection is to be closed once the outbox is written.
-    pub(in crate::broker) closing: bool,
+    pub(crate) closing: bool,
     /// The reason for the first DISCONNECT of the connection: the node's code, or `Success` for the client's.
-    pub(in crate::broker) goodbye: Option<ReasonCode>,
+    pub(crate) goodbye: Option<ReasonCode>,
     /// The connection is being closed because the node has no lease.
     pub(super) is_isolated: bool,
     /// The socket may have taken only a part of a packet.
     pub(super) is_mid_packet: bool,
     /// Reading is paused by backpressure: see `Backpressure::must_wait`.
-    pub(in crate::broker) is_waiting: bool,
+    pub(crate) is_waiting: bool,
     /// The Will of an offline client, kept until its delay has passed.
-    pub(in crate::broker) pending_will: Option<Box<PendingWill>>,
+    pub(crate) pending_will: Option<Box<PendingWill>>,
     /// The session expiry time of an offline client.
-    pub(in crate::broker) ends_at: Option<Instant>,
+    pub(crate) ends_at: Option<Instant>,
     /// Time and node of the client's latest CONNECT; decides which node owns the session.
-    pub(in crate::broker) epoch: Stamp,
+    pub(crate) epoch: Stamp,
     /// The epoch with which a Clean Start began the session.
-    pub(in crate::broker) clean_since: Option<Box<Stamp>>,
+    pub(crate) clean_since: Option<Box<Stamp>>,
     /// The session began while a node was unreachable, and no older session has been merged into it since.
-    pub(in crate::broker) may_lack_history: bool,
+    pub(crate) may_lack_history: bool,
     /// The session is on its way from or to another node.
-    pub(in crate::broker) moving: Option<Box<Moving>>,
+    pub(crate) moving: Option<Box<Moving>>,
     /// Ids of messages whose duplicates are still expected after a move.
     expected: Option<Box<Expected>>,
     /// Retained messages not yet sent to new subscriptions. `None` is equivalent to the default value.
-    pub(in crate::broker) replays: Option<Box<Replays>>,
+    pub(crate) replays: Option<Box<Replays>>,
     /// The session has ended: its subscriptions are being removed and nothing may be added.
-    pub(in crate::broker) ended: bool,
+    pub(crate) ended: bool,
     /// The ended session's spilled shared subscription messages are being redispatched to other members.
-    pub(in crate::broker) is_redispatching: bool,
+    pub(crate) is_redispatching: bool,
     /// The disconnect time and session expiry time of an offline client.
     pub(super) away: Option<Box<Absence>>,
     /// Work left over from the end of a connection.
@@ -75,21 +76,21 @@ pub(in crate::broker) struct ClientState {
 }
 
 /// A Will that is to be published unless its client returns.
-pub(in crate::broker) struct PendingWill {
-    pub(in crate::broker) will: Box<Will>,
+pub(crate) struct PendingWill {
+    pub(crate) will: Box<Will>,
     /// The end of the Will delay; `None` if it overflows the clock.
-    pub(in crate::broker) at: Option<Instant>,
+    pub(crate) at: Option<Instant>,
 }
 
 /// A client's backlog, as the sweep for slow subscribers finds it.
-pub(in crate::broker) struct BacklogLook {
-    pub(in crate::broker) queued: usize,
+pub(crate) struct BacklogLook {
+    pub(crate) queued: usize,
     /// The most queued messages since the last look.
-    pub(in crate::broker) longest: usize,
+    pub(crate) longest: usize,
     /// Whether the client is connected, and messages wait in its queue or for its socket.
-    pub(in crate::broker) is_behind: bool,
+    pub(crate) is_behind: bool,
     /// Whether its queue has run empty since the last look, and its socket has room.
-    pub(in crate::broker) has_caught_up: bool,
+    pub(crate) has_caught_up: bool,
 }
 
 /// The offline period of a client.
@@ -148,7 +149,7 @@ impl ClientState {
 
     /// Gives the session a new connection. The old one, if there is one, must have been detached.
     /// `epoch` is for the other nodes, if there are any.
-    pub(in crate::broker) fn attach(&mut self, wire: Arc<dyn Wire>, epoch: Option<Stamp>) -> Generation {
+    pub(crate) fn attach(&mut self, wire: Arc<dyn Wire>, epoch: Option<Stamp>) -> Generation {
         self.on_other_head();
         self.epoch = epoch.unwrap_or(self.epoch);
         self.moving = None;
@@ -169,7 +170,7 @@ impl ClientState {
     /// Detaches the connection. Returns the remaining work for the session, or `None` if there was no
     /// connection. A final DISCONNECT with `reason` is sent if the socket accepts it at once; if another
     /// thread is writing, that thread sends it.
-    pub(in crate::broker) fn detach(
+    pub(crate) fn detach(
         &mut self,
         now: Instant,
         closing: Closing,
@@ -225,12 +226,12 @@ impl ClientState {
     }
 
     /// The session's part for code that appends packets under the lock.
-    pub(in crate::broker) fn session_and_outbox(&mut self) -> (&mut Session, &mut Outbox) {
+    pub(crate) fn session_and_outbox(&mut self) -> (&mut Session, &mut Outbox) {
         (&mut self.session, &mut self.outbox)
     }
 
     /// Borrows the replays, session and outbox together, for a retained replay.
-    pub(in crate::broker) fn replaying(&mut self) -> (&mut Replays, &mut Session, &mut Outbox) {
+    pub(crate) fn replaying(&mut self) -> (&mut Replays, &mut Session, &mut Outbox) {
         (self.replays.get_or_insert_default(), &mut self.session, &mut self.outbox)
     }
 
@@ -253,7 +254,7 @@ impl ClientState {
     }
 
     /// Counts the copies delivered and dropped since the last call.
-    pub(in crate::broker) fn count(&mut self) {
+    pub(crate) fn count(&mut self) {
         let steps = self.session.take_steps();
         self.queue_metrics.black_box().record_for_client(self.session.client_id().as_str(), &steps);
         let (tally, traffic) = (self.outbox.take_tally(), self.outbox.take_traffic());
@@ -267,7 +268,7 @@ impl ClientState {
     }
 
     /// Reconciles the counters with the session's actual contents.
-    pub(in crate::broker) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         // An ended session may still hold copies that are being redispatched.
         let has_copies = !self.ended || self.is_redispatching;
         self.queue_metrics.set(has_copies.then_some(&self.session));
@@ -286,7 +287,7 @@ impl ClientState {
     }
 
     /// Reads the backlog, and begins the next period of its observation.
-    pub(in crate::broker) fn look_at_backlog(&mut self) -> BacklogLook {
+    pub(crate) fn look_at_backlog(&mut self) -> BacklogLook {
         let (queued, longest, has_emptied) = self.queue_metrics.take_queue();
         let is_blocked = self.output == Output::Blocked;
         let is_behind = self.is_staying() && (0 < queued || is_blocked);
@@ -301,13 +302,13 @@ impl ClientState {
     }
 
     /// Wakes the connection task, if there is one.
-    pub(in crate::broker) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if let Some(wire) = &self.wire {
             wire.wake();
         }
     }
 
-    pub(in crate::broker) fn member_load(&self) -> MemberLoad {
+    pub(crate) fn member_load(&self) -> MemberLoad {
         let room = |qos| self.session.room(qos, 0, &self.outbox).min(self.room_max(qos));
         MemberLoad {
             unacknowledged: room(Qos::AtMostOnce),
@@ -332,7 +333,7 @@ impl ClientState {
         }
     }
 
-    pub(in crate::broker) fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.wire.is_some()
     }
 
@@ -342,7 +343,7 @@ impl ClientState {
     }
 
     /// Whether the client has a connection that is not about to end.
-    pub(in crate::broker) fn is_staying(&self) -> bool {
+    pub(crate) fn is_staying(&self) -> bool {
         self.wire.is_some() && !self.is_parting()
     }
 
@@ -352,17 +353,17 @@ impl ClientState {
     }
 
     /// Whether the client has ever had a connection here.
-    pub(in crate::broker) fn has_been_connected(&self) -> bool {
+    pub(crate) fn has_been_connected(&self) -> bool {
         self.wire.is_some() || self.away.is_some()
     }
 
     /// Returns the disconnect time; `None` if the client is connected or has never connected to this node.
-    pub(in crate::broker) fn away_since(&self) -> Option<Instant> {
+    pub(crate) fn away_since(&self) -> Option<Instant> {
         self.away.as_ref().map(|away| away.since)
     }
 
     /// Sets the rights of a new connection and drops the queued messages that they do not allow.
-    pub(in crate::broker) fn withhold(&mut self, rights: Option<Arc<Rights>>) {
+    pub(crate) fn withhold(&mut self, rights: Option<Arc<Rights>>) {
         if let Some(new) = rights.as_deref().filter(|new| self.rights.as_deref() != Some(new)) {
             let (session, out) = self.session_and_outbox();
             session.withhold(|message| new.to_receive(message.topic().as_ref()).is_allowed, out);
@@ -374,7 +375,7 @@ impl ClientState {
     }
 
     /// Returns the Will that peers must publish if this node dies now.
-    pub(in crate::broker) fn will_replica(&self, now: Instant) -> Option<WillReplica> {
+    pub(crate) fn will_replica(&self, now: Instant) -> Option<WillReplica> {
         if self.ended || seeded_bugs::has(Bug::WillUntold) {
             return None;
         }
@@ -386,7 +387,7 @@ impl ClientState {
     }
 
     /// Whether the session is to be treated as one of this node's.
-    pub(in crate::broker) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         match self.moving.as_deref() {
             None | Some(Moving::Leaving { is_off: true, .. }) => true,
             Some(
@@ -399,13 +400,13 @@ impl ClientState {
     }
 
     /// Whether this is the client's current session on this node, even if it is arriving or leaving.
-    pub(in crate::broker) fn is_here(&self) -> bool {
+    pub(crate) fn is_here(&self) -> bool {
         !self.ended && !matches!(self.moving.as_deref(), Some(Moving::Withdrawn { .. }))
     }
 
     /// Whether a Clean Start has ended the session of this epoch. Only the times are compared, because an adopted
     /// copy of this very session is a little below its epoch.
-    pub(in crate::broker) fn has_ended_before(&self, epoch: Stamp) -> bool {
+    pub(crate) fn has_ended_before(&self, epoch: Stamp) -> bool {
         self.clean_since.as_ref().is_some_and(|since| epoch.time < since.time)
     }
 
@@ -420,11 +421,11 @@ impl ClientState {
     }
 
     /// Whether no part of the session is in transit: there is no move, or the move was aborted.
-    pub(in crate::broker) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         matches!(self.moving.as_deref(), None | Some(Moving::Leaving { is_off: true, .. }))
     }
 
-    pub(in crate::broker) fn is_leaving(&self) -> bool {
+    pub(crate) fn is_leaving(&self) -> bool {
         matches!(self.moving.as_deref(), Some(Moving::Leaving { is_off: false, .. }))
     }
 
@@ -434,7 +435,7 @@ impl ClientState {
     }
 
     /// Returns the due time of the pending Will, if any.
-    pub(in crate::broker) fn will_at(&self) -> Option<Instant> {
+    pub(crate) fn will_at(&self) -> Option<Instant> {
         self.pending_will.as_ref()?.at
     }
 
@@ -455,7 +456,7 @@ impl ClientState {
     /// Starts a move and returns the snapshot. Repeated calls for one move return the same snapshot; messages
     /// queued since it began follow as the tail. `may_be_merged` if the client may have another session, and
     /// `elsewhere_since` is the time at which it connected to that one, if known.
-    pub(in crate::broker) fn leave(
+    pub(crate) fn leave(
         &mut self,
         now: Instant,
         id: MoveId,
@@ -482,17 +483,17 @@ impl ClientState {
     }
 
     /// Removes the messages that another node now has: all but the newest `count` of the queue.
-    pub(in crate::broker) fn hand_over(&mut self, count: usize) {
+    pub(crate) fn hand_over(&mut self, count: usize) {
         let moved = self.session.hand_over(count);
         self.queue_metrics.account().remove(Departure::Moved, moved);
     }
 
-    pub(in crate::broker) fn is_leaving_by(&self, id: MoveId) -> bool {
+    pub(crate) fn is_leaving_by(&self, id: MoveId) -> bool {
         matches!(self.moving.as_deref(), Some(Moving::Leaving { id: known, .. }) if *known == id)
     }
 
     /// Records message ids whose duplicates may still arrive and must be dropped.
-    pub(in crate::broker) fn expect(&mut self, now: Instant, mut names: BTreeSet<MessageId>) {
+    pub(crate) fn expect(&mut self, now: Instant, mut names: BTreeSet<MessageId>) {
         if names.is_empty() {
             return;
         }
@@ -504,7 +505,7 @@ impl ClientState {
     }
 
     /// Whether some subscription has still to get retained messages.
-    pub(in crate::broker) fn has_replays(&self) -> bool {
+    pub(crate) fn has_replays(&self) -> bool {
         self.replays.as_ref().is_some_and(|replays| !replays.is_empty())
     }
 
@@ -517,7 +518,7 @@ impl ClientState {
 
     /// Resets the budget for a new turn, and frees the state if no replay is left. This is safe because the
     /// connection task itself adds subscriptions, so none is about to add its replay.
-    pub(in crate::broker) fn on_replay_turn(&mut self) {
+    pub(crate) fn on_replay_turn(&mut self) {
         self.replays.take_if(|replays| replays.is_empty());
         self.replays.iter_mut().for_each(|replays| replays.allowance = WHOLE);
     }
@@ -530,12 +531,12 @@ impl ClientState {
     }
 
     /// Whether the client is connected and a member of the group.
-    pub(in crate::broker) fn has_joined(&self, share: Option<&SubscriptionFilter>) -> bool {
+    pub(crate) fn has_joined(&self, share: Option<&SubscriptionFilter>) -> bool {
         self.is_staying() && share.is_some_and(|share| self.session.has_subscription(share))
     }
 }
 
 /// Whether a message of this topic is kept from a client whose subscription is wider than its rights.
-pub(in crate::broker) fn is_withheld(rights: Option<&Rights>, topic: TopicRef<'_>) -> bool {
+pub(crate) fn is_withheld(rights: Option<&Rights>, topic: TopicRef<'_>) -> bool {
     rights.is_some_and(|rights| rights.filters_messages() && !rights.to_receive(topic).is_allowed)
 }

@@ -21,7 +21,7 @@ pub(super) struct Timers {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::broker) enum Due {
+pub(crate) enum Due {
     Will,
     SessionEnd,
     /// Tells the other nodes that the session is here.

@@ -4,16 +4,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::auth::{Denied, Exchange, PasswordCheck, Presented, Proof, Step, UserName};
-use crate::broker::access::Access;
-use crate::broker::bans::Bans;
-use crate::broker::clients::{Client, Clients, Generation, Gone};
-use crate::broker::context::Context;
-use crate::broker::settings::SessionsSettings;
-use crate::broker::topics::TopicRules;
-use crate::broker::wills::Wills;
-use crate::codec::{Auth, Connect, ReasonCode, UserProperties};
-use crate::session::{Negotiated, Settings};
+use flockmq_auth::{Denied, Exchange, PasswordCheck, Presented, Proof, Step, UserName};
+use flockmq_mqtt::codec::{Auth, Connect, ReasonCode, UserProperties};
+use flockmq_mqtt::session::{Negotiated, Settings};
+
+use crate::access::Access;
+use crate::bans::Bans;
+use crate::clients::{Client, Clients, Generation, Gone};
+use crate::context::Context;
+use crate::settings::SessionsSettings;
+use crate::topics::TopicRules;
+use crate::wills::Wills;
 
 /// The next step for a CONNECT that has not been refused.
 pub enum Admission {
@@ -46,7 +47,7 @@ pub struct Gatekeeper {
 }
 
 impl Gatekeeper {
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         clients: &Arc<Clients>,
         bans: &Arc<Bans>,
@@ -165,7 +166,7 @@ impl Gatekeeper {
     }
 
     /// Negotiates the connection parameters that do not depend on authentication.
-    pub(in crate::broker) fn negotiate(
+    pub(crate) fn negotiate(
         &self,
         connect: &Connect<'_>,
         settings: &Arc<Settings>,
@@ -179,7 +180,7 @@ impl Gatekeeper {
 
     /// Re-authenticates a connected client [MQTT5-4.12.1]. The client's other packets are still processed
     /// meanwhile.
-    pub(in crate::broker) fn authenticate_again(
+    pub(crate) fn authenticate_again(
         &self,
         client: &Arc<Client>,
         generation: Generation,
@@ -234,7 +235,7 @@ impl Gatekeeper {
     }
 
     /// Refers all further clients to other nodes.
-    pub(in crate::broker) fn start_draining(&self) {
+    pub(crate) fn start_draining(&self) {
         self.draining.store(true, Ordering::SeqCst);
     }
 

@@ -3,10 +3,11 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use crate::broker::clients::{Arrival, Wire};
-use crate::cluster::Lease;
-use crate::codec::ReasonCode;
-use crate::session::Contents;
+use flockmq_cluster::Lease;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::Contents;
+
+use crate::clients::{Arrival, Wire};
 
 /// A wire that knows the node's lease.
 pub(super) struct LeasedWire {

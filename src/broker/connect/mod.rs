@@ -6,7 +6,13 @@ mod leased;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tracing::debug;
+pub use admission::{Admission, Candidate, Gatekeeper};
+use flockmq_cluster::Stamp;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::{Closing, Farewell, Negotiated, Session};
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::FromLabel;
+use leased::LeasedWire;
 
 use super::access::Access;
 use super::bans::Bans;
@@ -17,12 +23,6 @@ use super::shared::Dispatcher;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
 use super::takeover::{Claim, DedupWindow};
 use super::wills::Wills;
-use crate::cluster::Stamp;
-use crate::codec::ReasonCode;
-use crate::metrics::FromLabel;
-use crate::session::{Closing, Farewell, Negotiated, Session};
-pub use admission::{Admission, Candidate, Gatekeeper};
-use leased::LeasedWire;
 
 /// Why a client does not get its session at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -354,7 +354,7 @@ impl Connector {
                 return Ok(None);
             }
         };
-        self.context.metrics.takeovers.get_or_create(&FromLabel { from: "local" }).inc();
+        self.context.counters.takeovers.get_or_create(&FromLabel { from: "local" }).inc();
         Ok(Some(Attached { client: Arc::clone(client), generation }))
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::message::DurabilityWait;
-use crate::storage::{Store, Ticket};
+use flockmq_mqtt::message::DurabilityWait;
+use flockmq_storage::{Store, Ticket};
 
 /// Tracks the copies of one message that must become durable, on this node and on peers.
 #[derive(Clone, Default)]
@@ -26,11 +26,7 @@ pub enum Safety {
 }
 
 impl PublishDurability {
-    pub(in crate::broker) fn new(
-        store: Option<&Arc<Store>>,
-        ticket: Ticket,
-        durability_wait: DurabilityWait,
-    ) -> Self {
+    pub(crate) fn new(store: Option<&Arc<Store>>, ticket: Ticket, durability_wait: DurabilityWait) -> Self {
         Self { store: store.cloned(), ticket, durability_wait }
     }
 

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::context::{Context, cluster_stamp, stored_stamp};
-use crate::cluster::{NodeId, Purpose, SpoolStore, SpooledMessage, Stamp};
-use crate::log_position::LogPosition;
-use crate::session::ClientId;
-use crate::storage::{self, SpentWill, Spooled, WillWrite, Write};
-use crate::topic::SubscriptionFilter;
+use flockmq_cluster::{NodeId, Purpose, SpoolStore, SpooledMessage, Stamp};
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_storage::{self as storage, SpentWill, Spooled, WillWrite, Write};
+
+use crate::context::{Context, cluster_stamp, stored_stamp};
 
 /// Writes the cluster's spooled messages and their positions to the store.
-pub(in crate::broker) struct DiskSpool {
+pub(crate) struct DiskSpool {
     context: Context,
 }
 
@@ -71,12 +72,12 @@ impl SpoolStore for DiskSpool {
 }
 
 impl DiskSpool {
-    pub(in crate::broker) fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &Context) -> Self {
         Self { context: context.clone() }
     }
 
     /// Restores the cluster's record of the Wills that an earlier incarnation published for other nodes.
-    pub(in crate::broker) fn recover_spent_wills(&self, spent: Vec<SpentWill>) {
+    pub(crate) fn recover_spent_wills(&self, spent: Vec<SpentWill>) {
         if let Some(cluster) = &self.context.cluster {
             cluster.wills().recover_spent_wills(spent.into_iter().map(
                 |SpentWill { owner, client, epoch }| (NodeId::new(owner), client, cluster_stamp(epoch)),
@@ -85,7 +86,7 @@ impl DiskSpool {
     }
 
     /// Restores the cluster's spool, watermarks and offline interest from an earlier incarnation.
-    pub(in crate::broker) fn recover(
+    pub(crate) fn recover(
         &self,
         spooled: Vec<Spooled>,
         taken: Vec<(u128, LogPosition)>,

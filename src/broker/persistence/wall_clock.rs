@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::info;
+use flockmq_storage::{Moment, Planned};
 use parking_lot::Mutex;
-use tracing::info;
 
-use crate::broker::clients::{Client, ClientState, Clients, Due, Generation};
-use crate::broker::clock_jump::Jump;
-use crate::session::ClientId;
-use crate::storage::{Moment, Planned};
+use crate::clients::{Client, ClientState, Clients, Due, Generation};
+use crate::clock_jump::Jump;
 
 /// Minimum offset between the wall clock and the monotonic clock that triggers rescheduling.
 const JUMP_MS_MIN: u64 = 50;
@@ -77,31 +77,31 @@ impl Known {
 }
 
 /// The node's view of the wall clock; empty without a data directory.
-pub(in crate::broker) struct WallClock {
+pub(crate) struct WallClock {
     clients: Arc<Clients>,
     known: Mutex<Option<Known>>,
 }
 
 impl WallClock {
-    pub(in crate::broker) fn new(clients: &Arc<Clients>) -> Self {
+    pub(crate) fn new(clients: &Arc<Clients>) -> Self {
         Self { clients: Arc::clone(clients), known: Mutex::default() }
     }
 
     /// Records the start time and the clock reading at which the disk was read.
-    pub(in crate::broker) fn start(&self, now: Instant, planned: Moment) {
+    pub(crate) fn start(&self, now: Instant, planned: Moment) {
         *self.known.lock() = Some(Known { started_at: now, planned, ends: BTreeMap::new(), next_serial: 0 });
     }
 
     /// Shortly after startup, returns the cutoff: earlier deadlines must not fire yet. Only recovered
     /// deadlines can be that early.
-    pub(in crate::broker) fn doubted_before(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn doubted_before(&self, now: Instant) -> Option<Instant> {
         let known = self.known.lock();
         known.as_ref().filter(|known| now < known.started_at + DOUBT_PAUSE)?.doubted_before()
     }
 
     /// Schedules a deadline, no earlier than `not_before`, for a session that was offline when the node
     /// stopped.
-    pub(in crate::broker) fn plan_end_of_away(
+    pub(crate) fn plan_end_of_away(
         &self,
         client: &Client,
         generation: Generation,
@@ -113,7 +113,7 @@ impl WallClock {
     }
 
     /// Removes the next due deadline of a recovered offline session.
-    pub(in crate::broker) fn pop_end_of_away(&self, now: Instant) -> Option<(Arc<Client>, Generation, Due)> {
+    pub(crate) fn pop_end_of_away(&self, now: Instant) -> Option<(Arc<Client>, Generation, Due)> {
         loop {
             let End { client, generation, due, .. } = {
                 let mut known = self.known.lock();
@@ -137,7 +137,7 @@ impl WallClock {
         });
     }
 
-    pub(in crate::broker) fn plan_sessions_anew(&self, jump: Jump) {
+    pub(crate) fn plan_sessions_anew(&self, jump: Jump) {
         let ends = self.known.lock().as_mut().map(|known| std::mem::take(&mut known.ends));
         for end in ends.into_iter().flat_map(BTreeMap::into_values) {
             let client = self.clients.get(end.client.as_str());
@@ -154,7 +154,7 @@ impl WallClock {
     }
 
     /// Returns the jump of the wall clock since the last call, if there was one.
-    pub(in crate::broker) fn take_jump(&self, now: Instant, unix_ms: u64) -> Option<Jump> {
+    pub(crate) fn take_jump(&self, now: Instant, unix_ms: u64) -> Option<Jump> {
         let jump = self.known.lock().as_mut().and_then(|known| known.take_jump(now, unix_ms))?;
         if SET_MIN <= jump.by {
             let Jump { by, is_ahead } = jump;

@@ -13,28 +13,28 @@
 //!    on the owner refuses or drops messages that do not fit, and counts them.
 //! 5. A message that passed the check is queued even if other threads have filled the queue since. So are the
 //!    last packets of a connection, which skip the check: see
-//!    [`Duty::TakeLastPackets`](crate::broker::Duty::TakeLastPackets).
+//!    [`Duty::TakeLastPackets`](crate::Duty::TakeLastPackets).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use flockmq_cluster::NodeId;
+use flockmq_mqtt::codec::{Publish, Qos};
+use flockmq_mqtt::message::{Publication, Tag};
+use flockmq_mqtt::topic::TopicName;
+use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use parking_lot::Mutex;
 
 use super::PublishHandler;
-use crate::broker::clients::{Client, Generation};
-use crate::broker::context::Context;
-use crate::broker::topics::{Destination, TopicRules};
-use crate::cluster::NodeId;
-use crate::codec::{Publish, Qos};
-use crate::message::{Publication, Tag};
-use crate::metrics::{Metrics, ReasonLabel};
-use crate::topic::TopicName;
+use crate::clients::{Client, Generation};
+use crate::context::Context;
+use crate::topics::{Destination, TopicRules};
 
 /// A queue that has reached its backpressure threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::broker) enum Bottleneck {
+pub(crate) enum Bottleneck {
     /// The writes that wait for the disk.
     Store,
     /// The outgoing queue to this peer.
@@ -110,11 +110,7 @@ pub struct Backpressure {
 }
 
 impl Backpressure {
-    pub(in crate::broker) fn new(
-        context: &Context,
-        topics: &Arc<TopicRules>,
-        publish: &Arc<PublishHandler>,
-    ) -> Self {
+    pub(crate) fn new(context: &Context, topics: &Arc<TopicRules>, publish: &Arc<PublishHandler>) -> Self {
         Self {
             context: context.clone(),
             topics: Arc::clone(topics),
@@ -143,7 +139,7 @@ impl Backpressure {
 
     /// Stops reading from the client until [`Backpressure::resume`]. Returns false if the connection is about
     /// to close; the handler of its next packet reports that.
-    pub(in crate::broker) fn pause(
+    pub(crate) fn pause(
         &self,
         now: Instant,
         client: &Arc<Client>,
@@ -203,7 +199,7 @@ impl Backpressure {
         cluster.filter(|_| !is_delayed)?.forwarding().congested(topic, qos, retain).map(Bottleneck::Peer)
     }
 
-    pub(in crate::broker) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {
+    pub(crate) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {
         match bottleneck {
             Bottleneck::Store => self.context.store.as_ref().is_some_and(|store| store.is_behind()),
             Bottleneck::Peer(peer) => {
@@ -213,7 +209,7 @@ impl Backpressure {
     }
 
     /// Resumes up to `max` publishers, longest waiting first, now that the queue has room again.
-    pub(in crate::broker) fn resume(&self, now: Instant, bottleneck: Bottleneck, max: usize) {
+    pub(crate) fn resume(&self, now: Instant, bottleneck: Bottleneck, max: usize) {
         self.paused.resume(&self.context.metrics, now, bottleneck, max);
     }
 }

@@ -7,23 +7,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::message::{DurabilityWait, Publication, Step};
+use flockmq_mqtt::session_log::{Entry, Log as _};
+use flockmq_mqtt::topic::{DELAY_PREFIX, TopicRef};
+use flockmq_runtime::metrics::{self, Account, Arrival, Departure, DropReason};
+use flockmq_runtime::warn;
+use flockmq_storage::{Later, Store, Write};
 use parking_lot::Mutex;
-use tracing::warn;
 
 use super::fan_out::FanOut;
-use crate::broker::access::Access;
-use crate::broker::clients::Burst;
-use crate::broker::clock_jump::Jump;
-use crate::broker::context::Context;
-use crate::broker::persistence::WallClock;
-use crate::broker::settings::DelayedSettings;
-use crate::broker::topics::Delay;
-use crate::codec::ReasonCode;
-use crate::message::{DurabilityWait, Publication, Step};
-use crate::metrics::{self, Account, Arrival, Departure, DropReason};
-use crate::session_log::{Entry, Log as _};
-use crate::storage::{Later, Store, Write};
-use crate::topic::{DELAY_PREFIX, TopicRef};
+use crate::access::Access;
+use crate::clients::Burst;
+use crate::clock_jump::Jump;
+use crate::context::Context;
+use crate::persistence::WallClock;
+use crate::settings::DelayedSettings;
+use crate::topics::Delay;
 
 /// Maximum messages published per call, so that client packets are served in between.
 const BATCH: usize = 1_000;
@@ -41,7 +41,7 @@ enum NotKept {
 }
 
 /// When a message is due, and its number.
-pub(in crate::broker) type DueKey = (Instant, u64);
+pub(crate) type DueKey = (Instant, u64);
 
 /// All messages that wait for their time.
 #[derive(Default)]
@@ -150,7 +150,7 @@ fn cost(later: &Later) -> usize {
 }
 
 /// Keeps delayed messages and publishes them when they are due.
-pub(in crate::broker) struct DelayedMessages {
+pub(crate) struct DelayedMessages {
     context: Context,
     wall_clock: Arc<WallClock>,
     access: Arc<Access>,
@@ -162,7 +162,7 @@ pub(in crate::broker) struct DelayedMessages {
 }
 
 impl DelayedMessages {
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         wall_clock: &Arc<WallClock>,
         access: &Arc<Access>,
@@ -181,12 +181,12 @@ impl DelayedMessages {
     }
 
     /// Replaces the limits. Messages that are waiting stay.
-    pub(in crate::broker) fn renew(&self, settings: DelayedSettings) {
+    pub(crate) fn renew(&self, settings: DelayedSettings) {
         self.settings.store(Arc::new(settings));
     }
 
     /// Takes a message for later; `author` as in [`Later`]. Returns the code to acknowledge it with.
-    pub(in crate::broker) fn delay(
+    pub(crate) fn delay(
         &self,
         now: Instant,
         delay: &Delay<'_>,
@@ -230,7 +230,7 @@ impl DelayedMessages {
 
     /// Accepts a delayed message from a draining peer; the topic's prefix holds the remaining delay. Returns
     /// false for any other message.
-    pub(in crate::broker) fn take_from_peer(&self, now: Instant, publication: &Publication<'_>) -> bool {
+    pub(crate) fn take_from_peer(&self, now: Instant, publication: &Publication<'_>) -> bool {
         let Some(asked) = publication.topic.as_str().strip_prefix(DELAY_PREFIX) else { return false };
         // The maximum delay applies only to clients; the capacity limits apply here too.
         match Delay::parse_asked(asked, u32::MAX) {
@@ -242,7 +242,7 @@ impl DelayedMessages {
 
     /// Hands over up to one batch of messages, earliest first. `give` receives each with the remaining delay
     /// in its topic and returns whether it was accepted. Stops at the first refusal.
-    pub(in crate::broker) fn hand_over(&self, now: Instant, mut give: impl FnMut(&Publication<'_>) -> bool) {
+    pub(crate) fn hand_over(&self, now: Instant, mut give: impl FnMut(&Publication<'_>) -> bool) {
         for _ in 0..BATCH {
             let first = self.with_delayed(|delayed, account| {
                 let first = delayed.take_first();
@@ -270,7 +270,7 @@ impl DelayedMessages {
     }
 
     /// Publishes a batch of due messages in order. Returns true if more are due.
-    pub(in crate::broker) fn publish_due(&self, now: Instant, burst: &mut Burst) -> bool {
+    pub(crate) fn publish_due(&self, now: Instant, burst: &mut Burst) -> bool {
         burst.links().promise_room();
         let from = self.wall_clock.doubted_before(now);
         for _ in 0..BATCH {
@@ -338,7 +338,7 @@ impl DelayedMessages {
     }
 
     /// Restores the delayed messages loaded from disk.
-    pub(in crate::broker) fn recover(&self, messages: Vec<(u64, Instant, Later)>) {
+    pub(crate) fn recover(&self, messages: Vec<(u64, Instant, Later)>) {
         self.with_delayed(|delayed, account| {
             account.add(Arrival::Recovered, messages.len());
             for (serial, due, later) in messages {
@@ -350,7 +350,7 @@ impl DelayedMessages {
 
     /// Restates about `bytes_max` of the messages behind `after` in the log. Returns the last one; `None` if there was
     /// none.
-    pub(in crate::broker) fn restate(&self, after: Option<DueKey>, bytes_max: usize) -> Option<DueKey> {
+    pub(crate) fn restate(&self, after: Option<DueKey>, bytes_max: usize) -> Option<DueKey> {
         let (store, delayed) = (self.context.store.as_ref()?, self.queue.lock());
         let (mut last, mut bytes) = (None, 0);
         for (&(due, serial), later) in delayed.waiting.range((after.map_or(Unbounded, Excluded), Unbounded)) {
@@ -364,7 +364,7 @@ impl DelayedMessages {
     }
 
     /// Takes the messages of an adopted node, whatever the limits: they have been acknowledged.
-    pub(in crate::broker) fn adopt(&self, messages: Vec<(Instant, Later)>) -> Vec<DueKey> {
+    pub(crate) fn adopt(&self, messages: Vec<(Instant, Later)>) -> Vec<DueKey> {
         self.with_delayed(|delayed, account| {
             account.add(Arrival::Moved, messages.len());
             let keep = |(due, later): (Instant, Later)| {
@@ -378,7 +378,7 @@ impl DelayedMessages {
     }
 
     /// Drops adopted messages that still wait, because another node has them too.
-    pub(in crate::broker) fn give_back(&self, places: &[DueKey]) {
+    pub(crate) fn give_back(&self, places: &[DueKey]) {
         self.with_delayed(|delayed, account| {
             for place in places {
                 let Some(later) = delayed.waiting.remove(place) else { continue };
@@ -391,7 +391,7 @@ impl DelayedMessages {
 
     /// Drops the messages due by `until`, which an earlier incarnation of this node has published. Returns
     /// their number.
-    pub(in crate::broker) fn drop_until(&self, until: Instant) -> usize {
+    pub(crate) fn drop_until(&self, until: Instant) -> usize {
         let mut dropped = 0;
         loop {
             let due = self.with_delayed(|delayed, account| {
@@ -406,7 +406,7 @@ impl DelayedMessages {
     }
 
     /// Discards the delayed messages at shutdown. Without a data directory they are lost.
-    pub(in crate::broker) fn shutdown(&self) {
+    pub(crate) fn shutdown(&self) {
         let is_kept = self.context.is_outlived();
         let lost = self.with_delayed(|delayed, account| {
             let left = delayed.close();
@@ -421,12 +421,12 @@ impl DelayedMessages {
     }
 
     /// Memory of the waiting messages.
-    pub(in crate::broker) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.queue.lock().bytes()
     }
 
     /// Moves the times that were read from the disk by a jump of the wall clock.
-    pub(in crate::broker) fn on_jump(&self, jump: Jump) {
+    pub(crate) fn on_jump(&self, jump: Jump) {
         self.queue.lock().on_jump(jump);
     }
 }
@@ -443,9 +443,10 @@ fn forget_when_kept(store: Arc<Store>, durability_wait: DurabilityWait, (at, ser
 
 #[cfg(test)]
 mod tests {
+    use flockmq_mqtt::codec::Qos;
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::codec::Qos;
-    use crate::net::clock;
 
     const SETTINGS: DelayedSettings =
         DelayedSettings { messages_max: 3, bytes_max: 10_000, seconds_max: 100 };
@@ -522,7 +523,7 @@ mod tests {
                 properties: &[],
                 expires_at: expiry.map(|seconds| now + Duration::from_secs(seconds)),
                 publisher: Some("fin"),
-                tag: crate::message::Tag::NONE,
+                tag: flockmq_mqtt::message::Tag::NONE,
             };
             let after = Duration::from_secs(seconds);
             let later = Later { message: publication.to_message(), author: None };

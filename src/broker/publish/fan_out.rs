@@ -3,48 +3,49 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_cluster::Stamp;
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::{MessageId, Publication, Step};
+use flockmq_mqtt::session::Copies;
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::tap::Tap;
-use crate::broker::clients::{Burst, Clients};
-use crate::broker::context::Context;
-use crate::broker::retained::Retained;
-use crate::broker::shared::{DispatchState, Dispatcher};
-use crate::broker::subscriptions::{Sharing, Subscriptions, Targets};
-use crate::cluster::Stamp;
-use crate::codec::Qos;
-use crate::message::{MessageId, Publication, Step};
-use crate::session::Copies;
-use crate::topic::SubscriptionFilter;
+use crate::clients::{Burst, Clients};
+use crate::context::Context;
+use crate::retained::Retained;
+use crate::shared::{DispatchState, Dispatcher};
+use crate::subscriptions::{Sharing, Subscriptions, Targets};
 
 /// Copies an accepted message to local subscribers and to peers.
-pub(in crate::broker) struct FanOut {
+pub(crate) struct FanOut {
     context: Context,
     clients: Arc<Clients>,
     retained: Arc<Retained>,
     subscriptions: Arc<Subscriptions>,
     dispatcher: Arc<Dispatcher>,
-    pub(in crate::broker) tap: Arc<Tap>,
+    pub(crate) tap: Arc<Tap>,
 }
 
 /// The number of copies made of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::broker) struct Reached {
+pub(crate) struct Reached {
     /// For clients of this node.
-    pub(in crate::broker) here: usize,
+    pub(crate) here: usize,
     /// For peers, one each.
-    pub(in crate::broker) peers: usize,
+    pub(crate) peers: usize,
 }
 
 /// The result of fanning a message out to this node's clients.
-pub(in crate::broker) struct LocalCopies<'a> {
+pub(crate) struct LocalCopies<'a> {
     /// The number of copies.
     reached: usize,
     /// Matching groups, left for the caller to dispatch to.
     named: Vec<Arc<SubscriptionFilter>>,
-    pub(in crate::broker) copies: Copies<'a>,
+    pub(crate) copies: Copies<'a>,
 }
 
 impl FanOut {
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         clients: &Arc<Clients>,
         retained: &Arc<Retained>,
@@ -63,7 +64,7 @@ impl FanOut {
 
     /// Publishes a message on a non-`$` topic to local clients, and once to each peer that has a matching
     /// route or must retain it. Returns the number of copies that have subscribers.
-    pub(in crate::broker) fn publish_now(
+    pub(crate) fn publish_now(
         &self,
         now: Instant,
         publication: &Publication<'_>,
@@ -76,7 +77,7 @@ impl FanOut {
     }
 
     /// Sends a message to everybody who wants it. `stamp` is the one with which it was retained, if it was.
-    pub(in crate::broker) fn spread(
+    pub(crate) fn spread(
         &self,
         now: Instant,
         publication: &Publication<'_>,
@@ -147,7 +148,7 @@ impl FanOut {
     }
 
     /// Publishes a message to the clients of this node only. Returns the number of copies.
-    pub(in crate::broker) fn publish_here(
+    pub(crate) fn publish_here(
         &self,
         now: Instant,
         publication: &Publication<'_>,
@@ -157,7 +158,7 @@ impl FanOut {
     }
 
     /// Makes the copies for the clients of this node. `id` names the message in the cluster.
-    pub(in crate::broker) fn copy_locally<'a>(
+    pub(crate) fn copy_locally<'a>(
         &self,
         now: Instant,
         id: Option<MessageId>,
@@ -171,7 +172,7 @@ impl FanOut {
 
     /// Delivers a message that was published while this node was down. Only persistent sessions get it, since
     /// the other subscriptions did not exist then.
-    pub(in crate::broker) fn publish_late(
+    pub(crate) fn publish_late(
         &self,
         now: Instant,
         id: MessageId,
@@ -213,7 +214,7 @@ impl FanOut {
     }
 
     /// Delivers a peer's message to this node's clients. The peer dispatches to shared subscriptions itself.
-    pub(in crate::broker) fn publish_from_peer(
+    pub(crate) fn publish_from_peer(
         &self,
         now: Instant,
         id: MessageId,

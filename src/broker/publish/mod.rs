@@ -8,23 +8,24 @@ mod tap;
 use std::sync::Arc;
 use std::time::Instant;
 
+pub use backpressure::Backpressure;
+pub(super) use backpressure::Bottleneck;
+pub(super) use delayed::{DelayedMessages, DueKey};
+pub(super) use fan_out::{FanOut, Reached};
+use flockmq_auth::Rights;
+use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode};
+use flockmq_mqtt::message::{Publication, Qos, Step};
+use flockmq_mqtt::session::Incoming;
+use flockmq_runtime::incidents::Kind;
+use flockmq_runtime::metrics::DropReason;
+pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
+
 use super::access::Access;
 use super::clients::{Burst, Client, Clients, Generation};
 use super::context::Context;
 use super::retained::Retained;
 use super::subscriptions::{Sharing, Subscriptions};
 use super::topics::{Destination, TopicRules};
-use crate::auth::Rights;
-use crate::codec::{ProtocolVersion, ReasonCode};
-use crate::incidents::Kind;
-use crate::message::{Publication, Qos, Step};
-use crate::metrics::DropReason;
-use crate::session::Incoming;
-pub use backpressure::Backpressure;
-pub(super) use backpressure::Bottleneck;
-pub(super) use delayed::{DelayedMessages, DueKey};
-pub(super) use fan_out::{FanOut, Reached};
-pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
 
 /// Payload size above which an incident is logged: clients built for other brokers may fail on such messages.
 const LARGE_BYTES: usize = 2 << 20;

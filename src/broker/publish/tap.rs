@@ -8,10 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::topic::{FilterError, TopicFilter};
 use parking_lot::Mutex;
-
-use crate::message::Publication;
-use crate::topic::{FilterError, TopicFilter};
 
 /// Most watches, for the watchers of all nodes together.
 const WATCHES_MAX: usize = 64;
@@ -83,7 +82,7 @@ impl TapQuery {
 impl Tap {
     /// Shows a message to the watches that match it.
     #[inline]
-    pub(in crate::broker) fn on_published(&self, now: Instant, publication: &Publication<'_>) {
+    pub(crate) fn on_published(&self, now: Instant, publication: &Publication<'_>) {
         if self.is_on.load(Ordering::Relaxed) {
             self.show(now, publication);
         }
@@ -157,7 +156,7 @@ mod tests {
 
     #[test]
     fn watches_are_bounded_and_end_when_nobody_reads_them() {
-        let (tap, start) = (Tap::default(), crate::net::clock::now());
+        let (tap, start) = (Tap::default(), flockmq_runtime::net::clock::now());
         let read = |now, id| tap.read(now, &TapQuery::new(id, "#", 0).unwrap());
         (0..WATCHES_MAX as u64).for_each(|id| assert!(read(start, id).is_ok()));
         assert_eq!(read(start, u64::MAX), Err(TooManyWatches));

@@ -1,13 +1,13 @@
 //! Handles a data directory whose sessions another node has adopted, so that nothing comes twice and nothing that has
 //! ended returns.
 
-use tracing::info;
+use flockmq_cluster::{NodeId, Stamp, Verdict};
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::info;
+use flockmq_storage::{Coverage, Recovered, Store, Write};
 
 use super::Recovery;
-use crate::broker::context::cluster_stamp;
-use crate::cluster::{NodeId, Stamp, Verdict};
-use crate::log_position::LogPosition;
-use crate::storage::{Coverage, Recovered, Store, Write};
+use crate::context::cluster_stamp;
 
 impl Recovery {
     /// Asks the cluster whether the sessions in `recovered` are still this node's, and drops them if not. Starts the

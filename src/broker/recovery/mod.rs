@@ -7,7 +7,11 @@ mod restored;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tracing::info;
+use flockmq_cluster::Stamp;
+use flockmq_mqtt::session::Session;
+use flockmq_runtime::info;
+use flockmq_runtime::metrics::{Arrival, DropReason};
+use flockmq_storage::{Recovered, RecoveredSession, Store};
 
 use super::bans::Bans;
 use super::clients::{Client, Clients, Due, Kept, end_of};
@@ -18,10 +22,6 @@ use super::retained::Retained;
 use super::subscribe::{Replayer, SubscribeHandler};
 use super::takeover::{DedupWindow, LateMessages};
 use super::wills::Wills;
-use crate::cluster::Stamp;
-use crate::metrics::{Arrival, DropReason};
-use crate::session::Session;
-use crate::storage::{Recovered, RecoveredSession, Store};
 
 /// Hands the contents of the data directory to the features that own them.
 pub struct Recovery {
@@ -183,7 +183,7 @@ impl Recovery {
     }
 
     /// Reschedules the recovered deadlines if the wall clock has jumped. Call before
-    /// [`Broker::on_tick`](crate::broker::Broker::on_tick).
+    /// [`Broker::on_tick`](crate::Broker::on_tick).
     pub fn on_wall_clock(&self, now: Instant, unix_ms: u64) {
         let Some(jump) = self.wall_clock.take_jump(now, unix_ms) else { return };
         self.retained.on_jump(jump);

@@ -3,11 +3,11 @@
 
 use std::time::Instant;
 
-use tracing::warn;
+use flockmq_cluster::OutOfDate;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::warn;
 
 use super::Recovery;
-use crate::cluster::OutOfDate;
-use crate::metrics::DropReason;
 
 /// Messages retained within this time before the node went down are kept, since they may not have been
 /// replicated. Does not apply to a restored backup, after which the node ran on.
@@ -16,7 +16,7 @@ const LAST_WORDS_MS: u64 = 60_000;
 impl Recovery {
     /// Discards state that peers hold in a newer version, and work that an earlier incarnation has already
     /// done. Sessions stay: this may be their only copy, and a duplicate on another node absorbs them.
-    pub(in crate::broker) fn on_out_of_date(
+    pub(crate) fn on_out_of_date(
         &self,
         now: Instant,
         until: Option<Instant>,

@@ -2,13 +2,14 @@
 
 use std::time::Instant;
 
+use flockmq_cluster::{Arrival, NodeId, Stamp};
+use flockmq_mqtt::message::Publication;
+
 use super::{Retained, Taken};
-use crate::cluster::{Arrival, NodeId, Stamp};
-use crate::message::Publication;
 
 /// The outcome of retaining a recovered Will.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::broker) enum LateWill {
+pub(crate) enum LateWill {
     /// The client has since retained a message on another node, or a peer has published the Will.
     Void,
     /// The Will is retained with this stamp.
@@ -22,7 +23,7 @@ pub(in crate::broker) enum LateWill {
 impl Retained {
     /// Retains the Will of a client that connected to this node at `epoch`. The timestamp is just above the
     /// topic's current one, so writes made since the crash that this node has not seen yet still win.
-    pub(in crate::broker) fn set_late(
+    pub(crate) fn set_late(
         &self,
         now: Instant,
         publication: &Publication<'_>,

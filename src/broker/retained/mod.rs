@@ -11,24 +11,24 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
+pub(super) use catch_up::CatchUp;
+use flockmq_cluster::retained::{Fetch, Lookup, News, Replica};
+use flockmq_cluster::{Arrival, NodeId, RetainedStore, Stamp};
+use flockmq_mqtt::message::{
+    Body, Message, Outline, Publication, ReadAhead, Reading, StoredMessage, Wanted, next_wanted,
+    stays_in_memory,
+};
+use flockmq_mqtt::topic::{Step, TopicFilter, TopicIndex, TopicName, TopicRef};
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::warn;
+use flockmq_storage as storage;
+pub(super) use late_will::LateWill;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use tracing::warn;
+use readings::Readings;
 
 use super::clock_jump::Jump;
 use super::context::{Context, stored_stamp};
 use super::settings::RetainedSettings;
-use crate::cluster::retained::{Fetch, Lookup, News, Replica};
-use crate::cluster::{Arrival, NodeId, RetainedStore, Stamp};
-use crate::message::{
-    Body, Message, Outline, Publication, ReadAhead, Reading, StoredMessage, Wanted, next_wanted,
-    stays_in_memory,
-};
-use crate::metrics::DropReason;
-use crate::storage;
-use crate::topic::{Step, TopicFilter, TopicIndex, TopicName, TopicRef};
-pub(super) use catch_up::CatchUp;
-pub(super) use late_will::LateWill;
-use readings::Readings;
 
 /// Maximum expired messages removed per call, since removal blocks all access to retained messages.
 pub(super) const EXPIRED_MAX: usize = 1_024;
@@ -457,7 +457,7 @@ impl Retained {
                 .is_some_and(|cluster| cluster.retained().keeps_own_retained(from));
         match self.take(now, publication, stamp, arrival, keeps_own) {
             Taken::Changed if arrival == Arrival::Repair => {
-                self.context.metrics.retained_repaired.inc();
+                self.context.counters.retained_repaired.inc();
             }
             Taken::Changed | Taken::Unchanged => {}
             Taken::Refused => {
@@ -469,9 +469,9 @@ impl Retained {
 
     pub(super) fn update_gauges(&self) {
         let store = self.read();
-        self.context.metrics.retained.set((store.messages.len() - store.own) as i64);
-        self.context.metrics.retained_bytes.set(store.bytes as i64);
-        self.context.metrics.retained_memory_bytes.set(store.bytes_in_memory as i64);
+        self.context.counters.retained.set((store.messages.len() - store.own) as i64);
+        self.context.counters.retained_bytes.set(store.bytes as i64);
+        self.context.counters.retained_memory_bytes.set(store.bytes_in_memory as i64);
     }
 
     /// Whether each node keeps only the retained messages that were published there.

@@ -4,11 +4,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
+use flockmq_mqtt::hashing::HashMap;
+use flockmq_mqtt::message::{Message, Reading, Wanted};
+use flockmq_storage::Store;
 use parking_lot::Mutex;
-
-use crate::hashing::HashMap;
-use crate::message::{Message, Reading, Wanted};
-use crate::storage::Store;
 
 /// Minimum number of cache entries before dead ones are purged.
 const KNOWN_KEPT: usize = 1_024;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::session::ClientId;
+use flockmq_mqtt::session::ClientId;
 
 /// Maximum number of expired sessions remembered.
 const REMEMBERED_MAX: usize = 1_000;
@@ -14,11 +14,11 @@ pub(super) struct ExpiredSessions(VecDeque<ExpiredSession>);
 
 /// The record of one expired session.
 #[derive(Clone)]
-pub(in crate::broker) struct ExpiredSession {
+pub(crate) struct ExpiredSession {
     pub(super) client: ClientId,
-    pub(in crate::broker) at: Instant,
+    pub(crate) at: Instant,
     /// Number of subscriptions that ended with the session.
-    pub(in crate::broker) subscriptions: usize,
+    pub(crate) subscriptions: usize,
 }
 
 impl ExpiredSessions {

@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::Closing;
+
 use super::Lifecycle;
-use crate::broker::clients::Burst;
-use crate::codec::ReasonCode;
-use crate::session::Closing;
+use crate::clients::Burst;
 
 /// The scope of a kick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

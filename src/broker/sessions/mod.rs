@@ -6,6 +6,11 @@ mod kick;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use expired::{ExpiredSession, ExpiredSessions};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::{ClientId, Closing, Farewell};
+use flockmq_runtime::metrics::{Departure, DropReason};
+pub use kick::{Kick, Kicked};
 use parking_lot::Mutex;
 
 use super::clients::{Burst, Client, ClientState, Clients, Due, Generation};
@@ -13,11 +18,6 @@ use super::context::Context;
 use super::shared::Dispatcher;
 use super::subscribe::SubscribeHandler;
 use super::wills::Wills;
-use crate::codec::ReasonCode;
-use crate::metrics::{Departure, DropReason};
-use crate::session::{ClientId, Closing, Farewell};
-use expired::{ExpiredSession, ExpiredSessions};
-pub use kick::{Kick, Kicked};
 
 /// Retry interval for the timers of a session that is moving to another node.
 const MOVE_PAUSE: Duration = Duration::from_secs(1);
@@ -253,7 +253,7 @@ impl Lifecycle {
             ends.then(|| state.session.subscriptions().count())
         });
         let Some(subscriptions) = subscriptions else { return };
-        self.context.metrics.sessions_expired.inc();
+        self.context.counters.sessions_expired.inc();
         self.expired.lock().add(ExpiredSession { client: client.id().clone(), at: now, subscriptions });
     }
 

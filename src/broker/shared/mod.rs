@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::Instant;
 
+use flockmq_cluster::Rejections;
+use flockmq_mqtt::message::Receipt;
+use flockmq_mqtt::session::{Copies, Delivery, Returned, Room};
+use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::metrics::{Departure, DropReason};
 use parking_lot::Mutex;
+use redispatch::Redispatch;
+pub(super) use remote::{DispatchState, Foreseen};
 
 use super::clients::{Burst, Client, ClientState, Offered};
 use super::context::Context;
 use super::subscriptions::{Placed, Sink, Subscriptions, Target};
-use crate::cluster::Rejections;
-use crate::message::Receipt;
-use crate::metrics::{Departure, DropReason};
-use crate::session::{Copies, Delivery, Returned, Room};
-use crate::topic::SubscriptionFilter;
-use redispatch::Redispatch;
-pub(super) use remote::{DispatchState, Foreseen};
 
 /// Maximum messages of one member that are redispatched in a batch.
 const RETURNED_AT_ONCE: usize = 1_000;

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::metrics::Departure;
+
 use super::{DISPATCH_WORK, Dispatcher, RETURNED_AT_ONCE};
-use crate::broker::clients::{Burst, Client, ReadSlot};
-use crate::metrics::Departure;
-use crate::topic::SubscriptionFilter;
+use crate::clients::{Burst, Client, ReadSlot};
 
 /// Size of one disk read, in queue bytes.
 const PIECE_BYTES: usize = 4 << 20;
@@ -26,7 +27,7 @@ pub(super) struct Redispatch {
 impl Dispatcher {
     /// Schedules the member's remaining messages of one group, or of all groups, for redispatch in the next
     /// ticks: first the next `left` messages of its queue, then the spilled ones.
-    pub(in crate::broker) fn redispatch_later(
+    pub(crate) fn redispatch_later(
         &self,
         client: &Arc<Client>,
         share: Option<&SubscriptionFilter>,
@@ -44,7 +45,7 @@ impl Dispatcher {
 
     /// Redispatches the next batch of each member and starts further reads. Returns true if more is ready
     /// now.
-    pub(in crate::broker) fn continue_redispatch(&self, now: Instant, burst: &mut Burst) -> bool {
+    pub(crate) fn continue_redispatch(&self, now: Instant, burst: &mut Burst) -> bool {
         let under_way = std::mem::take(&mut *self.redispatches.lock());
         let mut has_more = false;
         for mut redispatch in under_way {

@@ -8,22 +8,23 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Ask, Dispatcher};
-use crate::broker::clients::Burst;
-use crate::broker::strategy::{MessageKey, Pick, lane, pick};
-use crate::cluster::{
+use flockmq_cluster::{
     Cluster, GroupSnapshot, GroupState, Members, NodeId, Purpose, Rejections, RemoteGroup, SharedDelivery,
     SpooledMessage, Takers,
 };
-use crate::log_position::LogPosition;
-use crate::message::{MessageId, Publication, Qos, Receipt, Room};
-use crate::metrics::DropReason;
-use crate::session::{Copies, Returned};
-use crate::topic::SubscriptionFilter;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{MessageId, Publication, Qos, Receipt, Room};
+use flockmq_mqtt::session::{Copies, Returned};
+use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::metrics::DropReason;
+
+use super::{Ask, Dispatcher};
+use crate::clients::Burst;
+use crate::strategy::{MessageKey, Pick, lane, pick};
 
 /// State carried over from earlier attempts to dispatch a message.
 #[derive(Default)]
-pub(in crate::broker) struct DispatchState {
+pub(crate) struct DispatchState {
     /// The nodes that rejected the message.
     tried: Rejections,
     /// Held until the delivery has an outcome.
@@ -32,7 +33,7 @@ pub(in crate::broker) struct DispatchState {
 
 impl Dispatcher {
     /// Gives a message to one member of a group, here or elsewhere.
-    pub(in crate::broker) fn deliver_in_cluster(
+    pub(crate) fn deliver_in_cluster(
         &self,
         now: Instant,
         cluster: &Arc<Cluster>,
@@ -104,7 +105,7 @@ impl Dispatcher {
     }
 
     /// Accepts or rejects a peer's shared delivery for one of this node's members.
-    pub(in crate::broker) fn take_delivery(
+    pub(crate) fn take_delivery(
         &self,
         now: Instant,
         id: MessageId,
@@ -129,7 +130,7 @@ impl Dispatcher {
     /// Accepts a message that was spooled for this node's members of a group. If there are none, spools it
     /// for another node that has members, so that it is always on some disk. A node with members never passes
     /// it on, or it could circulate forever.
-    pub(in crate::broker) fn take_spooled_delivery(
+    pub(crate) fn take_spooled_delivery(
         &self,
         now: Instant,
         id: MessageId,
@@ -177,7 +178,7 @@ impl Dispatcher {
 
     /// Predicts, for each matching group with remote members, the node that would be chosen now and the
     /// snapshot behind that choice.
-    pub(in crate::broker) fn foresee(&self, publication: &Publication<'_>) -> Vec<Foreseen> {
+    pub(crate) fn foresee(&self, publication: &Publication<'_>) -> Vec<Foreseen> {
         let Some(cluster) = &self.context.cluster else { return Vec::new() };
         let (me, chooser, message_key) =
             (cluster.identity().id, self.subscriptions.chooser(), MessageKey::of(publication));
@@ -197,10 +198,10 @@ impl Dispatcher {
 }
 
 /// The node that a group would choose.
-pub(in crate::broker) struct Foreseen {
-    pub(in crate::broker) share: Arc<SubscriptionFilter>,
-    pub(in crate::broker) snapshot: GroupSnapshot,
-    pub(in crate::broker) node: NodeId,
+pub(crate) struct Foreseen {
+    pub(crate) share: Arc<SubscriptionFilter>,
+    pub(crate) snapshot: GroupSnapshot,
+    pub(crate) node: NodeId,
 }
 
 impl Members for Dispatcher {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::broker::clients::{Client, ReadSlot};
-use crate::broker::publish::{DelayedMessages, DueKey};
-use crate::cluster::{FillStep, Filler};
-use crate::session::Page;
-use crate::session_log::{Entry, Log as _};
-use crate::storage::Store;
+use flockmq_cluster::{FillStep, Filler};
+use flockmq_mqtt::session::Page;
+use flockmq_mqtt::session_log::{Entry, Log as _};
+use flockmq_storage::Store;
+
+use crate::clients::{Client, ReadSlot};
+use crate::publish::{DelayedMessages, DueKey};
 
 /// The cost of a session without messages, in bytes of a step.
 const SESSION_BYTES: usize = 256;

@@ -6,6 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_cluster::{Filler, NodeId, Sessions as _, Stamp, StandbyHost, adopted_epoch};
+use flockmq_mqtt::message::{Message, MessageId};
+use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::session_log::{Later, Log, SessionCopy};
+use flockmq_runtime::metrics::DropReason;
+use flockmq_storage::Write;
 use parking_lot::Mutex;
 
 use self::fill::Fill;
@@ -13,12 +19,6 @@ use super::clients::{Client, Clients};
 use super::context::{Context, cluster_stamp};
 use super::publish::{DelayedMessages, DueKey};
 use super::takeover::{LateQueues, MovedSessions, Takeover};
-use crate::cluster::{Filler, NodeId, Sessions as _, Stamp, StandbyHost, adopted_epoch};
-use crate::message::{Message, MessageId};
-use crate::metrics::DropReason;
-use crate::session::{ClientId, Snapshot};
-use crate::session_log::{Later, Log, SessionCopy};
-use crate::storage::Write;
 
 /// This node as an owner with standbys, and as an adopter.
 pub(super) struct Standby {

@@ -7,11 +7,11 @@
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use flockmq_mqtt::session::Room;
 use foldhash::quality::FixedState;
 use smallvec::SmallVec;
 
 use super::{Candidates, Chooser, MessageKey, PUBLISHER_TURNS, below, choose, mix};
-use crate::session::Room;
 
 /// Maximum members compared per message when looking for the least loaded.
 const COMPARED_MAX: usize = 64;
@@ -24,22 +24,22 @@ const NOBODY: u32 = u32::MAX;
 
 /// The state of a member that strategies consider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::broker) struct MemberCandidate {
+pub(crate) struct MemberCandidate {
     /// The member's room for the message.
-    pub(in crate::broker) room: Room,
+    pub(crate) room: Room,
     /// The member's queued and in-flight messages.
-    pub(in crate::broker) load: u32,
+    pub(crate) load: u32,
 }
 
 /// The chosen member's index and observed room. [`Room::Full`] means that no member had room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::broker) struct Choice {
-    pub(in crate::broker) place: usize,
-    pub(in crate::broker) room: Room,
+pub(crate) struct Choice {
+    pub(crate) place: usize,
+    pub(crate) room: Room,
 }
 
 /// A view of a non-empty group's members for one message.
-pub(in crate::broker) trait Members {
+pub(crate) trait Members {
     fn count(&self) -> usize;
 
     fn look(&self, place: usize) -> MemberCandidate;
@@ -88,7 +88,7 @@ pub(in crate::broker) trait Members {
 }
 
 /// A group's strategy state between messages.
-pub(in crate::broker) struct Turns {
+pub(crate) struct Turns {
     /// The member index at which each counter's next search starts.
     next: [AtomicU32; PUBLISHER_TURNS],
     /// The index of the sticky strategy's current member.
@@ -96,14 +96,14 @@ pub(in crate::broker) struct Turns {
 }
 
 impl Turns {
-    pub(in crate::broker) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         // Stagger the counters, so that many one-message publishers do not all start at the first member.
         let next = std::array::from_fn(|turn| AtomicU32::new(turn as u32));
         Self { next, held: AtomicU32::new(NOBODY) }
     }
 
     /// Chooses one of the members `0..count`, of which there must be some.
-    pub(in crate::broker) fn choose(
+    pub(crate) fn choose(
         &self,
         chooser: Chooser,
         message_key: MessageKey<'_>,
@@ -114,13 +114,13 @@ impl Turns {
     }
 
     /// Clones the state for a dry run.
-    pub(in crate::broker) fn copy(&self) -> Self {
+    pub(crate) fn copy(&self) -> Self {
         let load = |turn: &AtomicU32| AtomicU32::new(turn.load(Ordering::Relaxed));
         Self { next: std::array::from_fn(|turn| load(&self.next[turn])), held: load(&self.held) }
     }
 
     /// The member at `place` goes, and the one at `last` takes its place.
-    pub(in crate::broker) fn on_removed(&self, place: usize, last: usize) {
+    pub(crate) fn on_removed(&self, place: usize, last: usize) {
         let held = self.held.load(Ordering::Relaxed) as usize;
         if held == place {
             self.held.store(NOBODY, Ordering::Relaxed);
@@ -282,7 +282,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::broker::settings::SharedStrategy;
+    use crate::settings::SharedStrategy;
 
     const NOW: MemberCandidate = MemberCandidate { room: Room::Now, load: 0 };
     const QUEUE: MemberCandidate = MemberCandidate { room: Room::Queue, load: 9 };

@@ -7,25 +7,25 @@
 
 use std::hash::BuildHasher as _;
 
+use flockmq_cluster::{GroupSnapshot, GroupState, NodeId, NodeLoad, Rejections};
+use flockmq_mqtt::message::{Qos, Room};
 use foldhash::quality::FixedState;
 
 use super::{Candidates, Chooser, MessageKey, below, choose, mix};
-use crate::cluster::{GroupSnapshot, GroupState, NodeId, NodeLoad, Rejections};
-use crate::message::{Qos, Room};
 
 /// A fixed seed, so that all nodes map a key to the same node.
 const SEED_OF_ALL: u64 = 0x464c_4f43_4b4d_5121;
 
 /// The node to ask, and the room to ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::broker) struct Pick {
-    pub(in crate::broker) node: NodeId,
+pub(crate) struct Pick {
+    pub(crate) node: NodeId,
     /// The minimum room that a member must have.
-    pub(in crate::broker) least: Room,
+    pub(crate) least: Room,
 }
 
 /// Returns the node to ask next; `None` once every node has rejected every level of room.
-pub(in crate::broker) fn pick(
+pub(crate) fn pick(
     chooser: Chooser,
     message_key: MessageKey<'_>,
     qos: Qos,
@@ -164,7 +164,7 @@ mod tests {
     use super::super::choose_member::{MemberCandidate as Member, Turns};
     use super::super::lane;
     use super::*;
-    use crate::broker::settings::SharedStrategy;
+    use crate::settings::SharedStrategy;
 
     fn node(number: usize) -> NodeId {
         NodeId::new(number as u128 + 1)

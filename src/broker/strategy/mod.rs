@@ -7,12 +7,12 @@ mod choose_node;
 
 use std::hash::BuildHasher as _;
 
+pub(super) use choose_member::{Choice, MemberCandidate, Members, Turns};
+pub(super) use choose_node::{Pick, pick};
+use flockmq_mqtt::message::Publication;
 use foldhash::quality::FixedState;
 
 use super::settings::SharedStrategy;
-use crate::message::Publication;
-pub(super) use choose_member::{Choice, MemberCandidate, Members, Turns};
-pub(super) use choose_node::{Pick, pick};
 
 /// Number of round-robin counters. Publishers that hash to the same counter share it.
 const PUBLISHER_TURNS: usize = 16;

@@ -7,26 +7,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::Subscription;
+use flockmq_mqtt::topic::{FilterTemplateError, SubscriptionFilter, Unfilled, Whose};
+use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::{debug, warn};
 use parking_lot::Mutex;
-use tracing::{debug, warn};
 
 use super::SubscribeHandler;
 use super::replay::Replayer;
-use crate::broker::access::may_have;
-use crate::broker::clients::{Attached, Burst, Client};
-use crate::broker::context::Context;
-use crate::broker::settings::AutoSubscription;
-use crate::broker::shared::Dispatcher;
-use crate::codec::ReasonCode;
-use crate::metrics::ReasonLabel;
-use crate::session::Subscription;
-use crate::topic::{FilterTemplateError, SubscriptionFilter, Unfilled, Whose};
+use crate::access::may_have;
+use crate::clients::{Attached, Burst, Client};
+use crate::context::Context;
+use crate::settings::AutoSubscription;
+use crate::shared::Dispatcher;
 
 /// Minimum time between two warnings, since one fault may affect thousands of clients.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// The configured subscriptions, and the time of the last warning about a failed one.
-pub(in crate::broker) struct AutoSubscriber {
+pub(crate) struct AutoSubscriber {
     context: Context,
     dispatcher: Arc<Dispatcher>,
     replayer: Arc<Replayer>,
@@ -36,7 +36,7 @@ pub(in crate::broker) struct AutoSubscriber {
 }
 
 impl AutoSubscriber {
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         dispatcher: &Arc<Dispatcher>,
         replayer: &Arc<Replayer>,
@@ -54,13 +54,13 @@ impl AutoSubscriber {
     }
 
     /// Replaces the subscriptions that clients get from their next CONNECT on.
-    pub(in crate::broker) fn renew(&self, templates: Vec<AutoSubscription>) {
+    pub(crate) fn renew(&self, templates: Vec<AutoSubscription>) {
         self.templates.store(Arc::new(templates));
     }
 
     /// Adds the automatic subscriptions of a newly connected client, as far as its identity and the limits
     /// allow.
-    pub(in crate::broker) fn subscribe(&self, now: Instant, attached: &Attached, burst: &mut Burst) {
+    pub(crate) fn subscribe(&self, now: Instant, attached: &Attached, burst: &mut Burst) {
         let Attached { client, generation } = attached;
         let mut refused = None;
         let mut made = Vec::new();
@@ -97,7 +97,7 @@ impl AutoSubscriber {
     }
 
     /// Whether all of the client's subscriptions are automatic ones.
-    pub(in crate::broker) fn has_only_automatic(&self, client: &Client) -> bool {
+    pub(crate) fn has_only_automatic(&self, client: &Client) -> bool {
         client.with_state(|state| {
             let user: Option<Arc<str>> = state.session.user().cloned();
             let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
@@ -133,7 +133,7 @@ impl AutoSubscriber {
     }
 
     fn refuse_automatic(&self, problem: &dyn std::fmt::Display) -> String {
-        self.context.metrics.filters_refused.get_or_create(&ReasonLabel { reason: "automatic" }).inc();
+        self.context.counters.filters_refused.get_or_create(&ReasonLabel { reason: "automatic" }).inc();
         problem.to_string()
     }
 

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use flockmq_cluster::retained::{Fetch, NoRoom, Room};
+use flockmq_cluster::{NodeId, Stamp};
+use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicFilter, TopicName};
 use parking_lot::Mutex;
 
-use crate::broker::clients::Client;
-use crate::broker::context::Context;
-use crate::broker::retained::{CatchUp, Retained, SharedFetch};
-use crate::cluster::retained::{Fetch, NoRoom, Room};
-use crate::cluster::{NodeId, Stamp};
-use crate::message::Publication;
-use crate::topic::{SubscriptionFilter, TopicFilter, TopicName};
+use crate::clients::Client;
+use crate::context::Context;
+use crate::retained::{CatchUp, Retained, SharedFetch};
 
 /// Maximum number of concurrent fetches. Further ones are queued, and their window begins when they start.
 const RUNNING_MAX: usize = 256;
@@ -55,7 +55,7 @@ impl Fetches {
 }
 
 /// Asks other nodes for the retained messages of new subscriptions.
-pub(in crate::broker) struct Fetcher {
+pub(crate) struct Fetcher {
     context: Context,
     catch_up: Arc<CatchUp>,
     retained: Arc<Retained>,
@@ -64,11 +64,7 @@ pub(in crate::broker) struct Fetcher {
 }
 
 impl Fetcher {
-    pub(in crate::broker) fn new(
-        context: &Context,
-        catch_up: &Arc<CatchUp>,
-        retained: &Arc<Retained>,
-    ) -> Self {
+    pub(crate) fn new(context: &Context, catch_up: &Arc<CatchUp>, retained: &Arc<Retained>) -> Self {
         Self {
             context: context.clone(),
             catch_up: Arc::clone(catch_up),
@@ -139,7 +135,7 @@ impl Fetcher {
     }
 
     /// Handles one message of a peer's answer.
-    pub(in crate::broker) fn on_fetched_message(&self, id: u64, publication: &Publication<'_>, stamp: Stamp) {
+    pub(crate) fn on_fetched_message(&self, id: u64, publication: &Publication<'_>, stamp: Stamp) {
         let fetch = self.fetches.lock().running.get(&id).and_then(|running| running.fetch.upgrade());
         let Some(fetch) = fetch else { return };
         let topic = TopicName::from(publication.topic);
@@ -150,7 +146,7 @@ impl Fetcher {
     }
 
     /// Marks a peer as done for fetch `id`, or for all fetches if `id` is `None` because the link is down.
-    pub(in crate::broker) fn on_fetched_all(&self, now: Instant, peer: NodeId, id: Option<u64>) {
+    pub(crate) fn on_fetched_all(&self, now: Instant, peer: NodeId, id: Option<u64>) {
         let answered: Vec<(u64, SharedFetch)> = {
             let fetches = self.fetches.lock();
             let concerned = fetches.running.iter().filter(|(running, _)| id.is_none_or(|id| id == **running));
@@ -162,7 +158,7 @@ impl Fetcher {
     }
 
     /// Restarts the window of the fetches that await a peer which is still sending a large message.
-    pub(in crate::broker) fn prolong_fetches(&self, now: Instant, peer: NodeId) {
+    pub(crate) fn prolong_fetches(&self, now: Instant, peer: NodeId) {
         let running: Vec<(u64, SharedFetch)> = {
             let fetches = self.fetches.lock();
             fetches.running.iter().filter_map(|(id, running)| Some((*id, running.fetch.upgrade()?))).collect()
@@ -176,7 +172,7 @@ impl Fetcher {
     }
 
     /// Ends the fetches that have timed out or been cancelled.
-    pub(in crate::broker) fn on_tick(&self, now: Instant) {
+    pub(crate) fn on_tick(&self, now: Instant) {
         let over: Vec<u64> = {
             let fetches = self.fetches.lock();
             let is_over = |running: &RunningFetch| running.until <= now || running.fetch.strong_count() == 0;

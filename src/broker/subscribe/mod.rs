@@ -7,24 +7,24 @@ mod replay;
 use std::sync::Arc;
 use std::time::Instant;
 
+pub(super) use automatic::AutoSubscriber;
+pub(super) use fetches::Fetcher;
+use flockmq_auth::Rights;
+use flockmq_cluster::{Reach, RouteKey, Spread};
+use flockmq_mqtt::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling};
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::Subscription;
+use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::incidents::Kind;
+use flockmq_runtime::metrics::ReasonLabel;
 use parking_lot::Mutex;
+pub(super) use replay::Replayer;
 
 use super::access::may_have;
 use super::clients::{Burst, Client, Clients, Generation};
 use super::context::Context;
 use super::shared::Dispatcher;
 use super::subscriptions::{Held, Subscriptions};
-use crate::auth::Rights;
-use crate::cluster::{Reach, RouteKey, Spread};
-use crate::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling};
-use crate::incidents::Kind;
-use crate::log_position::LogPosition;
-use crate::metrics::ReasonLabel;
-use crate::session::Subscription;
-use crate::topic::SubscriptionFilter;
-pub(super) use automatic::AutoSubscriber;
-pub(super) use fetches::Fetcher;
-pub(super) use replay::Replayer;
 
 /// The user property on a SUBACK that came before every live peer knew the route.
 const REACH_PROPERTY: &str = "flockmq-reached";
@@ -274,9 +274,9 @@ impl SubscribeHandler {
 
     /// Adjusts the subscription gauges by `more`.
     fn count_subscription(&self, filter: &SubscriptionFilter, more: i64) {
-        self.context.metrics.subscriptions.inc_by(more);
+        self.context.counters.subscriptions.inc_by(more);
         if filter.share().is_some() {
-            self.context.metrics.shared_subscriptions.inc_by(more);
+            self.context.counters.shared_subscriptions.inc_by(more);
         }
     }
 
@@ -321,7 +321,7 @@ impl SubscribeHandler {
         for filter in &revoked {
             client.tell(Kind::SubscriptionRefused, ReasonCode::NotAuthorized.name(), filter);
             self.context
-                .metrics
+                .counters
                 .filters_refused
                 .get_or_create(&ReasonLabel { reason: "not_authorized" })
                 .inc();

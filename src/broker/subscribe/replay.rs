@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use flockmq_mqtt::session::{Outstanding, Subscription};
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::fetches::Fetcher;
-use crate::broker::clients::{Client, ClientState, Clients, Generation, Replay};
-use crate::broker::context::Context;
-use crate::broker::retained::{CatchUp, Retained};
-use crate::session::{Outstanding, Subscription};
-use crate::topic::SubscriptionFilter;
+use crate::clients::{Client, ClientState, Clients, Generation, Replay};
+use crate::context::Context;
+use crate::retained::{CatchUp, Retained};
 
 /// Sends retained messages to new subscriptions.
-pub(in crate::broker) struct Replayer {
+pub(crate) struct Replayer {
     context: Context,
     catch_up: Arc<CatchUp>,
     retained: Arc<Retained>,
@@ -21,7 +22,7 @@ pub(in crate::broker) struct Replayer {
 }
 
 impl Replayer {
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         catch_up: &Arc<CatchUp>,
         retained: &Arc<Retained>,
@@ -48,12 +49,7 @@ impl Replayer {
     }
 
     /// Resumes the unfinished replays of a moved or recovered session.
-    pub(in crate::broker) fn resume(
-        &self,
-        now: Instant,
-        client: &Arc<Client>,
-        outstanding: Vec<Outstanding>,
-    ) {
+    pub(crate) fn resume(&self, now: Instant, client: &Arc<Client>, outstanding: Vec<Outstanding>) {
         let mut filters = Vec::with_capacity(outstanding.len());
         for outstanding in outstanding {
             let subscription = client.with_state(|state| state.session.subscription(&outstanding.filter));
@@ -94,7 +90,7 @@ impl Replayer {
 
     /// Enables replays once this node has the cluster's retained messages, so that subscribers on a newly
     /// started node miss none.
-    pub(in crate::broker) fn release(&self, now: Instant) {
+    pub(crate) fn release(&self, now: Instant) {
         let Some(cluster) = &self.context.cluster else { return };
         if self.catch_up.is_done() || !cluster.has_retained() {
             return;
@@ -116,12 +112,7 @@ impl Replayer {
 
     /// Advances the client's replays as far as its in-flight window, its outbox and this turn's budget allow.
     /// Returns true if the caller must flush the client.
-    pub(in crate::broker) fn advance(
-        &self,
-        now: Instant,
-        client: &Arc<Client>,
-        generation: Generation,
-    ) -> bool {
+    pub(crate) fn advance(&self, now: Instant, client: &Arc<Client>, generation: Generation) -> bool {
         if !client.has_replays.load(Ordering::Relaxed) || !self.catch_up.is_done() {
             return false;
         }
@@ -147,12 +138,7 @@ impl Replayer {
     }
 
     /// Continues the client's replays with a fresh allowance. Returns true when more can be sent at once.
-    pub(in crate::broker) fn on_turn(
-        &self,
-        now: Instant,
-        client: &Arc<Client>,
-        generation: Generation,
-    ) -> bool {
+    pub(crate) fn on_turn(&self, now: Instant, client: &Arc<Client>, generation: Generation) -> bool {
         if !client.has_replays.load(Ordering::Relaxed) || !self.catch_up.is_done() {
             return false;
         }

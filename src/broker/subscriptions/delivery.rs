@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::session::Room;
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::{SharedTarget, Subscriptions, Target, Targets};
-use crate::broker::clients::Client;
-use crate::session::Room;
-use crate::topic::SubscriptionFilter;
+use crate::clients::Client;
 
 /// The receiver of the copies of one message.
-pub(in crate::broker) trait Sink {
+pub(crate) trait Sink {
     /// Gives the target a copy, which it sends, queues or drops.
     fn deliver(&mut self, target: &Target, share: Option<&Arc<SubscriptionFilter>>);
 
@@ -20,7 +21,7 @@ pub(in crate::broker) trait Sink {
 }
 
 /// The result of dispatching a message to a member.
-pub(in crate::broker) enum Placed {
+pub(crate) enum Placed {
     /// Sent, or in the queue of a member that is connected; or dropped, and counted.
     Done,
     /// Queued for an offline member.
@@ -34,7 +35,7 @@ pub(in crate::broker) enum Placed {
 
 impl Targets {
     /// Makes all copies: first for plain subscriptions, then one for each group.
-    pub(in crate::broker) fn deliver(&self, subscriptions: &Subscriptions, sink: &mut impl Sink) {
+    pub(crate) fn deliver(&self, subscriptions: &Subscriptions, sink: &mut impl Sink) {
         for target in &self.plain {
             sink.deliver(target, None);
         }
@@ -46,14 +47,14 @@ impl Targets {
 
 impl SharedTarget {
     /// Gives a message to the chosen member, or to another one when that cannot take it after all.
-    pub(in crate::broker) fn deliver(&self, subscriptions: &Subscriptions, sink: &mut impl Sink) {
+    pub(crate) fn deliver(&self, subscriptions: &Subscriptions, sink: &mut impl Sink) {
         if let Some(placed) = self.place(subscriptions, Room::Full, sink) {
             sink.on_placed(&self.share, placed);
         }
     }
 
     /// Gives a message to a member whose room is `least` or better, trying the chosen one first.
-    pub(in crate::broker) fn place(
+    pub(crate) fn place(
         &self,
         subscriptions: &Subscriptions,
         least: Room,

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
+
 use super::groups::SharedTarget;
 use super::{Overlap, Subscriber, Target, Targets};
-use crate::broker::clients::Client;
-use crate::broker::settings::Overlapping;
-use crate::broker::strategy::Chooser;
-use crate::message::Publication;
-use crate::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
+use crate::clients::Client;
+use crate::settings::Overlapping;
+use crate::strategy::Chooser;
 
 /// The parameters for explaining a group's choice.
 #[derive(Clone, Copy)]
@@ -23,28 +24,28 @@ pub(super) struct Asked<'a> {
 
 /// Matching subscriptions, in the order in which their copies are made.
 #[derive(Default)]
-pub(in crate::broker) struct Found {
-    pub(in crate::broker) plain: Vec<FoundPlain>,
+pub(crate) struct Found {
+    pub(crate) plain: Vec<FoundPlain>,
     /// Subscriptions of the publisher that No Local excludes.
-    pub(in crate::broker) own: Vec<FoundPlain>,
-    pub(in crate::broker) groups: Vec<FoundGroup>,
+    pub(crate) own: Vec<FoundPlain>,
+    pub(crate) groups: Vec<FoundGroup>,
     pub(super) overlapping: Overlapping,
     /// Number of further matches that are not listed.
-    pub(in crate::broker) unlisted: usize,
+    pub(crate) unlisted: usize,
 }
 
 /// A matching non-shared subscription.
-pub(in crate::broker) struct FoundPlain {
+pub(crate) struct FoundPlain {
     subscriber: Subscriber,
     filter: SubscriptionFilter,
 }
 
 /// A matching shared subscription: some of its members, and the one that would be chosen.
-pub(in crate::broker) struct FoundGroup {
-    pub(in crate::broker) chosen: SharedTarget,
-    pub(in crate::broker) members: Vec<Target>,
+pub(crate) struct FoundGroup {
+    pub(crate) chosen: SharedTarget,
+    pub(crate) members: Vec<Target>,
     /// Total number of members.
-    pub(in crate::broker) count: usize,
+    pub(crate) count: usize,
 }
 
 impl Found {
@@ -77,7 +78,7 @@ impl Found {
     }
 
     /// Merges overlapping subscriptions into targets, as for a PUBLISH.
-    pub(in crate::broker) fn targets(&self, plain: &[FoundPlain]) -> Targets {
+    pub(crate) fn targets(&self, plain: &[FoundPlain]) -> Targets {
         let may_repeat = self.overlapping == Overlapping::Once;
         let mut overlap = Overlap { may_repeat, ..Overlap::new(self.overlapping) };
         plain.iter().for_each(|found| overlap.add(&found.subscriber));
@@ -85,11 +86,7 @@ impl Found {
     }
 
     /// Removes from `left` the subscriptions that bring the next copy of this target. Returns their filters, sorted.
-    pub(in crate::broker) fn take_filters(
-        &self,
-        left: &mut Vec<&FoundPlain>,
-        target: &Target,
-    ) -> Vec<String> {
+    pub(crate) fn take_filters(&self, left: &mut Vec<&FoundPlain>, target: &Target) -> Vec<String> {
         let merged_max = if self.overlapping == Overlapping::Once { usize::MAX } else { 1 };
         let of_client = left.extract_if(.., |found| Arc::ptr_eq(&found.subscriber.client, &target.client));
         let mut filters: Vec<String> =

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
+use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::session::Room;
+use flockmq_mqtt::topic::{ShareName, SubscriptionFilter};
+
 use super::found::{Asked, FoundGroup};
 use super::{Subscriber, Target, key};
-use crate::broker::clients::{Client, Roster};
-use crate::broker::strategy::{Choice, Chooser, MemberCandidate, Members, MessageKey, Turns};
-use crate::codec::Qos;
-use crate::hashing::{HashMap, HashMapExt as _};
-use crate::message::Publication;
-use crate::session::Room;
-use crate::topic::{ShareName, SubscriptionFilter};
+use crate::clients::{Client, Roster};
+use crate::strategy::{Choice, Chooser, MemberCandidate, Members, MessageKey, Turns};
 
 /// Largest group whose members are scanned linearly. Larger groups use a roster.
 const FEW_MAX: usize = 64;
@@ -44,11 +45,11 @@ struct GroupMembers<'a> {
 }
 
 /// The member of a group that is to get a message.
-pub(in crate::broker) struct SharedTarget {
-    pub(in crate::broker) share: Arc<SubscriptionFilter>,
-    pub(in crate::broker) target: Target,
+pub(crate) struct SharedTarget {
+    pub(crate) share: Arc<SubscriptionFilter>,
+    pub(crate) target: Target,
     /// The member's last known room; [`Room::Full`] if no member has better.
-    pub(in crate::broker) room: Room,
+    pub(crate) room: Room,
 }
 
 impl Groups {

@@ -7,23 +7,23 @@ mod groups;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub(super) use delivery::{Placed, Sink};
+use flockmq_cluster::GroupState;
+use flockmq_mqtt::codec::{Qos, SubscribeOptions};
+use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
+use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::session::{Room, Subscription};
+use flockmq_mqtt::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind};
+use found::Asked;
+pub(super) use found::{Found, FoundGroup, FoundPlain};
+use groups::Groups;
+pub(super) use groups::SharedTarget;
 use parking_lot::{Mutex, RwLock};
 use smallvec::SmallVec;
 
 use super::clients::Client;
 use super::settings::{Overlapping, SharedStrategy};
 use super::strategy::Chooser;
-use crate::cluster::GroupState;
-use crate::codec::{Qos, SubscribeOptions};
-use crate::hashing::{HashMap, HashMapExt as _};
-use crate::message::Publication;
-use crate::session::{Room, Subscription};
-use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind};
-pub(super) use delivery::{Placed, Sink};
-use found::Asked;
-pub(super) use found::{Found, FoundGroup, FoundPlain};
-use groups::Groups;
-pub(super) use groups::SharedTarget;
 
 /// Above this many subscribers of one filter they are found by hashing instead of comparing.
 const FEW_MAX: usize = 16;

@@ -4,20 +4,21 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_cluster::{Sessions as _, Stamp};
+use flockmq_mqtt::message::{MessageId, Tag};
+use flockmq_mqtt::session::{ClientId, Place, Snapshot};
+use flockmq_runtime::metrics::DropReason;
+
 use super::{Inheritance, Takeover};
-use crate::broker::clients::{Burst, Client, ClientState};
-use crate::cluster::{Sessions as _, Stamp};
-use crate::message::{MessageId, Tag};
-use crate::metrics::DropReason;
-use crate::session::{ClientId, Place, Snapshot};
+use crate::clients::{Burst, Client, ClientState};
 
 impl Takeover {
-    pub(in crate::broker) fn inheritance(&self) -> &Inheritance {
+    pub(crate) fn inheritance(&self) -> &Inheritance {
         &self.inheritance
     }
 
     /// Creates a session that is stored, has its routes and collects messages, outside the table of clients.
-    pub(in crate::broker) fn adopt(
+    pub(crate) fn adopt(
         &self,
         now: Instant,
         id: &ClientId,
@@ -42,12 +43,12 @@ impl Takeover {
     }
 
     /// Puts messages that were spooled for the owner before those that have come directly.
-    pub(in crate::broker) fn add_adopted_tail(&self, now: Instant, client: &Arc<Client>, tail: Snapshot) {
+    pub(crate) fn add_adopted_tail(&self, now: Instant, client: &Arc<Client>, tail: Snapshot) {
         self.join(now, client, tail, Place::Behind);
     }
 
     /// Adds messages from the node at which the session had this epoch, unless they are another session's.
-    pub(in crate::broker) fn add_unconfirmed_tail(
+    pub(crate) fn add_unconfirmed_tail(
         &self,
         now: Instant,
         client: &Arc<Client>,
@@ -61,7 +62,7 @@ impl Takeover {
     }
 
     /// Gives late messages to the session that was adopted with this epoch. Returns them if it is not here.
-    pub(in crate::broker) fn add_late(
+    pub(crate) fn add_late(
         &self,
         now: Instant,
         client: &ClientId,
@@ -79,7 +80,7 @@ impl Takeover {
 
     /// Enters an adopted session into the table, or merges it with the one that is there. Returns the epoch of the
     /// session that results.
-    pub(in crate::broker) fn admit(&self, now: Instant, adopted: &Arc<Client>) -> Stamp {
+    pub(crate) fn admit(&self, now: Instant, adopted: &Arc<Client>) -> Stamp {
         let (id, epoch) = (adopted.id(), adopted.with_state(|state| state.epoch));
         while !self.clients.insert(adopted) {
             let Some(known) = self.clients.find(id) else { continue };
@@ -153,7 +154,7 @@ impl Takeover {
     }
 
     /// Ends an adopted session that still has this epoch, because its owner runs and has not asked for it.
-    pub(in crate::broker) fn end_unused(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+    pub(crate) fn end_unused(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         let Some(client) = self.clients.find(client) else { return };
         let _transaction = self.context.transaction();
         let is_unused =

@@ -4,11 +4,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::broker::access::Access;
-use crate::broker::clients::{Client, Clients};
-use crate::broker::context::Context;
-use crate::cluster::{self, Claimant, Claimed, Cluster, Demand, RaftClaim, Stamp, Unavailable};
-use crate::session::{ClientId, Negotiated};
+use flockmq_cluster::{self as cluster, Claimant, Claimed, Cluster, Demand, RaftClaim, Stamp, Unavailable};
+use flockmq_mqtt::session::{ClientId, Negotiated};
+
+use crate::access::Access;
+use crate::clients::{Client, Clients};
+use crate::context::Context;
 
 /// Most times that a claim is repeated because a standby knows of its session.
 const REPETITIONS_MAX: u8 = 2;
@@ -196,7 +197,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    pub(in crate::broker) fn new(context: &Context, clients: &Arc<Clients>, access: &Arc<Access>) -> Self {
+    pub(crate) fn new(context: &Context, clients: &Arc<Clients>, access: &Arc<Access>) -> Self {
         Self { context: context.clone(), clients: Arc::clone(clients), access: Arc::clone(access) }
     }
 

@@ -3,15 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flockmq_cluster::{NodeId, Stamp};
+use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::session::{ClientId, Snapshot};
 use parking_lot::Mutex;
-
-use crate::cluster::{NodeId, Stamp};
-use crate::message::MessageId;
-use crate::session::{ClientId, Snapshot};
 
 /// The knowledge about each adopted owner.
 #[derive(Default)]
-pub(in crate::broker) struct Inheritance(Mutex<BTreeMap<NodeId, Inherited>>);
+pub(crate) struct Inheritance(Mutex<BTreeMap<NodeId, Inherited>>);
 
 #[derive(Default)]
 struct Inherited {
@@ -27,35 +26,29 @@ struct Inherited {
 }
 
 impl Inheritance {
-    pub(in crate::broker) fn note(
-        &self,
-        owner: NodeId,
-        client: &ClientId,
-        epoch: Stamp,
-        messages: Vec<MessageId>,
-    ) {
+    pub(crate) fn note(&self, owner: NodeId, client: &ClientId, epoch: Stamp, messages: Vec<MessageId>) {
         self.0.lock().entry(owner).or_default().sessions.insert(client.clone(), (epoch, messages));
     }
 
     /// Whether the client's session got this epoch by an adoption.
-    pub(in crate::broker) fn has(&self, client: &ClientId, epoch: Stamp) -> bool {
+    pub(crate) fn has(&self, client: &ClientId, epoch: Stamp) -> bool {
         self.0.lock().values().any(|it| it.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
     }
 
-    pub(in crate::broker) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
+    pub(crate) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
         self.0.lock().entry(owner).or_default().is_owner_alive = is_alive;
     }
 
-    pub(in crate::broker) fn set_redirected(&self, owner: NodeId, origins: &BTreeSet<NodeId>) {
+    pub(crate) fn set_redirected(&self, owner: NodeId, origins: &BTreeSet<NodeId>) {
         self.0.lock().entry(owner).or_default().redirected = origins.iter().map(|it| it.as_u128()).collect();
     }
 
-    pub(in crate::broker) fn note_received(&self, owner: NodeId, messages: Vec<MessageId>) {
+    pub(crate) fn note_received(&self, owner: NodeId, messages: Vec<MessageId>) {
         self.0.lock().entry(owner).or_default().received.extend(messages);
     }
 
     /// Forgets an owner, and returns its sessions with their epochs at the adoption.
-    pub(in crate::broker) fn forget(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
+    pub(crate) fn forget(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
         let inherited = self.0.lock().remove(&owner).unwrap_or_default();
         inherited.sessions.into_iter().map(|(client, (epoch, _))| (client, epoch)).collect()
     }

@@ -14,7 +14,20 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::debug;
+pub use claims::{Claim, Claims};
+use flockmq_cluster::{
+    Applicant, Arrived, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply, TakeoverRequest,
+    WillReplica,
+};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings, Snapshot};
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::{Arrival, Departure, DropReason, FromLabel};
+use inheritance::Inheritance;
+pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessions};
+pub(super) use strict::StrictClients;
 
 use super::access::Access;
 use super::clients::{Burst, Client, ClientState, Clients, Due, Moving, end_of};
@@ -23,19 +36,6 @@ use super::sessions::Lifecycle;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
 use super::subscriptions::Subscriptions;
 use super::wills::Wills;
-use crate::cluster::{
-    Applicant, Arrived, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply, TakeoverRequest,
-    WillReplica,
-};
-use crate::codec::ReasonCode;
-use crate::log_position::LogPosition;
-use crate::metrics::{Arrival, Departure, DropReason, FromLabel};
-use crate::seeded_bugs::{self, Bug};
-use crate::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings, Snapshot};
-pub use claims::{Claim, Claims};
-use inheritance::Inheritance;
-pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessions};
-pub(super) use strict::StrictClients;
 
 /// Maximum number of an arriving session's queued messages for which duplicates are expected.
 const EXPECTED_QUEUED_MAX: usize = 4_096;
@@ -272,7 +272,7 @@ impl Sessions for Takeover {
             }
             self.join(now, &client, snapshot, Place::Before);
         }
-        self.context.metrics.takeovers.get_or_create(&FromLabel { from: "remote" }).inc();
+        self.context.counters.takeovers.get_or_create(&FromLabel { from: "remote" }).inc();
         Ok(position)
     }
 

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::broker::clients::Clients;
-use crate::cluster::{Presence, RaftHost};
-use crate::codec::ReasonCode;
-use crate::session::ClientId;
+use flockmq_cluster::{Presence, RaftHost};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::ClientId;
+
+use crate::clients::Clients;
 
 /// The clients of this node, as Raft mode sees them.
-pub(in crate::broker) struct StrictClients(pub(in crate::broker) Arc<Clients>);
+pub(crate) struct StrictClients(pub(crate) Arc<Clients>);
 
 impl RaftHost for StrictClients {
     fn clients(&self) -> Vec<ClientId> {

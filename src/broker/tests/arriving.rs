@@ -1,17 +1,18 @@
 //! A session that arrives from another node, and messages that reach both nodes.
 
+use flockmq_cluster::Applicant;
+use flockmq_cluster::{MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::{MessageId, Publication, Tag};
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::metrics::DropReason;
+
 use super::authorizing::rules;
 use super::replaying::{keep, one_by_one};
 use super::{Node, Peer, Settings, secs};
-use crate::broker::Burst;
-use crate::broker::subscriptions::Sharing;
-use crate::cluster::Applicant;
-use crate::cluster::{MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
-use crate::codec::Qos;
-use crate::message::{MessageId, Publication, Tag};
-use crate::metrics::DropReason;
-use crate::session::ClientId;
-use crate::topic::TopicRef;
+use crate::Burst;
+use crate::subscriptions::Sharing;
 
 const THERE: NodeId = NodeId::new(2);
 

@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use flockmq_auth::{Authenticator, RuleSettings, RulesSettings, WideSubscription};
+use flockmq_mqtt::codec::{Connect, Publish, PublishProperties, Qos, ReasonCode, Will, WillProperties};
+use flockmq_mqtt::topic::RewriteAction;
+use flockmq_runtime::metrics::{DropReason, ReasonLabel};
+
 use super::{Node, Settings, V5, V311, resuming, secs};
-use crate::auth::{Authenticator, RuleSettings, RulesSettings, WideSubscription};
-use crate::broker::{AutoSubscribeSettings, Burst, Question, RewriteSettings};
-use crate::codec::{Connect, Publish, PublishProperties, Qos, ReasonCode, Will, WillProperties};
-use crate::metrics::{DropReason, ReasonLabel};
-use crate::topic::RewriteAction;
+use crate::{AutoSubscribeSettings, Burst, Question, RewriteSettings};
 
 /// Rules from lines such as `allow publish a/+ b`.
 pub(super) fn rules(lines: &[&str]) -> RulesSettings {
@@ -94,7 +95,7 @@ fn authorization_applies_after_topic_alias_delay_and_rewrite() {
         assert_eq!(client.subscribe(filter, Qos::AtMostOnce), expected, "{filter}");
     }
     let refused = ReasonLabel { reason: "not_authorized" };
-    assert_eq!(node.metrics.filters_refused.get_or_create(&refused).get(), 8);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).filters_refused.get_or_create(&refused).get(), 8);
 }
 
 #[test]
@@ -123,7 +124,7 @@ fn authorization_applies_to_automatic_subscriptions() {
     let _client = node.client("client");
     assert_eq!(node.gauges(), [1, 1, 1]);
     let refused = ReasonLabel { reason: "automatic" };
-    assert_eq!(node.metrics.filters_refused.get_or_create(&refused).get(), 1);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).filters_refused.get_or_create(&refused).get(), 1);
 }
 
 #[test]

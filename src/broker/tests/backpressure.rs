@@ -4,18 +4,18 @@ use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
-use super::super::*;
-use crate::auth::Authenticator;
-use crate::cluster::NodeId;
-use crate::codec::{
+use flockmq_auth::Authenticator;
+use flockmq_cluster::NodeId;
+use flockmq_mqtt::codec::{
     Connect, ConnectProperties, ProtocolVersion, Publish, PublishProperties, Qos, RetainHandling, Subscribe,
     SubscribeFilter, SubscribeOptions, UserProperties, peek,
 };
-use crate::metrics::Metrics;
-use crate::net::clock;
-use crate::session;
+use flockmq_mqtt::session;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
+use parking_lot::Mutex;
+
+use super::super::*;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const OUTBOX_BYTES_MAX: usize = 4 << 10;
@@ -105,7 +105,7 @@ impl Case {
             retain_as_published: false,
             retain_handling: RetainHandling::SendAlways,
         };
-        let packet_id = crate::codec::PacketId::new(1).unwrap();
+        let packet_id = flockmq_mqtt::codec::PacketId::new(1).unwrap();
         let filters = vec![SubscribeFilter { filter, options }];
         let user = UserProperties::default();
         self.send(peer, Packet::Subscribe(Subscribe { packet_id, subscription_id: None, user, filters }));
@@ -225,7 +225,7 @@ fn node_wide_queue_limit_leaves_each_session_a_share() {
     }
     let publisher = case.connect("publisher", true, 0);
     let publish = |topic: &str| {
-        let (qos, packet_id) = (Qos::AtLeastOnce, crate::codec::PacketId::new(1));
+        let (qos, packet_id) = (Qos::AtLeastOnce, flockmq_mqtt::codec::PacketId::new(1));
         case.send(&publisher, Packet::Publish(Publish { qos, packet_id, ..Publish::new(topic, b"x") }));
         case.broker.context.metrics.queued.get()
     };

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::{Ban, Bans, NodeId, Stamp};
+
 use super::*;
-use crate::broker::{BanListing, Banned, FlappingSettings};
-use crate::cluster::{Ban, Bans, NodeId, Stamp};
+use crate::{BanListing, Banned, FlappingSettings};
 
 fn ban(node: &Node, who: &str, seconds: Option<u64>) -> usize {
     let who: Banned = who.parse().unwrap();

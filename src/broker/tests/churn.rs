@@ -1,7 +1,8 @@
 //! Several threads at once: publishers, and members of a group that come and go.
 
+use flockmq_mqtt::codec::Qos;
+
 use super::*;
-use crate::codec::Qos;
 
 const PUBLISHERS: usize = 3;
 const MESSAGES: usize = 2_000;

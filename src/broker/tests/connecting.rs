@@ -1,7 +1,8 @@
 //! CONNECT, takeover, sessions that are resumed and sessions that end.
 
+use flockmq_mqtt::codec::{Packet, Qos, Will, WillProperties};
+
 use super::*;
-use crate::codec::{Packet, Qos, Will, WillProperties};
 
 /// [MQTT5-3.1.2-4] [MQTT5-3.1.2-5] [MQTT5-3.1.2-6] [MQTT5-3.2.2-2] [MQTT5-3.2.2-3]: Session Present says
 /// whether there was a session to go on with.

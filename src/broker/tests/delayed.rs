@@ -1,9 +1,10 @@
 //! Delayed messages (`$delayed/{seconds}/{topic}`): timing, limits and loss at shutdown. Also other `$`
 //! topics.
 
+use flockmq_mqtt::codec::{Publish, PublishProperties, Qos, SubscribeOptions, Will, WillProperties};
+
 use super::*;
-use crate::broker::DelayedSettings;
-use crate::codec::{Publish, PublishProperties, Qos, SubscribeOptions, Will, WillProperties};
+use crate::DelayedSettings;
 
 const ALL: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
 
@@ -58,10 +59,10 @@ fn delayed_message_keeps_its_flags_properties_and_publisher() {
         properties,
         ..Publish::new("$delayed/4/a", b"x")
     });
-    assert_eq!(node.metrics.retained.get(), 0, "not before its time");
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 0, "not before its time");
     fin.lose_connection();
     node.advance(secs(4));
-    assert_eq!(node.metrics.retained.get(), 1);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 1);
     assert_eq!(gus.received(), ["PUBLISH a:x q2 #1 retain expiry=6 ids=[7]"]);
     assert_eq!(node.durable("fin").received(), [""; 0], "No Local");
 }
@@ -88,7 +89,7 @@ fn delayed_message_that_expires_before_it_is_due_is_dropped() {
     assert_eq!(node.metrics.delayed.get(), 1);
     node.advance(secs(6));
     assert_eq!(node.dropped(DropReason::Expired), 4);
-    assert_eq!((watcher.received(), node.metrics.retained.get()), (vec![], 0));
+    assert_eq!((watcher.received(), crate::BrokerMetrics::new(&node.metrics).retained.get()), (vec![], 0));
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use flockmq_mqtt::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
+
 use super::*;
-use crate::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
 
 const HELD: &str = "QuotaExceeded";
 

@@ -1,10 +1,11 @@
 //! `explain`: every reason for and against a delivery, and the absence of side effects.
 
+use flockmq_mqtt::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
+use flockmq_mqtt::session::Settings as Sessions;
+use flockmq_mqtt::topic::RewriteAction;
+
 use super::*;
-use crate::broker::{Explanation, Question, RewriteSettings};
-use crate::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
-use crate::session::Settings as Sessions;
-use crate::topic::RewriteAction;
+use crate::{Explanation, Question, RewriteSettings};
 
 impl Node {
     fn ask(&self, question: Question) -> Explanation {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_mqtt::codec::{Qos, SubscribeOptions};
+use flockmq_mqtt::message::{Publication, Tag};
+use flockmq_mqtt::session::Settings as Sessions;
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::metrics::DROP_REASONS;
 use proptest::prelude::*;
 
 use super::*;
-use crate::broker::{Outcome, Question};
-use crate::codec::{Qos, SubscribeOptions};
-use crate::message::{Publication, Tag};
-use crate::metrics::DROP_REASONS;
-use crate::session::Settings as Sessions;
-use crate::topic::TopicRef;
+use crate::{Outcome, Question};
 
 const NAMES: [&str; 4] = ["fin", "gus", "hal", "ida"];
 const FILTERS: [&str; 8] =

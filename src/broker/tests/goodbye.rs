@@ -2,12 +2,12 @@
 
 use std::io;
 
+use flockmq_mqtt::codec::{Packet, Publish, Qos, peek};
+use flockmq_mqtt::session::Negotiated;
 use parking_lot::Mutex;
 
 use super::super::{Attached, Duty, NotYet};
 use super::*;
-use crate::codec::{Packet, Publish, Qos, peek};
-use crate::session::Negotiated;
 
 /// A socket that runs a callback during its next write, to simulate another thread.
 #[derive(Default)]
@@ -151,7 +151,7 @@ fn disconnect_appended_during_a_write_is_sent() {
             assert_eq!(client.duty(generation), Duty::Part { room: false });
         }));
         let mut burst = Burst::default();
-        let ping = crate::codec::Packet::PingReq;
+        let ping = flockmq_mqtt::codec::Packet::PingReq;
         let sent = node.broker.on_packet(now, &attached.client, generation, ping, &mut burst);
         assert_eq!(sent, Ok(()));
         attached.client.flush();

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use flockmq_mqtt::codec::{Publish, Qos, Will, WillProperties};
 use proptest::prelude::*;
 
 use super::*;
-use crate::broker::{
+use crate::{
     Announcement, Kick, Kicked, Listed, Page, Pattern, Properties, Refused, RetainedQuery, SessionListing,
     SessionQuery, SubscriptionQuery,
 };
-use crate::codec::{Publish, Qos, Will, WillProperties};
 
 fn page(limit: usize) -> Page {
     Page::first(limit).unwrap()
@@ -74,8 +74,8 @@ fn a_session_is_listed_with_what_it_holds() {
 fn incoming_qos_2_is_listed_as_in_flight_until_pubrel() {
     let node = Node::new();
     let client = node.client("c");
-    let id = crate::codec::PacketId::new(7);
-    client.send(&crate::codec::Packet::Publish(Publish {
+    let id = flockmq_mqtt::codec::PacketId::new(7);
+    client.send(&flockmq_mqtt::codec::Packet::Publish(Publish {
         qos: Qos::ExactlyOnce,
         packet_id: id,
         ..Publish::new("t", b"x")
@@ -110,7 +110,7 @@ fn subscriptions_are_listed_with_their_options_and_found_by_topic_and_group() {
     for filter in ["x/+", "y", "$share/g/x/1", "$exclusive/z"] {
         a.subscribe(filter, Qos::AtLeastOnce);
     }
-    let options = crate::codec::SubscribeOptions { no_local: true, ..Default::default() };
+    let options = flockmq_mqtt::codec::SubscribeOptions { no_local: true, ..Default::default() };
     b.subscribe_with("x/#", options, Some(9));
     let check = |query: &SubscriptionQuery, expected: &[(&str, &str)]| {
         let rows = paged(2, |page| node.broker.admin().listings.list_subscriptions(query, page));
@@ -174,7 +174,7 @@ fn retained_message_can_be_removed_once() {
     assert_eq!(node.broker.admin().retained.remove_retained(node.clock.now(), "t"), Ok(true));
     assert_eq!(node.broker.admin().retained.remove_retained(node.clock.now(), "t"), Ok(false));
     assert_eq!(watcher.received(), [""; 0], "nobody is told");
-    assert_eq!(node.metrics.retained.get(), 0);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 0);
 }
 
 /// [MQTT5-3.1.2-8]: the connection does not end by the client's own DISCONNECT, so the Will is published.

@@ -37,12 +37,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Admission, Broker, Burst, Overlapping, Settings, SharedSettings, SharedStrategy, Wire};
-use crate::auth::{Authenticator, RulesSettings};
-use crate::codec::{Connect, ConnectProperties, ProtocolVersion, ReasonCode};
-use crate::metrics::{DropReason, Metrics};
-use crate::session;
+use flockmq_auth::{Authenticator, RulesSettings};
+use flockmq_mqtt::codec::{Connect, ConnectProperties, ProtocolVersion, ReasonCode};
+use flockmq_mqtt::session;
+use flockmq_runtime::metrics::{DropReason, Metrics};
 use peer::{Line, Peer};
+
+use super::{Admission, Broker, Burst, Overlapping, Settings, SharedSettings, SharedStrategy, Wire};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const V311: ProtocolVersion = ProtocolVersion::V311;
@@ -96,7 +97,7 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         let authenticator = Authenticator::with_credentials(true, None);
         let broker = Broker::new(settings, authenticator, Arc::clone(&metrics), None);
-        let clock = Clock(Rc::new(Cell::new(crate::net::clock::now())));
+        let clock = Clock(Rc::new(Cell::new(flockmq_runtime::net::clock::now())));
         let _auditor = Auditor(Arc::clone(&metrics));
         Self { _auditor, broker: Arc::new(broker), metrics, sessions: Arc::new(sessions), clock }
     }
@@ -182,7 +183,12 @@ impl Node {
 
     /// Connections, sessions and subscriptions by the node's gauges.
     fn gauges(&self) -> [i64; 3] {
-        [&self.metrics.connections, &self.metrics.sessions, &self.metrics.subscriptions].map(|it| it.get())
+        [
+            &self.metrics.connections,
+            &self.metrics.sessions,
+            &crate::BrokerMetrics::new(&self.metrics).subscriptions,
+        ]
+        .map(|it| it.get())
     }
 }
 

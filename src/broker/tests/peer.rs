@@ -6,15 +6,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use flockmq_mqtt::codec::{
+    Disconnect, Packet, PacketId, ProtocolVersion, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode,
+    Subscribe, SubscribeFilter, SubscribeOptions, Unsubscribe, UserProperties, decode, peek,
+};
 use parking_lot::Mutex;
 
 use super::short::short;
 use super::{Clock, Node};
-use crate::broker::{Attached, Broker, Burst, Client, Duty, Gone, Wire};
-use crate::codec::{
-    Disconnect, Packet, PacketId, ProtocolVersion, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode,
-    Subscribe, SubscribeFilter, SubscribeOptions, Unsubscribe, UserProperties, decode, peek,
-};
+use crate::{Attached, Broker, Burst, Client, Duty, Gone, Wire};
 
 /// Number of polls before a packet counts as missing.
 const WRITER_TURNS_MAX: usize = 100_000;

@@ -12,6 +12,15 @@ mod takeover;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use flockmq_auth::RulesSettings;
+use flockmq_cluster::{Inbound as _, OutOfDate};
+use flockmq_mqtt::codec::{Packet, PacketId, PubRel, Publish, Qos, SubscribeOptions, UserProperties};
+use flockmq_mqtt::message::{DurabilityWait, Keep};
+use flockmq_runtime::net::clock;
+use flockmq_storage::torn::ShortWrite;
+use flockmq_storage::{
+    self as storage, Batch, Disk, Engine, EngineError, Memory, Moment, Store, Ticket, Writer,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -19,13 +28,6 @@ use super::super::clients::Client;
 use super::super::{Announcement, Duty, Refused, Safety};
 use super::replaying::one_by_one;
 use super::*;
-use crate::auth::RulesSettings;
-use crate::cluster::{Inbound as _, OutOfDate};
-use crate::codec::{Packet, PacketId, PubRel, Publish, Qos, SubscribeOptions, UserProperties};
-use crate::message::{DurabilityWait, Keep};
-use crate::net::clock;
-use crate::storage::tests::torn::{self, ShortWrite};
-use crate::storage::{self, Batch, Disk, Engine, EngineError, Memory, Moment, Store, Ticket, Writer};
 
 /// A disk fault and its timing.
 #[derive(Clone, Copy, Debug)]
@@ -293,7 +295,7 @@ fn suffer_on<N: Engine + 'static>(
     let mut from = disk_node.connect("sender");
     let mut to = Some(disk_node.connect("receiver"));
     if let Some(to) = &to {
-        to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::ExactlyOnce), Some(7));
+        to.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::ExactlyOnce), Some(7));
     }
     disk_node.writer.write();
     let has_subscribed =
@@ -398,7 +400,8 @@ fn acknowledged_messages_survive_any_torn_write() {
     let mut points = 0;
     for script in 80..84 {
         let is_left = |after: &usize| {
-            let directory = torn::directory();
+            // In memory if possible, so that syncs are free.
+            let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
             let share = 173 * (after + script as usize) % 1_000;
             let engine = ShortWrite::open(directory.path(), *after, share).unwrap();
             let trouble = Trouble { after: *after, errors: None, is_kept: true };
@@ -420,7 +423,7 @@ fn an_error_at_any_commit_is_followed_by_no_false_acknowledgement() {
 fn nothing_is_acknowledged_before_it_is_written() {
     let mut disk_node = DiskNode::start(Memory::default());
     let to = disk_node.connect("receiver");
-    to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
+    to.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
     assert_eq!(to.received(), ["CONNACK Success"]);
     disk_node.writer.write();
     assert_eq!(to.received(), ["SUBACK GrantedQos1"]);
@@ -446,7 +449,7 @@ fn full_disk_refuses_only_messages_that_need_persistence() {
     let (memory, is_full) = (Memory::default(), Arc::new(AtomicBool::new(false)));
     let mut disk_node = DiskNode::start(Full(memory.clone(), Arc::clone(&is_full)));
     let to = disk_node.connect("receiver");
-    to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
+    to.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
     disk_node.writer.write();
     to.received();
     to.lose_connection();
@@ -491,7 +494,7 @@ fn admin_publish_is_durable_before_it_is_acknowledged() {
     let is_full = Arc::new(AtomicBool::new(false));
     let mut disk_node = DiskNode::start(Full(Memory::default(), Arc::clone(&is_full)));
     let to = disk_node.connect("receiver");
-    to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
+    to.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
     disk_node.writer.write();
     to.lose_connection();
     let (broker, now) = (Arc::clone(&disk_node.node.broker), disk_node.node.clock.now());
@@ -559,16 +562,16 @@ fn bans_survive_a_restart_until_they_expire() {
 /// Subscriptions, Will, delayed messages and session expiry are recovered, and ended state leaves no records.
 #[test]
 fn recovery_restores_subscriptions_will_and_delayed_messages() {
-    use crate::codec::{Will, WillProperties};
+    use flockmq_mqtt::codec::{Will, WillProperties};
     let memory = Memory::default();
     let mut disk_node = DiskNode::start(memory.clone());
     let empty = memory.len();
     let properties = WillProperties { delay: Some(60), ..WillProperties::default() };
     let will = Will { topic: "will", payload: b"gone", qos: Qos::AtLeastOnce, retain: false, properties };
     let peer = disk_node.node.connect(&Connect { will: Some(will), ..resuming("fin", 100) });
-    let options = crate::codec::SubscribeOptions {
+    let options = flockmq_mqtt::codec::SubscribeOptions {
         no_local: true,
-        ..crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce)
+        ..flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce)
     };
     peer.send_subscribe("a/+", options, Some(5));
     publish(&peer, 2, "x-retained", Qos::AtLeastOnce, false);
@@ -582,7 +585,13 @@ fn recovery_restores_subscriptions_will_and_delayed_messages() {
 
     let mut disk_node = DiskNode::start(memory.clone());
     assert_eq!(disk_node.node.gauges(), [0, 1, 1]);
-    assert_eq!((disk_node.node.metrics.retained.get(), disk_node.node.metrics.delayed.get()), (1, 1));
+    assert_eq!(
+        (
+            crate::BrokerMetrics::new(&disk_node.node.metrics).retained.get(),
+            disk_node.node.metrics.delayed.get()
+        ),
+        (1, 1)
+    );
     let watcher = disk_node.node.client("watcher");
     watcher.subscribe("will", Qos::AtLeastOnce);
     let gus = disk_node.node.client("gus");
@@ -604,7 +613,7 @@ fn recovery_restores_subscriptions_will_and_delayed_messages() {
 /// published.
 #[test]
 fn restored_backup_does_not_republish_wills_or_delayed_messages() {
-    use crate::codec::{Will, WillProperties};
+    use flockmq_mqtt::codec::{Will, WillProperties};
     let memory = Memory::default();
     let mut disk_node = DiskNode::start(memory.clone());
     let properties = WillProperties { delay: Some(60), ..WillProperties::default() };

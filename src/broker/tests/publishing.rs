@@ -1,7 +1,8 @@
 //! Fan-out: the recipients of a message and the form of their copies.
 
+use flockmq_mqtt::codec::{Publish, Qos, SubscribeOptions};
+
 use super::*;
-use crate::codec::{Publish, Qos, SubscribeOptions};
 
 /// [MQTT5-3.8.4-8] [MQTT311-3.8.4-6]: the lower QoS of publisher and subscription.
 #[test]

@@ -1,11 +1,12 @@
 //! Retained messages as subscribers get them.
 
-use super::super::clients::TURN_VISITS_MAX;
-use super::*;
-use crate::codec::{
+use flockmq_mqtt::codec::{
     Packet, Publish, PublishProperties, Qos, RetainHandling, Subscribe, SubscribeFilter, SubscribeOptions,
     UserProperties,
 };
+
+use super::super::clients::TURN_VISITS_MAX;
+use super::*;
 
 impl Peer {
     /// Topics that the replays of this client have looked at so far.
@@ -17,7 +18,7 @@ impl Peer {
     fn subscribe_all<'a>(&self, filters: impl IntoIterator<Item = (&'a str, SubscribeOptions)>) {
         let filters = filters.into_iter().map(|(filter, options)| SubscribeFilter { filter, options });
         self.send(&Packet::Subscribe(Subscribe {
-            packet_id: crate::codec::PacketId::MAX,
+            packet_id: flockmq_mqtt::codec::PacketId::MAX,
             subscription_id: None,
             user: UserProperties::default(),
             filters: filters.collect(),
@@ -67,7 +68,7 @@ fn new_subscription_gets_the_retained_message_of_each_topic() {
     assert_eq!(early.received(), ["PUBLISH a/3: q0"]);
     publisher.publish("a/4", "passed", Qos::AtLeastOnce);
     keep(&publisher, "b", "other", Qos::AtLeastOnce);
-    assert_eq!(node.metrics.retained.get(), 3);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 3);
     let late = node.client("late");
     late.send_subscribe("a/#", SubscribeOptions::with_qos(Qos::AtLeastOnce), Some(9));
     assert_eq!(
@@ -169,7 +170,7 @@ fn a_retained_message_expires() {
     peer.subscribe("t", Qos::AtMostOnce);
     assert_eq!(peer.received(), ["PUBLISH t:kept q0 retain expiry=6"]);
     node.advance(secs(6));
-    assert_eq!(node.metrics.retained.get(), 0);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 0);
     peer.subscribe("t", Qos::AtMostOnce);
     assert_eq!(peer.received(), [""; 0]);
 }
@@ -194,7 +195,7 @@ fn retained_message_beyond_the_limit_is_refused_or_only_delivered() {
     assert_eq!(node.dropped(DropReason::RetainedFull), 2);
     assert_eq!(keep(&new, "a", "", Qos::AtLeastOnce), "Success");
     assert_eq!(keep(&new, "b", "5", Qos::AtLeastOnce), "Success", "there is room again");
-    assert_eq!(node.metrics.retained.get(), 1);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 1);
 }
 
 /// [MQTT5-3.2.2-14] [MQTT5-3.2.2.3.5]: without Retain Available, the RETAIN flag is an error and nothing is

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_cluster::retained::{Fetch, Room};
+use flockmq_cluster::{Arrival, NodeId, RetainedStore as _, Stamp};
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::{Publication, Tag};
+use flockmq_mqtt::topic::{TopicFilter, TopicName, TopicRef};
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
 use parking_lot::Mutex;
 
 use super::secs;
-use crate::broker::RetainedSettings;
-use crate::broker::context::Context;
-use crate::broker::retained::LateWill;
-use crate::broker::retained::{Retained, Taken};
-use crate::cluster::retained::{Fetch, Room};
-use crate::cluster::{Arrival, NodeId, RetainedStore as _, Stamp};
-use crate::codec::Qos;
-use crate::message::{Publication, Tag};
-use crate::metrics::Metrics;
-use crate::net::clock;
-use crate::topic::{TopicFilter, TopicName, TopicRef};
+use crate::RetainedSettings;
+use crate::context::Context;
+use crate::retained::LateWill;
+use crate::retained::{Retained, Taken};
 
 const HERE: NodeId = NodeId::new(1);
 const THERE: NodeId = NodeId::new(2);
@@ -31,7 +31,7 @@ struct Bench {
 
 impl Bench {
     fn new(settings: RetainedSettings) -> Self {
-        let context = Context { metrics: Arc::new(Metrics::new()), cluster: None, store: None };
+        let context = Context::new(Arc::new(Metrics::new()), None, None);
         Self {
             retained: Retained::new(&context, settings, Some(HERE)),
             now: clock::now(),

@@ -1,8 +1,9 @@
 //! The limits of all sessions together.
 
+use flockmq_mqtt::codec::{Qos, Will, WillProperties};
+
 use super::*;
-use crate::broker::SessionsSettings;
-use crate::codec::{Qos, Will, WillProperties};
+use crate::SessionsSettings;
 
 fn limited(sessions: SessionsSettings) -> Node {
     Node::with(Settings { sessions, ..Settings::default() }, session::Settings::default())

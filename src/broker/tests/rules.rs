@@ -1,15 +1,16 @@
 //! Rewrite rules and automatic subscriptions, and the counting of their failures.
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::session;
+use flockmq_mqtt::topic::{RewriteAction, TopicRef};
+use flockmq_runtime::metrics::{DropReason, ReasonLabel};
+
 use super::{Node, Settings, secs};
-use crate::broker::{AutoSubscribeSettings, RewriteSettings};
-use crate::codec::Qos;
-use crate::metrics::{DropReason, ReasonLabel};
-use crate::session;
-use crate::topic::{RewriteAction, TopicRef};
+use crate::{AutoSubscribeSettings, RewriteSettings};
 
 impl Node {
     fn filters_refused(&self, reason: &'static str) -> u64 {
-        self.metrics.filters_refused.get_or_create(&ReasonLabel { reason }).get()
+        crate::BrokerMetrics::new(&self.metrics).filters_refused.get_or_create(&ReasonLabel { reason }).get()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Shared subscriptions: the choice of a member and the form of its copy.
 
+use flockmq_mqtt::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
+use flockmq_mqtt::session::Room;
+
 use super::*;
-use crate::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
-use crate::session::Room;
 
 /// Members `0..count` of `$share/g/+`, with sessions that are kept and a Receive Maximum of `window`.
 fn members(node: &Node, count: usize, window: u16) -> Vec<Peer> {
@@ -338,8 +339,8 @@ fn member_load_matches_the_client_state_after_each_step() {
     check(&peer, "everything written", [Room::Now, Room::Now]);
     let mut burst = Burst::default();
     let publish = |burst: &mut Burst, payload| {
-        let topic = crate::topic::TopicRef::parse("t").expect("it is a Topic Name");
-        let publication = crate::message::Publication {
+        let topic = flockmq_mqtt::topic::TopicRef::parse("t").expect("it is a Topic Name");
+        let publication = flockmq_mqtt::message::Publication {
             topic,
             payload,
             qos: Qos::AtMostOnce,
@@ -347,7 +348,7 @@ fn member_load_matches_the_client_state_after_each_step() {
             properties: &[],
             expires_at: None,
             publisher: None,
-            tag: crate::message::Tag::NONE,
+            tag: flockmq_mqtt::message::Tag::NONE,
         };
         node.broker.fan_out.publish_now(node.clock.now(), &publication, burst);
     };

@@ -1,7 +1,8 @@
 //! Shared subscriptions when members leave: redispatch of in-flight and queued messages.
 
+use flockmq_mqtt::codec::Qos;
+
 use super::*;
-use crate::codec::Qos;
 
 /// Connects a persistent member of `$share/g/t` at QoS 2, with a Receive Maximum of `window`.
 fn member(node: &Node, client_id: &str, window: u16) -> Peer {
@@ -292,7 +293,7 @@ fn shared_subscription_waits_for_a_member_whose_maximum_packet_size_fits() {
 /// Redispatch preserves the remaining expiry and drops expired messages.
 #[test]
 fn message_expiry_counts_down_across_redispatch() {
-    use crate::codec::{Publish, PublishProperties};
+    use flockmq_mqtt::codec::{Publish, PublishProperties};
     let node = Node::new();
     let a = member(&node, "a", 100);
     a.lose_connection();

@@ -1,6 +1,6 @@
 //! Packets that a client receives, in one line each.
 
-use crate::codec::{Packet, Publish};
+use flockmq_mqtt::codec::{Packet, Publish};
 
 /// For instance `PUBLISH a/b:payload q1 #7 dup retain expiry=5 ids=[3]`, `PUBACK #7 Success`.
 pub(super) fn short(packet: &Packet<'_>) -> String {
@@ -48,6 +48,6 @@ fn publish(publish: &Publish<'_>) -> String {
     text
 }
 
-fn names(codes: &[crate::codec::ReasonCode]) -> String {
+fn names(codes: &[flockmq_mqtt::codec::ReasonCode]) -> String {
     codes.iter().map(|code| code.name()).collect::<Vec<_>>().join(" ")
 }

@@ -1,8 +1,9 @@
 //! The node's `$SYS` topics.
 
+use flockmq_mqtt::codec::{Publish, Qos};
+
 use super::*;
-use crate::broker::RetainedSettings;
-use crate::codec::{Publish, Qos};
+use crate::RetainedSettings;
 
 /// Lets the interval pass and returns the value of one topic below `$SYS/broker/`, as a new subscriber gets it.
 fn value(node: &Node, name: &str) -> Option<String> {

@@ -1,7 +1,8 @@
 //! Large amounts of due work are done in batches, so that clients are served in between.
 
+use flockmq_mqtt::codec::{Publish, PublishProperties, Qos};
+
 use super::*;
-use crate::codec::{Publish, PublishProperties, Qos};
 
 /// Advances the clock by `time` and returns the number of ticks needed to finish the due work.
 fn ticks(node: &Node, time: Duration) -> usize {
@@ -19,10 +20,10 @@ fn retained_message_expiry_is_processed_in_batches() {
         publisher.publish_with(Publish { retain: true, properties, ..Publish::new(&topic, b"x") });
     }
     assert_eq!(ticks(&node, secs(9)), 1);
-    assert_eq!(node.metrics.retained.get(), 5_000);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 5_000);
     let parts = ticks(&node, secs(1));
     assert!((3..50).contains(&parts), "{parts}");
-    assert_eq!(node.metrics.retained.get(), 0);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 0);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The timing and contents of published Wills.
 
+use flockmq_mqtt::codec::{Qos, Will, WillProperties};
+
 use super::*;
-use crate::codec::{Qos, Will, WillProperties};
 
 /// A CONNECT that resumes, with a Will after `delay` seconds and a session for `expiry` seconds.
 fn mortal(delay: u32, expiry: u32) -> Connect<'static> {
@@ -30,7 +31,7 @@ fn will_depends_on_disconnect_reason_delay_and_session_expiry() {
     let error: End = |peer| {
         peer.send_subscribe(
             "$share/g/t",
-            crate::codec::SubscribeOptions { no_local: true, ..Default::default() },
+            flockmq_mqtt::codec::SubscribeOptions { no_local: true, ..Default::default() },
             None,
         );
     };
@@ -161,5 +162,5 @@ fn shutdown_publishes_every_pending_will() {
     let _connected = node.accept(&retained("connected", "will/connected"));
     node.accept(&retained("gone", "will/gone")).disconnect();
     node.broker.shutdown(node.clock.now());
-    assert_eq!(node.metrics.retained.get(), 2);
+    assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 2);
 }

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
+pub(super) use delay::Delay;
+use delay::NoDelay;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::topic::{Rewrites, TopicRef};
+use flockmq_runtime::metrics::DropReason;
 
 use super::clients::Clients;
 use super::context::Context;
 use super::settings::DelayedSettings;
-use crate::codec::ReasonCode;
-use crate::metrics::DropReason;
-use crate::topic::{Rewrites, TopicRef};
-pub(super) use delay::Delay;
-use delay::NoDelay;
 
 /// Topics below it are the node's own reports.
 pub(super) const SYS_PREFIX: &str = "$SYS/";

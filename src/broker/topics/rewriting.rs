@@ -6,21 +6,21 @@
 
 use std::sync::Arc;
 
-use tracing::debug;
-
-use super::TopicRules;
-use crate::broker::clients::Client;
-use crate::codec::ReasonCode;
-use crate::metrics::{DropReason, ReasonLabel};
-use crate::session::{Negotiated, Settings};
-use crate::topic::{
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::{Negotiated, Settings};
+use flockmq_mqtt::topic::{
     RewriteRefusal, Rewrites, Rewriting, SubscriptionFilter, TopicFilter, TopicName, TopicRef, Unfilled,
     Whose, split_delay,
 };
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::{DropReason, ReasonLabel};
+
+use super::TopicRules;
+use crate::clients::Client;
 
 impl TopicRules {
     /// Returns the rewritten topic of a client's message; `None` if no rule applies.
-    pub(in crate::broker) fn rewrite_topic(
+    pub(crate) fn rewrite_topic(
         &self,
         client: &Client,
         topic: TopicRef<'_>,
@@ -35,7 +35,7 @@ impl TopicRules {
 
     /// Dry run of [`TopicRules::rewrite_topic`] for a client, connected or not; counts nothing. The error
     /// says why the rule yields no topic.
-    pub(in crate::broker) fn look_up_rewrite(
+    pub(crate) fn look_up_rewrite(
         &self,
         client_id: Option<&str>,
         topic: TopicRef<'_>,
@@ -66,10 +66,7 @@ impl TopicRules {
     ///
     /// # Errors
     /// 0x90: the matching rule yields no valid topic.
-    pub(in crate::broker) fn rewrite_will(
-        &self,
-        mut negotiated: Negotiated,
-    ) -> Result<Negotiated, ReasonCode> {
+    pub(crate) fn rewrite_will(&self, mut negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
         let Some(rewrites) = self.rewrites() else { return Ok(negotiated) };
         let Some(topic) = negotiated.will_topic().cloned() else { return Ok(negotiated) };
         let Some((delay, rule)) = rule_for(&rewrites, topic.as_ref()) else { return Ok(negotiated) };
@@ -83,7 +80,7 @@ impl TopicRules {
 
     /// Rewrites a client's filters in place; an entry whose rule yields no valid filter gets reason code
     /// 0x8F. `filter` selects an entry's filter.
-    pub(in crate::broker) fn rewrite_filters<T>(
+    pub(crate) fn rewrite_filters<T>(
         &self,
         client: &Client,
         entries: &mut [Result<T, ReasonCode>],
@@ -115,7 +112,7 @@ impl TopicRules {
             Ok(_) => debug!(client = %client.id(), "a rewritten filter is too long or has too many levels"),
             Err(error) => debug!(client = %client.id(), %error, "a filter cannot be rewritten"),
         }
-        self.context.metrics.filters_refused.get_or_create(&ReasonLabel { reason: "rewrite" }).inc();
+        self.context.counters.filters_refused.get_or_create(&ReasonLabel { reason: "rewrite" }).inc();
         Err(ReasonCode::TopicFilterInvalid)
     }
 

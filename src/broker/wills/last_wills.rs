@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::{Stamp, WillReplica};
+use flockmq_mqtt::session::{ClientId, Snapshot, Will};
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_storage::{LastWill, Store, WillWrite, Write};
 use parking_lot::Mutex;
-use tracing::debug;
 
 use super::Wills;
-use crate::broker::clients::{Burst, Client};
-use crate::broker::context::cluster_stamp;
-use crate::broker::retained::LateWill;
-use crate::broker::topics::Destination;
-use crate::cluster::{Stamp, WillReplica};
-use crate::metrics::DropReason;
-use crate::session::{ClientId, Snapshot, Will};
-use crate::storage::{LastWill, Store, WillWrite, Write};
+use crate::clients::{Burst, Client};
+use crate::context::cluster_stamp;
+use crate::retained::LateWill;
+use crate::topics::Destination;
 
 /// Minimum delay between catching up with the cluster and publishing the Wills of an earlier incarnation:
 /// peers may be about to publish them.
@@ -64,12 +64,7 @@ impl LastWills {
 
 impl Wills {
     /// Restores the Wills loaded from disk.
-    pub(in crate::broker) fn recover_last_wills(
-        &self,
-        now: Instant,
-        store: &Arc<Store>,
-        wills: Vec<LastWill>,
-    ) {
+    pub(crate) fn recover_last_wills(&self, now: Instant, store: &Arc<Store>, wills: Vec<LastWill>) {
         let mut waiting = self.last_wills.waiting.lock();
         let at = now + self.clients.settings().will_after_restart;
         // If a client has two Wills, the newer one wins.
@@ -93,7 +88,7 @@ impl Wills {
     }
 
     /// Cancels a recovered Will because its client has reconnected to this node.
-    pub(in crate::broker) fn void_last_will(&self, client: &ClientId) {
+    pub(crate) fn void_last_will(&self, client: &ClientId) {
         if let Some(will) = self.last_wills.take(client, |_| true) {
             self.forget_last_will(&will);
         }
@@ -101,7 +96,7 @@ impl Wills {
 
     /// Cancels a recovered Will that is not newer than `epoch`: another node has seen the client's session
     /// under that epoch, or has published the Will.
-    pub(in crate::broker) fn void_last_will_before(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+    pub(crate) fn void_last_will_before(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         if let Some(will) = self.last_wills.take(client, |own| own <= epoch) {
             debug!(%client, "the client was elsewhere since, or its Will was published there");
             self.forget_last_will(&will);
@@ -128,7 +123,7 @@ impl Wills {
     }
 
     /// Clients whose Wills wait, and their epochs.
-    pub(in crate::broker) fn last_wills(&self) -> Vec<(ClientId, Stamp)> {
+    pub(crate) fn last_wills(&self) -> Vec<(ClientId, Stamp)> {
         self.last_wills.waiting.lock().iter().map(|(client, it)| (client.clone(), it.epoch)).collect()
     }
 
@@ -140,13 +135,13 @@ impl Wills {
     }
 
     /// Whether the client has a recovered Will that may not be published yet.
-    pub(in crate::broker) fn is_early_for_will(&self, now: Instant, client: &Client) -> bool {
+    pub(crate) fn is_early_for_will(&self, now: Instant, client: &Client) -> bool {
         !self.may_publish_late_wills(now)
             && client.with_state(|state| state.pending_will.is_some() && !state.has_been_connected())
     }
 
     /// Publishes the Wills of clients that did not reconnect in time. Returns true if more are due.
-    pub(in crate::broker) fn publish_last_wills(&self, now: Instant, burst: &mut Burst) -> bool {
+    pub(crate) fn publish_last_wills(&self, now: Instant, burst: &mut Burst) -> bool {
         if self.last_wills.is_over.load(Ordering::Acquire) || !self.may_publish_late_wills(now) {
             return false;
         }
@@ -161,7 +156,7 @@ impl Wills {
 
     /// Publishes all recovered Wills at shutdown, due or not, since the node may never return. If peers may
     /// still publish them or may have done so, leaves them for the next start.
-    pub(in crate::broker) fn publish_all_last_wills(&self, now: Instant, burst: &mut Burst) {
+    pub(crate) fn publish_all_last_wills(&self, now: Instant, burst: &mut Burst) {
         if !self.may_publish_late_wills(now) {
             return;
         }

@@ -7,8 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use flockmq_cluster::Stamp;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::{ClientId, Will};
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::DropReason;
+use last_wills::LastWills;
 use parking_lot::Mutex;
-use tracing::debug;
 
 use super::access::Access;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
@@ -16,11 +21,6 @@ use super::context::Context;
 use super::publish::{FanOut, PublishHandler};
 use super::retained::{CatchUp, Retained};
 use super::topics::TopicRules;
-use crate::cluster::Stamp;
-use crate::codec::ReasonCode;
-use crate::metrics::DropReason;
-use crate::session::{ClientId, Will};
-use last_wills::LastWills;
 
 /// Keeps, replicates and publishes Wills.
 pub(super) struct Wills {

@@ -3,16 +3,16 @@
 
 use std::time::Instant;
 
-use tracing::{debug, warn};
+use flockmq_cluster::{Stamp, WillReplica};
+use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_runtime::{debug, warn};
 
 use super::Wills;
-use crate::broker::clients::Burst;
-use crate::cluster::{Stamp, WillReplica};
-use crate::session::{ClientId, Snapshot};
+use crate::clients::Burst;
 
 impl Wills {
     /// Replicates the client's Will after a possible change. Must not be called with the client's lock held.
-    pub(in crate::broker) fn replicate(&self, now: Instant, client: &ClientId) {
+    pub(crate) fn replicate(&self, now: Instant, client: &ClientId) {
         let Some(cluster) =
             self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
         else {
@@ -23,14 +23,14 @@ impl Wills {
         cluster.wills().replicate(client, self.replica_of(now, client));
     }
 
-    pub(in crate::broker) fn replica_of(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
+    pub(crate) fn replica_of(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {
         let known = self.clients.get(client.as_str());
         let will_replica = known.and_then(|client| client.with_state(|state| state.will_replica(now)));
         will_replica.or_else(|| self.replica_of_last_will(now, client))
     }
 
     /// Publishes the Will of another node's client.
-    pub(in crate::broker) fn publish_replica(&self, now: Instant, client: &ClientId, bytes: &[u8]) {
+    pub(crate) fn publish_replica(&self, now: Instant, client: &ClientId, bytes: &[u8]) {
         let mut snapshot = Snapshot::default();
         let will = snapshot.take_piece(now, bytes).ok().and(snapshot.will);
         let Some((will, _)) = will else {
@@ -43,7 +43,7 @@ impl Wills {
     }
 
     /// Discards a Will that a peer published while this node was partitioned.
-    pub(in crate::broker) fn disarm(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+    pub(crate) fn disarm(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         self.void_last_will_before(now, client, epoch);
         if let Some(found) = self.clients.get(client.as_str()) {
             found.with_state(|state| {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use flockmq_auth::http_users::Role;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Spread, date, report};
-use crate::auth::http_users::Role;
 use crate::cli::api::{Target, delete, get, parse, post};
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, complain, say, say_json, say_list, visible};

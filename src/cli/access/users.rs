@@ -4,11 +4,11 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use flockmq_auth::managed::hashes_of_file;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{date, report};
-use crate::auth::managed::hashes_of_file;
 use crate::cli::api::{Target, delete, get, parse, post};
 use crate::cli::console::{Failure, Progress, complain, say_json, say_list};
 use crate::cli::listing::path;

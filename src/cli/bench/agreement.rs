@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_runtime::net::clock::now;
 use serde::Deserialize;
 
 use crate::cli::api::{get, log_in_by_environment, parse};
 use crate::cli::console::{Failure, Progress};
-use crate::net::clock::now;
 
 /// Polling interval, and thus the resolution of the reported times.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

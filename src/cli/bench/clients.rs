@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::{Connect, ProtocolVersion, SubscribeFilter, SubscribeOptions};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tasks::Tasks;
 use tokio::sync::mpsc;
 
 use super::latencies::Latencies;
 use crate::cli::client::{Client, ClientError, Session};
 use crate::cli::console::{Failure, Progress};
-use crate::codec::{Connect, ProtocolVersion, SubscribeFilter, SubscribeOptions};
-use crate::net::clock::now;
-use crate::tasks::Tasks;
 
 /// The longest Keep Alive, for idle clients. Some brokers refuse 0.
 pub(super) const KEEP_ALIVE_S: u16 = u16::MAX;

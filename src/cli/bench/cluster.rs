@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_runtime::net::clock::now;
 use serde_json::{Value, json};
 
 use super::agreement;
@@ -13,7 +14,6 @@ use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
 use crate::cli::serve::runtime;
 use crate::cli::signal;
-use crate::net::clock::now;
 
 /// Subscriptions of one client; a node grants 10,000 by default.
 const ROUTES_PER_CLIENT: u64 = 8_000;
@@ -242,8 +242,9 @@ fn print(arguments: &Arguments, connections: usize, phases: &[Phase]) -> Result<
 mod tests {
     use std::collections::BTreeSet;
 
+    use flockmq_mqtt::topic::TopicFilter;
+
     use super::*;
-    use crate::topic::TopicFilter;
 
     #[test]
     fn every_number_has_a_filter_of_its_own() {

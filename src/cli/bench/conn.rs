@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
 use serde_json::json;
 
 use super::clients::{self, run_all};
@@ -11,7 +12,6 @@ use super::latencies::{Latencies, Summary};
 use super::load::{CONNECTING_MAX, Cost, Load};
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
-use crate::net::clock::now;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

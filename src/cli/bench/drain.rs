@@ -1,5 +1,6 @@
 //! `flockmq bench drain`: queues messages for offline sessions, then reconnects the clients to receive them.
 
+use flockmq_mqtt::codec::{ProtocolVersion, Qos};
 use serde_json::json;
 
 use super::load::{Guest, Load};
@@ -8,7 +9,6 @@ use super::phase::{say, store, take};
 use super::publisher::{Plan, Topics};
 use crate::cli::console::{Failure, Progress};
 use crate::cli::publish::parse_qos;
-use crate::codec::{ProtocolVersion, Qos};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

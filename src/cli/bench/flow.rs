@@ -4,6 +4,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tasks::Tasks;
 use serde_json::{Value, json};
 
 use super::clients::run_all;
@@ -15,9 +18,6 @@ use super::subscriber::{Audience, Received, subscribe};
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
 use crate::cli::publish::parse_qos;
-use crate::codec::Qos;
-use crate::net::clock::now;
-use crate::tasks::Tasks;
 
 const CLIENTS_MAX: u64 = 20_000;
 

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::{Connect, ProtocolVersion, Qos, SubscribeFilter, SubscribeOptions};
+use flockmq_runtime::net::clock::now;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -13,8 +15,6 @@ use crate::cli::console::{Failure, Progress};
 use crate::cli::publish::parse_version;
 use crate::cli::serve::runtime;
 use crate::cli::signal;
-use crate::codec::{Connect, ProtocolVersion, Qos, SubscribeFilter, SubscribeOptions};
-use crate::net::clock::now;
 
 /// Most concurrent connection attempts when no rate is set.
 pub(super) const CONNECTING_MAX: usize = 256;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -13,7 +14,6 @@ use super::mark::Arrivals;
 use super::publisher::{Plan, Published, publish};
 use super::subscriber::{Audience, subscribe};
 use crate::cli::console::{Failure, Progress, say_json, say_table};
-use crate::net::clock::now;
 
 /// Polling interval while waiting for all clients to connect.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::{Packet, PacketId, PubRel, Publish, Qos, ReasonCode};
+use flockmq_runtime::net::clock::now;
 use tokio::sync::Notify;
 
 use super::latencies::Latencies;
 use super::mark::Mark;
 use super::wire::Wire;
 use crate::cli::client::{Client, ClientError};
-use crate::codec::{Packet, PacketId, PubRel, Publish, Qos, ReasonCode};
-use crate::net::clock::now;
 
 /// After this long without an arrival, missing messages are presumed lost and the publisher continues.
 const STALL_MAX: Duration = Duration::from_millis(500);

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use flockmq_mqtt::codec::Qos;
 use serde_json::json;
 
 use super::load::{Guest, Load};
@@ -9,7 +10,6 @@ use super::mark::Mark;
 use super::phase::{Phase, say, store, take};
 use super::publisher::{Plan, Topics};
 use crate::cli::console::{Failure, Progress};
-use crate::codec::Qos;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:

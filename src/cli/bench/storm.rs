@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::{Connect, ProtocolVersion};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use rand::RngExt;
 use serde::Deserialize;
@@ -20,9 +23,6 @@ use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
 use crate::cli::serve::runtime;
 use crate::cli::signal;
-use crate::codec::{Connect, ProtocolVersion};
-use crate::net::clock::now;
-use crate::tasks::Tasks;
 
 /// Sessions are persistent, so the surviving nodes have to search for them.
 const SESSION_EXPIRY_S: u32 = 3_600;
@@ -209,7 +209,7 @@ async fn kill_when_all_are_there(
     let killing = std::process::Command::new("kill").args(["-KILL", &process.to_string()]).status();
     if !killing.is_ok_and(|status| status.success()) {
         // The node keeps running, so the benchmark shows no client reconnecting.
-        tracing::error!(process, "cannot kill it");
+        flockmq_runtime::error!(process, "cannot kill it");
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_runtime::net::clock::now;
 use serde_json::json;
 
 use super::clients::run_all;
@@ -11,8 +13,6 @@ use super::subscriber::{Audience, subscribe};
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
 use crate::cli::publish::parse_qos;
-use crate::codec::Qos;
-use crate::net::clock::now;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:

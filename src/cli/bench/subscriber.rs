@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::{Packet, PubAck, PubComp, PubRec, Qos, ReasonCode};
+use flockmq_runtime::net::clock::now;
 use tokio_util::sync::CancellationToken;
 
 use super::latencies::Latencies;
@@ -10,8 +12,6 @@ use super::mark::{Mark, Seen};
 use super::publisher::Arrived;
 use super::wire::Wire;
 use crate::cli::client::{Client, ClientError};
-use crate::codec::{Packet, PubAck, PubComp, PubRec, Qos, ReasonCode};
-use crate::net::clock::now;
 
 /// After this long without an arrival, the remaining messages count as lost.
 const QUIET_MAX: Duration = Duration::from_secs(3);

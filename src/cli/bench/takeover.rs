@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use flockmq_mqtt::codec::{ProtocolVersion, Qos};
 use serde_json::{Value, json};
 
 use super::latencies::{Latencies, Summary};
@@ -11,7 +12,6 @@ use super::publisher::{Plan, Topics, publish};
 use crate::cli::api;
 use crate::cli::client::ClientError;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
-use crate::codec::{ProtocolVersion, Qos};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

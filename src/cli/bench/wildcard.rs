@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tasks::Tasks;
 use serde_json::json;
 
 use super::clients::{Changes, hold, run_all, subscribe};
@@ -13,8 +15,6 @@ use super::load::Cost;
 use crate::cli::client::Client;
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
-use crate::net::clock::now;
-use crate::tasks::Tasks;
 
 /// Subscriptions of one client; a node grants 10,000 by default.
 const FILTERS_PER_CLIENT: u64 = 8_000;

@@ -3,11 +3,11 @@
 
 use std::io::ErrorKind;
 
+use flockmq_mqtt::codec::{Packet, ProtocolVersion, decode, peek};
+use flockmq_runtime::net::TcpStream;
 use tokio::io::Interest;
 
 use crate::cli::client::{Client, ClientError};
-use crate::codec::{Packet, ProtocolVersion, decode, peek};
-use crate::net::TcpStream;
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 << 10;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::table::BUCKETS;
 use super::{AccessEntry, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, get, put};
+use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, get, put};
 
 /// Feature bit: replication of users, access rules and API keys.
 pub(super) const FEATURE_ACCESS: u64 = 1 << 23;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sha2::{Digest as _, Sha256};
 
 use super::AccessEntry;
-use crate::cluster::stamp::Stamp;
+use crate::stamp::Stamp;
 
 /// Most entries, tombstones included, up to which an operator can add a key.
 const ENTRIES_MAX: usize = 1_000_000;

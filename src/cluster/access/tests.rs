@@ -8,9 +8,9 @@ use super::AccessEntry;
 use super::frame::AccessFrame;
 use super::peer::{Peer, Sending};
 use super::table::Table;
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
+use crate::frame::ControlFrame;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 fn stamp(time: u64, node: usize) -> Stamp {
     Stamp { time, node: NodeId::new(node as u128) }

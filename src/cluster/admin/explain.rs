@@ -1,15 +1,15 @@
 //! Explains which nodes a message would be forwarded to, and why. A read-only diagnostic.
 
+use flockmq_mqtt::message::Qos;
+use flockmq_mqtt::topic::TopicRef;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Admin;
 use super::status::NodeStatus;
-use crate::cluster::forwarding::driver::forward::SYS_PREFIX;
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::NodeId;
-use crate::message::Qos;
-use crate::topic::TopicRef;
+use crate::forwarding::driver::forward::SYS_PREFIX;
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
 
 /// Maximum number of matching routes listed per node.
 const ROUTES_MAX: usize = 100;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_mqtt::topic::Walk;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::RouteInspector;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::table::RouteKey;
-use crate::topic::Walk;
+use crate::node_id::NodeId;
+use crate::routing::table::RouteKey;
 
 /// Separates the parts of a cursor. No filter contains this character.
 const BETWEEN: char = '\0';

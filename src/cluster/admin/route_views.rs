@@ -1,12 +1,12 @@
 //! Route views: this node's replica of each owner's routes, exposed for comparison with other nodes.
 
+use flockmq_mqtt::log_position::LogPosition;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::RouteInspector;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::table::{Digest, RouteKey, Scanned};
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
+use crate::routing::table::{Digest, RouteKey, Scanned};
 
 /// Maximum number of routes on one page.
 const PAGE_ROUTES_MAX: usize = 20_000;

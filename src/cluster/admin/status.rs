@@ -4,21 +4,21 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::net::clock::now;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Admin;
-use crate::cluster::frame::FRAME_VERSION;
-use crate::cluster::frame::feature_bits::FEATURE_RAFT;
-use crate::cluster::membership::peers::{Disagreement, Peer, PeerState};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::summary::{agrees, positions, summary};
-use crate::cluster::routing::table::{Digest, Routes};
-use crate::cluster::settings::Consistency;
-use crate::cluster::settings::{SECRET_BYTES_ENOUGH, Secret};
-use crate::cluster::standby::CopiesStatus;
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
+use crate::frame::FRAME_VERSION;
+use crate::frame::feature_bits::FEATURE_RAFT;
+use crate::membership::peers::{Disagreement, Peer, PeerState};
+use crate::node_id::NodeId;
+use crate::routing::summary::{agrees, positions, summary};
+use crate::routing::table::{Digest, Routes};
+use crate::settings::Consistency;
+use crate::settings::{SECRET_BYTES_ENOUGH, Secret};
+use crate::standby::CopiesStatus;
 
 /// Operator advice for a peer in Raft mode that has no link to this node in gossip mode.
 const RAFT_PEER_ADVICE: &str = "runs in Raft mode, in which nodes in gossip mode are refused: set this node's \
@@ -30,7 +30,7 @@ const FORGOTTEN: &str = "forgotten";
 pub const FORGOTTEN_ADVICE: &str = "the cluster has forgotten this node: restart it, and it comes back as a new one, without the \
                                     sessions that are only in its memory";
 /// Operator advice for a peer whose id another process also uses.
-pub(in crate::cluster) const TWIN_OF_PEER_ADVICE: &str =
+pub(crate) const TWIN_OF_PEER_ADVICE: &str =
     "another process has the identity of this node and is not let in: is it a copy of its data directory?";
 
 /// The cluster as this node sees it.
@@ -209,7 +209,7 @@ impl Admin {
 
     /// Operator advice for a guessable secret. Empty if the secret is strong or the node listens on loopback
     /// only.
-    pub(in crate::cluster) fn secret_advice(&self) -> String {
+    pub(crate) fn secret_advice(&self) -> String {
         if self.context.settings.listen.ip().is_loopback() {
             return String::new();
         }
@@ -301,7 +301,7 @@ fn millis(duration: Duration) -> u64 {
 }
 
 /// The HTTP address to advertise. A wildcard address is replaced by the host of the mesh address.
-pub(in crate::cluster) fn reachable(http: SocketAddr, mesh_address: &str) -> String {
+pub(crate) fn reachable(http: SocketAddr, mesh_address: &str) -> String {
     match mesh_address.rsplit_once(':') {
         Some((host, _)) if http.ip().is_unspecified() => format!("{host}:{}", http.port()),
         _ => http.to_string(),

@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use flockmq_runtime::net::clock::now;
+
 use super::frame::BanFrame;
 use super::{BANS_PER_FRAME_MAX, Ban};
-use crate::cluster::context::Context;
-use crate::cluster::feature::{ControlWriter, Feature};
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::node_id::NodeId;
-use crate::net::clock::now;
+use crate::context::Context;
+use crate::feature::{ControlWriter, Feature};
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::node_id::NodeId;
 
 /// Replicates bans to all peers.
 pub struct BanDriver {
@@ -19,7 +20,7 @@ pub struct BanDriver {
 }
 
 impl BanDriver {
-    pub(in crate::cluster) fn new(context: &Arc<Context>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>) -> Arc<Self> {
         Arc::new(Self { context: Arc::clone(context) })
     }
 

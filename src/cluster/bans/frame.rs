@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{BANNED_BYTES_MAX, BANS_PER_FRAME_MAX, Ban, REASON_BYTES_MAX};
-use crate::cluster::frame::{ControlFrame, FrameError, Kinds, get, put};
-use crate::cluster::stamp::Stamp;
+use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
+use crate::stamp::Stamp;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::control(BANS..=BANS, "bans")];

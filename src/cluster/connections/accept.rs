@@ -5,22 +5,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::net::mesh::{TcpListener, TcpStream};
+use flockmq_runtime::net::places::{Newcomer, Place, Places, Source};
+use flockmq_runtime::{debug, warn};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
 use super::renewal::Lease;
 use super::{Connections, control, data, dial, gossip};
-use crate::cluster::link::endpoint::Connection;
-use crate::cluster::link::handshake::{ConnectionKind, Opened, StreamKind};
-use crate::cluster::link::socket::Socket;
-use crate::cluster::link::stream::{Reader, Writer};
-use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
-use crate::net::clock::now;
-use crate::net::mesh::{TcpListener, TcpStream};
-use crate::net::places::{Newcomer, Place, Places, Source};
+use crate::link::endpoint::Connection;
+use crate::link::handshake::{ConnectionKind, Opened, StreamKind};
+use crate::link::socket::Socket;
+use crate::link::stream::{Reader, Writer};
+use crate::link::{HANDSHAKE_MAX, Link, LinkError};
 
 /// Maximum number of concurrent unauthenticated connections. [`Places`] chooses which one to evict for a new
 /// one, so a flood of idle connections cannot lock out a peer, even one with high latency.
@@ -31,7 +31,7 @@ const PROVEN_MAX: usize = 1_024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts until the cluster stops.
-pub(in crate::cluster) async fn run_listener(connections: Arc<Connections>, listener: TcpListener) {
+pub(crate) async fn run_listener(connections: Arc<Connections>, listener: TcpListener) {
     let places = Places::new(UNPROVEN_MAX);
     let proven = Arc::<Proven>::default();
     loop {

@@ -4,27 +4,27 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::time::{sleep_until, timeout};
 
 use super::Connections;
-use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
-use crate::cluster::frame::heartbeat::Heartbeat;
-use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, heartbeat, open, peek};
-use crate::cluster::link::handshake::{Hello, StreamKind};
-use crate::cluster::link::stream::{Reader, Writer};
-use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
-use crate::cluster::membership::driver::announcer::Announcer;
-use crate::cluster::membership::frame::MemberFrame;
-use crate::cluster::routing;
-use crate::cluster::routing::driver::stream::{Push, RouteReceiver, RouteResponder, on_route_answer};
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::routing::snapshot::SnapshotResume;
-use crate::cluster::routing::table::{Digest, Snapshot};
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
+use crate::frame::feature_bits::FEATURE_SESSIONS;
+use crate::frame::heartbeat::Heartbeat;
+use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, heartbeat, open, peek};
+use crate::link::handshake::{Hello, StreamKind};
+use crate::link::stream::{Reader, Writer};
+use crate::link::{HANDSHAKE_MAX, Link, LinkError};
+use crate::membership::driver::announcer::Announcer;
+use crate::membership::frame::MemberFrame;
+use crate::routing;
+use crate::routing::driver::stream::{Push, RouteReceiver, RouteResponder, on_route_answer};
+use crate::routing::frame::RouteFrame;
+use crate::routing::snapshot::SnapshotResume;
+use crate::routing::table::{Digest, Snapshot};
 
 /// Runs a control connection that this node dialed to a peer with these features, to its end.
 pub(super) async fn run_dialed(

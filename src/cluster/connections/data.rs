@@ -9,22 +9,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::net::clock::now;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
 use super::Connections;
-use crate::cluster::feature::Feature;
-use crate::cluster::forwarding::frame::{ForwardData, Kept, encode_data_ack};
-use crate::cluster::forwarding::incoming::Incoming;
-use crate::cluster::forwarding::queue::Queue;
-use crate::cluster::frame::publish::PUBLISH;
-use crate::cluster::frame::{DATA_FRAME_LEN_MAX, FrameError, open, peek};
-use crate::cluster::intake::Intake;
-use crate::cluster::link::handshake::{Hello, StreamKind};
-use crate::cluster::link::stream::{Reader, Writer};
-use crate::cluster::link::{Link, LinkError};
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::feature::Feature;
+use crate::forwarding::frame::{ForwardData, Kept, encode_data_ack};
+use crate::forwarding::incoming::Incoming;
+use crate::forwarding::queue::Queue;
+use crate::frame::publish::PUBLISH;
+use crate::frame::{DATA_FRAME_LEN_MAX, FrameError, open, peek};
+use crate::intake::Intake;
+use crate::link::handshake::{Hello, StreamKind};
+use crate::link::stream::{Reader, Writer};
+use crate::link::{Link, LinkError};
 
 const OPENING_BYTES: usize = 16;
 /// Interval at which a node with a full disk checks whether the peer can resend the refused messages.

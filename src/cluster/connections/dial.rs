@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::net::backoff::Backoff;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::net::mesh::shows_nobody;
+use flockmq_runtime::{debug, info};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
-use tracing::{debug, info};
 
 use super::renewal::Lease;
 use super::{Connections, control, data};
-use crate::cluster::link::endpoint::{Connection, DialError};
-use crate::cluster::link::handshake::{Opened, StreamKind};
-use crate::cluster::link::socket::Socket;
-use crate::cluster::link::stream::{Reader, Writer};
-use crate::cluster::link::{HANDSHAKE_MAX, Link, LinkError};
-use crate::net::backoff::Backoff;
-use crate::net::clock::now;
-use crate::net::mesh::shows_nobody;
+use crate::link::endpoint::{Connection, DialError};
+use crate::link::handshake::{Opened, StreamKind};
+use crate::link::socket::Socket;
+use crate::link::stream::{Reader, Writer};
+use crate::link::{HANDSHAKE_MAX, Link, LinkError};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);

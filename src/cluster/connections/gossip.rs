@@ -10,20 +10,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::{debug, warn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
 
 use super::Connections;
 use super::renewal::Lease;
-use crate::cluster::context::Context;
-use crate::cluster::link::HANDSHAKE_MAX;
-use crate::cluster::link::endpoint::{Connection, DialError};
-use crate::cluster::link::handshake::{ConnectionKind, HandshakeError};
-use crate::cluster::link::socket::Socket;
-use crate::cluster::membership::gossip::seal::DATAGRAM_BYTES_MAX;
-use crate::cluster::membership::gossip::tunnel::Tunnel;
+use crate::context::Context;
+use crate::link::HANDSHAKE_MAX;
+use crate::link::endpoint::{Connection, DialError};
+use crate::link::handshake::{ConnectionKind, HandshakeError};
+use crate::link::socket::Socket;
+use crate::membership::gossip::seal::DATAGRAM_BYTES_MAX;
+use crate::membership::gossip::tunnel::Tunnel;
 
 /// Most destinations at a time: every peer, and as many seeds and former addresses.
 const DESTINATIONS_MAX: usize = 2_048;
@@ -39,7 +39,7 @@ const PAUSE_REFUSED: Duration = Duration::from_secs(1);
 const RECEIVED: u8 = 1;
 
 /// Hands each outgoing datagram to the task of its destination, until the cluster stops.
-pub(in crate::cluster) async fn run_dialers(context: Arc<Context>, tunnel: Arc<Tunnel>) {
+pub(crate) async fn run_dialers(context: Arc<Context>, tunnel: Arc<Tunnel>) {
     let mut queues: BTreeMap<SocketAddr, mpsc::Sender<Vec<u8>>> = BTreeMap::new();
     while let Some((to, datagram)) = context.stop.run_until_cancelled(tunnel.outgoing.pop()).await {
         if queues.get(&to).is_none_or(mpsc::Sender::is_closed) {

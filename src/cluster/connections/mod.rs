@@ -12,7 +12,9 @@ mod renewal;
 
 use std::sync::Arc;
 
-use tracing::warn;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 
 use self::renewal::AcceptedProofs;
 use super::context::Context;
@@ -25,8 +27,6 @@ use super::membership::gossip::tunnel::Tunnel;
 use super::node_id::NodeId;
 use super::routing::driver::RoutingDriver;
 use super::routing::table::Digest;
-use crate::metrics::DropReason;
-use crate::net::clock::now;
 
 /// The features that the connections of all links serve.
 pub(super) struct Connections {

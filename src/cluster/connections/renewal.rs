@@ -10,17 +10,17 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::net::backoff::Backoff;
+use flockmq_runtime::{debug, warn};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
 
-use crate::cluster::context::Context;
-use crate::cluster::link::endpoint::{Connection, DialError, Proof, Validity};
-use crate::cluster::link::handshake::{ConnectionKind, Opened, Transcript};
-use crate::cluster::link::stream::{Reader, Writer};
-use crate::cluster::link::{HANDSHAKE_MAX, LinkError};
-use crate::cluster::node_id::NodeId;
-use crate::net::backoff::Backoff;
+use crate::context::Context;
+use crate::link::endpoint::{Connection, DialError, Proof, Validity};
+use crate::link::handshake::{ConnectionKind, Opened, Transcript};
+use crate::link::stream::{Reader, Writer};
+use crate::link::{HANDSHAKE_MAX, LinkError};
+use crate::node_id::NodeId;
 
 /// Time that a connection outlasts its credential, so that a renewal under way can finish.
 const GRACE: Duration = Duration::from_secs(5);

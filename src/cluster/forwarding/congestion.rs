@@ -20,7 +20,7 @@ const TOLD_PAUSE: Duration = Duration::from_secs(60);
 
 /// The fill level and backpressure state of one queue.
 #[derive(Debug)]
-pub(in crate::cluster) struct Congestion {
+pub(crate) struct Congestion {
     /// Publishers wait above this level and resume at half of it.
     bytes_high: usize,
     bytes: AtomicUsize,
@@ -45,7 +45,7 @@ struct Losses {
 
 impl Congestion {
     /// Creates the state for an empty queue with a capacity of `bytes_max`.
-    pub(in crate::cluster) fn new(bytes_max: usize, all: Arc<AtomicUsize>) -> Self {
+    pub(crate) fn new(bytes_max: usize, all: Arc<AtomicUsize>) -> Self {
         Self {
             bytes_high: bytes_max / 2,
             bytes: AtomicUsize::new(0),
@@ -59,7 +59,7 @@ impl Congestion {
     }
 
     /// Records the queue's current size in bytes.
-    pub(in crate::cluster) fn on_level(&self, bytes: usize) {
+    pub(crate) fn on_level(&self, bytes: usize) {
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
         if bytes < before {
             self.on_sign();
@@ -74,13 +74,13 @@ impl Congestion {
     }
 
     /// Resets the stall timer: the peer reports that it is receiving data.
-    pub(in crate::cluster) fn on_sign(&self) {
+    pub(crate) fn on_sign(&self) {
         self.idle_looks.store(0, Ordering::Relaxed);
     }
 
     /// Checks for a stall; call at regular intervals. Backpressure ends after more than `looks_max` calls
     /// without progress.
-    pub(in crate::cluster) fn look(&self, looks_max: u32) {
+    pub(crate) fn look(&self, looks_max: u32) {
         let looks = if self.is_on() { self.idle_looks.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
         if looks_max < looks {
             self.is_stuck.store(true, Ordering::Relaxed);
@@ -100,27 +100,27 @@ impl Congestion {
     }
 
     /// Whether publishers have to wait.
-    pub(in crate::cluster) fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::SeqCst)
     }
 
     /// Whether the queue is stalled. Publishers do not wait for a stalled queue, even when it is full.
-    pub(in crate::cluster) fn is_stuck(&self) -> bool {
+    pub(crate) fn is_stuck(&self) -> bool {
         self.is_stuck.load(Ordering::Relaxed)
     }
 
     /// The capacity that an entry with this claim gets. A promise is void while the queue is stalled.
-    pub(in crate::cluster) fn grant(&self, claim: Claim) -> Claim {
+    pub(crate) fn grant(&self, claim: Claim) -> Claim {
         if claim == Claim::Promised && self.is_stuck() { Claim::Rest } else { claim }
     }
 
     /// Counts a message dropped because the queue was full.
-    pub(in crate::cluster) fn on_dropped(&self) {
+    pub(crate) fn on_dropped(&self) {
         self.losses.lock().untold += 1;
     }
 
     /// Returns the number of drops since the last report, if a report is due.
-    pub(in crate::cluster) fn losses_to_tell(&self, now: Instant) -> Option<u64> {
+    pub(crate) fn losses_to_tell(&self, now: Instant) -> Option<u64> {
         let mut losses = self.losses.lock();
         let is_early = losses.told_at.is_some_and(|at| now < at + TOLD_PAUSE);
         if losses.untold == 0 || is_early {
@@ -132,7 +132,7 @@ impl Congestion {
 
     /// Returns how many waiting publishers may resume, if any. Call after each change, without the queue's
     /// lock.
-    pub(in crate::cluster) fn relief(&self) -> Option<usize> {
+    pub(crate) fn relief(&self) -> Option<usize> {
         // Clear the flag before reading the state, so a publisher that starts waiting meanwhile is not
         // missed.
         if !self.is_awaited.load(Ordering::Relaxed) || !self.is_awaited.swap(false, Ordering::SeqCst) {
@@ -156,8 +156,9 @@ impl Drop for Congestion {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     #[test]
     fn backpressure_starts_at_half_full_and_ends_at_a_quarter() {

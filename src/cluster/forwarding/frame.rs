@@ -1,14 +1,15 @@
 //! Frames for spooled messages, which the receiver must store for persistent sessions, and for their
 //! watermarks.
 
-use crate::cluster::frame::publish::{
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::topic::{ShareName, TopicFilter};
+
+use crate::frame::publish::{
     BodyReader, PUBLISH, Publish, decode_number, decode_publish, encode_number, group_len, push_group,
 };
-use crate::cluster::frame::{FRAME_VERSION, FrameError, HEADER_LEN, Kinds, LENGTH_LEN};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::log_position::LogPosition;
-use crate::topic::{ShareName, TopicFilter};
+use crate::frame::{FRAME_VERSION, FrameError, HEADER_LEN, Kinds, LENGTH_LEN};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::data(PUBLISH..=ACK), Kinds::data(ENTRUST..=ENTRUST_SHARED)];

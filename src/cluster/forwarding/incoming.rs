@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::log_position::LogPosition;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::queue::spool::Progress;
-use crate::log_position::LogPosition;
 
 type Call = Box<dyn FnOnce() + Send>;
 
 /// The receiving end of one peer's durable entries. Outlives the links to that peer.
 #[derive(Default)]
-pub(in crate::cluster) struct Incoming {
+pub(crate) struct Incoming {
     positions: Mutex<Positions>,
     /// Notified when more of the peer's messages are durable here and can be acknowledged.
-    pub(in crate::cluster) bell: Notify,
+    pub(crate) bell: Notify,
 }
 
 /// This node's progress in receiving the peer's spooled messages.
@@ -33,41 +33,41 @@ struct Positions {
 
 impl Incoming {
     /// Restores the position that the previous incarnation had received.
-    pub(in crate::cluster) fn recover(&self, taken: LogPosition) {
+    pub(crate) fn recover(&self, taken: LogPosition) {
         *self.positions.lock() =
             Positions { progress: Progress::recovered(taken), kept: taken, ..Positions::default() };
     }
 
     /// Like [`Self::recover`], but the sessions that got those messages have been dropped for an adopted copy. That copy
     /// may lack the unconfirmed ones, so they are taken again. They follow the sessions, which know a repetition by its id.
-    pub(in crate::cluster) fn recover_adopted(&self, taken: LogPosition) {
+    pub(crate) fn recover_adopted(&self, taken: LogPosition) {
         self.positions.lock().shared_through = taken;
     }
 
     /// Whether a member of its shared subscription has had this message. A second member could not detect the repetition.
-    pub(in crate::cluster) fn has_shared(&self, position: LogPosition) -> bool {
+    pub(crate) fn has_shared(&self, position: LogPosition) -> bool {
         position <= self.positions.lock().shared_through
     }
 
     /// Whether to accept a spooled message from the peer. If so, advances the received position.
-    pub(in crate::cluster) fn takes(&self, position: LogPosition, before: LogPosition) -> bool {
+    pub(crate) fn takes(&self, position: LogPosition, before: LogPosition) -> bool {
         self.positions.lock().progress.take(position, before)
     }
 
     /// Whether received messages wait to become durable.
-    pub(in crate::cluster) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.positions.lock().is_waiting
     }
 
     /// Returns the received and the durable position.
-    pub(in crate::cluster) fn watermarks(&self) -> (LogPosition, LogPosition) {
+    pub(crate) fn watermarks(&self) -> (LogPosition, LogPosition) {
         let positions = self.positions.lock();
         (positions.progress.taken(), positions.kept)
     }
 
     /// Records that this ticket's commit covers everything received so far. `when_written` calls back once
     /// the commit is on disk. Only one ticket is awaited at a time, which batches the acknowledgements.
-    pub(in crate::cluster) fn on_taken(
+    pub(crate) fn on_taken(
         self: &Arc<Self>,
         ticket: u64,
         when_written: Arc<dyn Fn(u64, Call) + Send + Sync>,

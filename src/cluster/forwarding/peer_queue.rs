@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
+use flockmq_runtime::metrics::{Account, Arrival, Departure, Metrics, Place};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -15,37 +16,36 @@ use super::incoming::Incoming;
 use super::queue::spool::Spool;
 use super::queue::{Claim, Full, Queue};
 use super::watermark::Watermark;
-use crate::cluster::node_id::NodeId;
-use crate::metrics::{Account, Arrival, Departure, Metrics, Place};
+use crate::node_id::NodeId;
 
 /// The memory for each kind of entry, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) struct QueueLimits {
-    pub(in crate::cluster) volatile: usize,
-    pub(in crate::cluster) durable: usize,
+pub(crate) struct QueueLimits {
+    pub(crate) volatile: usize,
+    pub(crate) durable: usize,
 }
 
 /// The queue to one peer. Outlives the links to that peer.
-pub(in crate::cluster) struct PeerQueue {
-    pub(in crate::cluster) peer: NodeId,
+pub(crate) struct PeerQueue {
+    pub(crate) peer: NodeId,
     locked: Mutex<AccountedQueue>,
     /// Whether publishers wait for room for volatile entries.
-    pub(in crate::cluster) volatile_congestion: Congestion,
+    pub(crate) volatile_congestion: Congestion,
     /// Whether publishers wait for room for durable entries.
-    pub(in crate::cluster) durable_congestion: Congestion,
+    pub(crate) durable_congestion: Congestion,
     /// Entries up to this number were received by the peer, or are no longer awaited.
-    pub(in crate::cluster) received: Arc<Watermark>,
+    pub(crate) received: Arc<Watermark>,
     /// This incarnation's durable entries up to this position are stored by the peer, on this node's disk, or
     /// no longer needed.
-    pub(in crate::cluster) durable: Arc<Watermark>,
+    pub(crate) durable: Arc<Watermark>,
     /// This node's watermarks in the opposite direction.
-    pub(in crate::cluster) incoming: Arc<Incoming>,
+    pub(crate) incoming: Arc<Incoming>,
     /// Another node has the peer's persistent sessions and their routes, so nothing is spooled for them.
-    pub(in crate::cluster) is_adopted: AtomicBool,
+    pub(crate) is_adopted: AtomicBool,
     /// An adopted incarnation whose routes may still be in the table, although its successor has a link; otherwise 0.
-    pub(in crate::cluster) adopted_life: AtomicU64,
+    pub(crate) adopted_life: AtomicU64,
     /// The peer is a standby of this node.
-    pub(in crate::cluster) is_standby: AtomicBool,
+    pub(crate) is_standby: AtomicBool,
     /// The received watermark and the last entry at recent calls of [`PeerQueue::end_waits`].
     looks: Mutex<VecDeque<(u64, u64)>>,
     wake: Arc<Notify>,
@@ -59,7 +59,7 @@ struct AccountedQueue {
 
 impl PeerQueue {
     /// Creates an empty queue. `congested` counts the limits on this node that publishers wait for.
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         peer: NodeId,
         incarnation: u64,
         limits: QueueLimits,
@@ -88,12 +88,12 @@ impl PeerQueue {
     }
 
     /// Appends a message as a volatile entry, without waking the writer. Returns the entry's number.
-    pub(in crate::cluster) fn push(&self, frame: &[u8], claim: Claim) -> Result<u64, Full> {
+    pub(crate) fn push(&self, frame: &[u8], claim: Claim) -> Result<u64, Full> {
         self.append(frame, claim, true)
     }
 
     /// Appends a volatile entry that is not counted as a lost message if it is dropped.
-    pub(in crate::cluster) fn push_uncounted(&self, frame: &[u8], claim: Claim) -> Result<u64, Full> {
+    pub(crate) fn push_uncounted(&self, frame: &[u8], claim: Claim) -> Result<u64, Full> {
         self.append(frame, claim, false)
     }
 
@@ -105,12 +105,12 @@ impl PeerQueue {
     }
 
     /// Looks at the queue.
-    pub(in crate::cluster) fn read<T>(&self, look: impl FnOnce(&Queue) -> T) -> T {
+    pub(crate) fn read<T>(&self, look: impl FnOnce(&Queue) -> T) -> T {
         look(&self.locked.lock().queue)
     }
 
     /// Runs a short operation on the queue, then updates the ledger and the backpressure.
-    pub(in crate::cluster) fn with<T>(&self, act: impl FnOnce(&mut Queue) -> T) -> T {
+    pub(crate) fn with<T>(&self, act: impl FnOnce(&mut Queue) -> T) -> T {
         let mut locked = self.locked.lock();
         let result = act(&mut locked.queue);
         locked.settle();
@@ -120,13 +120,13 @@ impl PeerQueue {
     }
 
     /// Whether publishers wait for room for either kind of entry.
-    pub(in crate::cluster) fn is_congested(&self) -> bool {
+    pub(crate) fn is_congested(&self) -> bool {
         self.volatile_congestion.is_on() || self.durable_congestion.is_on()
     }
 
     /// Times out waits for the received watermark after `looks_max` calls. If the peer received nothing in that
     /// time, all waits end at once. Call at regular intervals.
-    pub(in crate::cluster) fn end_waits(&self, looks_max: usize) {
+    pub(crate) fn end_waits(&self, looks_max: usize) {
         let (received, last) = self.read(|queue| (queue.received(), queue.last()));
         let old = {
             let mut looks = self.looks.lock();
@@ -140,17 +140,17 @@ impl PeerQueue {
     }
 
     /// Wakes the writer.
-    pub(in crate::cluster) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.wake.notify_one();
     }
 
     /// A handle that wakes the writer and may outlive the queue.
-    pub(in crate::cluster) fn bell(&self) -> Arc<Notify> {
+    pub(crate) fn bell(&self) -> Arc<Notify> {
         Arc::clone(&self.wake)
     }
 
     /// Returns after a [`PeerQueue::wake`] since the last call.
-    pub(in crate::cluster) async fn woken(&self) {
+    pub(crate) async fn woken(&self) {
         self.wake.notified().await;
     }
 }
@@ -187,9 +187,9 @@ mod tests {
         queue.volatile_congestion.look(0);
         assert_eq!(queue.push(&frame, Claim::Promised), Err(Full));
         queue.with(|queue| {
-            let none = crate::log_position::LogPosition::NONE;
-            queue.on_kept(crate::cluster::forwarding::frame::Kept { taken: none, kept: none });
-            queue.take(crate::net::clock::now, |_| false);
+            let none = flockmq_mqtt::log_position::LogPosition::NONE;
+            queue.on_kept(crate::forwarding::frame::Kept { taken: none, kept: none });
+            queue.take(flockmq_runtime::net::clock::now, |_| false);
             queue.on_ack(queue.last()).unwrap();
         });
         queue.push(&frame, Claim::Promised).unwrap();

@@ -1,11 +1,12 @@
 //! The cluster's view of this node's disk.
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::queue::spool::SpooledMessage;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::log_position::LogPosition;
-use crate::session::ClientId;
-use crate::topic::SubscriptionFilter;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The spool store: persists messages for other nodes. Implemented by the broker. A ticket identifies a
 /// commit; ticket 0 needs no waiting. Calls never block on the disk.

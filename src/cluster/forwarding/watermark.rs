@@ -3,22 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use flockmq_mqtt::message::Keep;
 use parking_lot::Mutex;
-
-use crate::message::Keep;
 
 type Call = Box<dyn FnOnce() + Send>;
 
 /// A watermark that only increases.
 #[derive(Default)]
-pub(in crate::cluster) struct Watermark {
+pub(crate) struct Watermark {
     through: AtomicU64,
     waiting: Mutex<BTreeMap<u64, Vec<Call>>>,
 }
 
 impl Watermark {
     /// Advances the watermark: all copies up to this number are safe or no longer needed.
-    pub(in crate::cluster) fn reach(&self, number: u64) {
+    pub(crate) fn reach(&self, number: u64) {
         if number <= self.through.fetch_max(number, Ordering::AcqRel) {
             return;
         }

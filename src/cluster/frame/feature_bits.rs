@@ -6,64 +6,64 @@
 //! The bit of a later frame stands beside that frame, in its feature's `KINDS`. docs/internals/protocol.md lists all bits.
 
 /// Feature bit: the node understands the control frame `Forgotten`.
-pub(in crate::cluster) const FEATURE_FORGOTTEN: u64 = 1;
+pub(crate) const FEATURE_FORGOTTEN: u64 = 1;
 
 /// Feature bit: session takeover (frame kinds 0x10 to 0x1b).
-pub(in crate::cluster) const FEATURE_SESSIONS: u64 = 1 << 1;
+pub(crate) const FEATURE_SESSIONS: u64 = 1 << 1;
 
 /// Feature bit: replication of retained messages (frame kinds 0x20, 0x21, 0x43 and 0x44).
-pub(in crate::cluster) const FEATURE_RETAINED: u64 = 1 << 2;
+pub(crate) const FEATURE_RETAINED: u64 = 1 << 2;
 
 /// Feature bit: the node understands the session records for acknowledged messages and for retained messages
 /// not yet delivered.
-pub(in crate::cluster) const FEATURE_RECORDS: u64 = 1 << 3;
+pub(crate) const FEATURE_RECORDS: u64 = 1 << 3;
 
 /// Feature bit: the session registry (frame kinds 0x30 to 0x35).
-pub(in crate::cluster) const FEATURE_DIRECTORY: u64 = 1 << 4;
+pub(crate) const FEATURE_DIRECTORY: u64 = 1 << 4;
 
 /// Feature bit: Will replication (frame kinds 0x38 to 0x3b).
-pub(in crate::cluster) const FEATURE_WILLS: u64 = 1 << 5;
+pub(crate) const FEATURE_WILLS: u64 = 1 << 5;
 
 /// Feature bit: shared subscriptions across nodes (frame kinds 0x22, 0x45 and 0x46).
-pub(in crate::cluster) const FEATURE_GROUPS: u64 = 1 << 6;
+pub(crate) const FEATURE_GROUPS: u64 = 1 << 6;
 
 /// Feature bit: the node takes over sessions from a draining node (frame kinds 0x28 and 0x29), and delayed
 /// messages as publishes to their `$delayed/` topics.
-pub(in crate::cluster) const FEATURE_DRAIN: u64 = 1 << 7;
+pub(crate) const FEATURE_DRAIN: u64 = 1 << 7;
 
 /// Feature bit: retained fetch mode, in which the node stores only locally published retained messages and
 /// fetches the rest (frame kinds 0x2c and 0x4c).
-pub(in crate::cluster) const FEATURE_FETCH: u64 = 1 << 8;
+pub(crate) const FEATURE_FETCH: u64 = 1 << 8;
 
 /// Feature bit: remote queries (frame kinds 0x3c and 0x3d).
-pub(in crate::cluster) const FEATURE_QUESTIONS: u64 = 1 << 9;
+pub(crate) const FEATURE_QUESTIONS: u64 = 1 << 9;
 
 /// Feature bit: spooled messages and their watermarks (frame kinds 0x47 and 0x48).
-pub(in crate::cluster) const FEATURE_ENTRUST: u64 = 1 << 10;
+pub(crate) const FEATURE_ENTRUST: u64 = 1 << 10;
 
 /// Feature bit: the node stores persistent sessions on disk, so they survive a restart.
-pub(in crate::cluster) const FEATURE_DISK: u64 = 1 << 11;
+pub(crate) const FEATURE_DISK: u64 = 1 << 11;
 
 /// Feature bit: replication of bans (frame kind 0x3e).
-pub(in crate::cluster) const FEATURE_BANS: u64 = 1 << 12;
+pub(crate) const FEATURE_BANS: u64 = 1 << 12;
 
 /// Feature bit: spooled messages for shared subscriptions (frame kind 0x49).
-pub(in crate::cluster) const FEATURE_GROUPS_KEPT: u64 = 1 << 13;
+pub(crate) const FEATURE_GROUPS_KEPT: u64 = 1 << 13;
 
 /// Feature bit: resumption of an interrupted snapshot (frame kind 0x0e).
-pub(in crate::cluster) const FEATURE_RESUME: u64 = 1 << 14;
+pub(crate) const FEATURE_RESUME: u64 = 1 << 14;
 
 /// Feature bit: AES-256-GCM records. Requires processor support.
-pub(in crate::cluster) const FEATURE_AES: u64 = 1 << 16;
+pub(crate) const FEATURE_AES: u64 = 1 << 16;
 
 /// Feature bit: the node has standbys, so its persistent sessions may outlive it.
-pub(in crate::cluster) const FEATURE_COPIED: u64 = 1 << 19;
+pub(crate) const FEATURE_COPIED: u64 = 1 << 19;
 
 /// Feature bit: the node runs in Raft mode (frame kinds 0x1c to 0x1f and 0x2e).
-pub(in crate::cluster) const FEATURE_RAFT: u64 = 1 << 21;
+pub(crate) const FEATURE_RAFT: u64 = 1 << 21;
 
 /// The bits of this file.
-pub(in crate::cluster) const FEATURES: u64 = FEATURE_FORGOTTEN
+pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
     | FEATURE_RETAINED
     | FEATURE_RECORDS

@@ -3,7 +3,7 @@
 use super::{ControlFrame, FrameError, Kinds, get, put};
 
 /// The kinds of these frames.
-pub(in crate::cluster) const KINDS: &[Kinds] =
+pub(crate) const KINDS: &[Kinds] =
     &[Kinds::control(PING..=PING, "ping"), Kinds::control(PONG..=PONG, "pong")];
 
 const PING: u8 = 0x08;

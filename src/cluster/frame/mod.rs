@@ -10,10 +10,9 @@ pub mod publish;
 
 use std::ops::RangeInclusive;
 
+use flockmq_mqtt::session::ClientId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::session::ClientId;
 
 /// The version of the frames described here.
 pub const FRAME_VERSION: u8 = 1;

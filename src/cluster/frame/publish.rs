@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{Expired, Publication, Qos, Tag};
+use flockmq_mqtt::topic::{ShareName, TopicFilter, TopicRef};
+
 use super::{DATA_FRAME_LEN_MAX, FRAME_VERSION, FrameError, HEADER_LEN, LENGTH_LEN};
-use crate::log_position::LogPosition;
-use crate::message::{Expired, Publication, Qos, Tag};
-use crate::topic::{ShareName, TopicFilter, TopicRef};
 
 /// The kind of the frame.
-pub(in crate::cluster) const PUBLISH: u8 = 0x41;
+pub(crate) const PUBLISH: u8 = 0x41;
 
 const FLAG_QOS: u8 = 0b0000_0011;
 const FLAG_RETAIN: u8 = 0b0000_0100;
@@ -85,12 +86,7 @@ impl<'a> Publish<'a> {
     }
 
     /// Appends the frame with `head` between its header and its body.
-    pub(in crate::cluster) fn encode_as(
-        &self,
-        kind: u8,
-        head: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<(), FrameError> {
+    pub(crate) fn encode_as(&self, kind: u8, head: &[u8], out: &mut Vec<u8>) -> Result<(), FrameError> {
         let len = self.encoded_len() + head.len();
         let length = u32::try_from(len - LENGTH_LEN).map_err(|_| FrameError::Length(len))?;
         let publisher = self.publisher.map(sized).transpose()?;
@@ -124,11 +120,11 @@ impl<'a> Publish<'a> {
     }
 }
 
-pub(in crate::cluster) fn group_len(share: &ShareName, filter: &TopicFilter) -> usize {
+pub(crate) fn group_len(share: &ShareName, filter: &TopicFilter) -> usize {
     2 + share.as_str().len() + 2 + filter.as_str().len()
 }
 
-pub(in crate::cluster) fn push_group(
+pub(crate) fn push_group(
     share: &ShareName,
     filter: &TopicFilter,
     head: &mut Vec<u8>,
@@ -141,19 +137,19 @@ pub(in crate::cluster) fn push_group(
     Ok(())
 }
 
-pub(in crate::cluster) fn sized(text: &str) -> Result<([u8; 2], &str), FrameError> {
+pub(crate) fn sized(text: &str) -> Result<([u8; 2], &str), FrameError> {
     let len = u16::try_from(text.len()).map_err(|_| FrameError::Length(text.len()))?;
     Ok((len.to_be_bytes(), text))
 }
 
-pub(in crate::cluster) fn encode_number(kind: u8, number: u64, out: &mut Vec<u8>) {
+pub(crate) fn encode_number(kind: u8, number: u64, out: &mut Vec<u8>) {
     const LENGTH: u32 = (HEADER_LEN - LENGTH_LEN + size_of::<u64>()) as u32;
     out.extend_from_slice(&LENGTH.to_be_bytes());
     out.extend_from_slice(&[FRAME_VERSION, kind]);
     out.extend_from_slice(&number.to_be_bytes());
 }
 
-pub(in crate::cluster) fn decode_number(body: &[u8]) -> Result<u64, FrameError> {
+pub(crate) fn decode_number(body: &[u8]) -> Result<u64, FrameError> {
     let mut reader = BodyReader(body);
     let number = reader.u64()?;
     if !reader.0.is_empty() {
@@ -162,7 +158,7 @@ pub(in crate::cluster) fn decode_number(body: &[u8]) -> Result<u64, FrameError> 
     Ok(number)
 }
 
-pub(in crate::cluster) fn decode_publish(mut reader: BodyReader<'_>) -> Result<Publish<'_>, FrameError> {
+pub(crate) fn decode_publish(mut reader: BodyReader<'_>) -> Result<Publish<'_>, FrameError> {
     let [flags] = reader.array()?;
     if flags & !FLAGS_KNOWN != 0 {
         return Err(FrameError::Body("publish flags"));
@@ -179,14 +175,14 @@ pub(in crate::cluster) fn decode_publish(mut reader: BodyReader<'_>) -> Result<P
 }
 
 /// The unread part of a frame body.
-pub(in crate::cluster) struct BodyReader<'a>(&'a [u8]);
+pub(crate) struct BodyReader<'a>(&'a [u8]);
 
 impl<'a> BodyReader<'a> {
-    pub(in crate::cluster) fn new(body: &'a [u8]) -> Self {
+    pub(crate) fn new(body: &'a [u8]) -> Self {
         Self(body)
     }
 
-    pub(in crate::cluster) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -196,7 +192,7 @@ impl<'a> BodyReader<'a> {
         Ok(taken)
     }
 
-    pub(in crate::cluster) fn array<const N: usize>(&mut self) -> Result<[u8; N], FrameError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], FrameError> {
         let (taken, rest) = self.0.split_first_chunk::<N>().ok_or(FrameError::Body("cut off"))?;
         self.0 = rest;
         Ok(*taken)
@@ -206,16 +202,16 @@ impl<'a> BodyReader<'a> {
         self.array().map(u32::from_be_bytes)
     }
 
-    pub(in crate::cluster) fn u64(&mut self) -> Result<u64, FrameError> {
+    pub(crate) fn u64(&mut self) -> Result<u64, FrameError> {
         self.array().map(u64::from_be_bytes)
     }
 
-    pub(in crate::cluster) fn position(&mut self) -> Result<LogPosition, FrameError> {
+    pub(crate) fn position(&mut self) -> Result<LogPosition, FrameError> {
         Ok(LogPosition { incarnation: self.u64()?, seq: self.u64()? })
     }
 
     /// Reads the log positions of a message and its predecessor.
-    pub(in crate::cluster) fn positions(&mut self) -> Result<(LogPosition, LogPosition), FrameError> {
+    pub(crate) fn positions(&mut self) -> Result<(LogPosition, LogPosition), FrameError> {
         let (position, before) = (self.position()?, self.position()?);
         if position <= before {
             return Err(FrameError::Body("order of messages"));
@@ -224,13 +220,13 @@ impl<'a> BodyReader<'a> {
     }
 
     /// Reads a Share Name and a Topic Filter.
-    pub(in crate::cluster) fn group(&mut self) -> Result<(ShareName, TopicFilter), FrameError> {
+    pub(crate) fn group(&mut self) -> Result<(ShareName, TopicFilter), FrameError> {
         let share = ShareName::parse(self.text()?).map_err(|_| FrameError::Body("share group"))?;
         let filter = TopicFilter::parse(self.text()?).map_err(|_| FrameError::Body("topic filter"))?;
         Ok((share, filter))
     }
 
-    pub(in crate::cluster) fn text(&mut self) -> Result<&'a str, FrameError> {
+    pub(crate) fn text(&mut self) -> Result<&'a str, FrameError> {
         let len = u16::from_be_bytes(self.array()?);
         let bytes = self.take(usize::from(len))?;
         simdutf8::basic::from_utf8(bytes).map_err(|_| FrameError::Body("text is not UTF-8"))

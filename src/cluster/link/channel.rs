@@ -27,7 +27,7 @@ const AES_INFO: &[u8] = b"flockmq link AES-256-GCM";
 /// A record failed authentication at this position in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a record does not open: it was damaged, replayed or forged")]
-pub(in crate::cluster) struct RecordError;
+pub(crate) struct RecordError;
 
 /// The cipher of a connection's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,13 +109,13 @@ impl Direction {
 }
 
 /// Turns plaintext into records, in one direction of one connection.
-pub(in crate::cluster) struct Sealer {
+pub(crate) struct Sealer {
     /// `None` on an unencrypted connection.
     direction: Option<Direction>,
 }
 
 /// Turns records back into plaintext, in one direction of one connection.
-pub(in crate::cluster) struct Opener {
+pub(crate) struct Opener {
     /// `None` on an unencrypted connection.
     direction: Option<Direction>,
 }

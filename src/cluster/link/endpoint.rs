@@ -5,6 +5,10 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::unix_ms;
+use flockmq_runtime::net::mesh::TcpStream;
+use flockmq_runtime::net::names;
+use flockmq_runtime::tls::NodeConfig;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
@@ -12,38 +16,34 @@ use super::HANDSHAKE_MAX;
 use super::handshake::{self, ConnectionKind, Credentials, HandshakeError, Hello, Opened, cluster_hash};
 use super::release::Release;
 use super::socket::{Secured, Socket, explained};
-use crate::cluster::keyring::{Keyring, Keys};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::settings::Settings;
-use crate::net::clock::unix_ms;
-use crate::net::mesh::TcpStream;
-use crate::net::names;
-use crate::tls::NodeConfig;
+use crate::keyring::{Keyring, Keys};
+use crate::node_id::NodeId;
+use crate::settings::Settings;
 
 /// Interval at which a connection looks whether the node's TLS files have been replaced.
 const TLS_POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The identity and the credentials with which this node dials and accepts.
-pub(in crate::cluster) struct Endpoint {
-    pub(in crate::cluster) hello: Hello,
-    pub(in crate::cluster) keyring: Keyring,
+pub(crate) struct Endpoint {
+    pub(crate) hello: Hello,
+    pub(crate) keyring: Keyring,
     cluster_hash: [u8; 8],
-    pub(in crate::cluster) release: Release,
+    pub(crate) release: Release,
     /// The feature bits of `hello` with those of the features' frames.
     announced: OnceLock<u64>,
     has_secret: bool,
 }
 
 /// A connection whose other end is authenticated.
-pub(in crate::cluster) struct Connection {
-    pub(in crate::cluster) opened: Opened,
-    pub(in crate::cluster) socket: Socket,
-    pub(in crate::cluster) proof: Proof,
+pub(crate) struct Connection {
+    pub(crate) opened: Opened,
+    pub(crate) socket: Socket,
+    pub(crate) proof: Proof,
 }
 
 /// The credential by which the other end of a connection last authenticated.
 #[derive(Clone)]
-pub(in crate::cluster) enum Proof {
+pub(crate) enum Proof {
     /// The key of a secret.
     Key([u8; 32]),
     /// A certificate chain.
@@ -58,7 +58,7 @@ pub(in crate::cluster) enum Proof {
 
 /// The worth of a proof under the credentials in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Validity {
+pub(crate) enum Validity {
     /// A new handshake would use the same credentials.
     Current,
     /// The proof is still accepted, but a new handshake would use other credentials.
@@ -68,7 +68,7 @@ pub(in crate::cluster) enum Validity {
 }
 
 /// Reports that the validity of proofs may have changed.
-pub(in crate::cluster) struct Changes<'a> {
+pub(crate) struct Changes<'a> {
     keyring: &'a Keyring,
     keys: watch::Receiver<Keys>,
     tls: Option<Arc<NodeConfig>>,
@@ -76,7 +76,7 @@ pub(in crate::cluster) struct Changes<'a> {
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cluster) enum DialError {
+pub(crate) enum DialError {
     #[error("{0}")]
     Connect(#[from] io::Error),
     #[error(transparent)]
@@ -98,29 +98,24 @@ struct Prepared {
 }
 
 impl Endpoint {
-    pub(in crate::cluster) fn new(
-        settings: &Settings,
-        keyring: Keyring,
-        release: Release,
-        hello: Hello,
-    ) -> Self {
+    pub(crate) fn new(settings: &Settings, keyring: Keyring, release: Release, hello: Hello) -> Self {
         let (cluster_hash, has_secret) = (cluster_hash(&settings.name), settings.secret.is_some());
         Self { hello, keyring, cluster_hash, release, announced: OnceLock::new(), has_secret }
     }
 
     /// Sets the feature bits of every hello. Called once, before the first connection.
-    pub(in crate::cluster) fn announce(&self, features: u64) {
+    pub(crate) fn announce(&self, features: u64) {
         self.announced.get_or_init(|| features);
     }
 
     /// The feature bits of this node's hello.
-    pub(in crate::cluster) fn features(&self) -> u64 {
+    pub(crate) fn features(&self) -> u64 {
         self.announced.get().copied().unwrap_or(self.hello.features)
     }
 
     /// Opens a connection to `peer`, or to any node of the cluster. `opening` is called once the address has
     /// answered. The caller sets the deadline.
-    pub(in crate::cluster) async fn dial(
+    pub(crate) async fn dial(
         &self,
         address: &str,
         kind: ConnectionKind,
@@ -139,7 +134,7 @@ impl Endpoint {
     }
 
     /// Authenticates a connection to the cluster port. The caller sets the deadline.
-    pub(in crate::cluster) async fn accept(&self, stream: TcpStream) -> Result<Connection, HandshakeError> {
+    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Connection, HandshakeError> {
         stream.set_nodelay(true)?;
         let Prepared { mut socket, own, proof } = match self.keyring.tls() {
             Some(config) => self.in_tls(Secured::accept(stream, &config).await?, config),
@@ -152,7 +147,7 @@ impl Endpoint {
         Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
     }
 
-    pub(in crate::cluster) fn validity(&self, proof: &Proof) -> Validity {
+    pub(crate) fn validity(&self, proof: &Proof) -> Validity {
         match proof {
             Proof::Key(proven) => match self.keyring.mesh().borrow().clone() {
                 Keys { own, .. } if own.bytes() == proven => Validity::Current,
@@ -168,7 +163,7 @@ impl Endpoint {
     }
 
     /// Follows the changes of credentials from now on.
-    pub(in crate::cluster) fn changes(&self) -> Changes<'_> {
+    pub(crate) fn changes(&self) -> Changes<'_> {
         Changes { keyring: &self.keyring, keys: self.keyring.mesh(), tls: self.keyring.tls() }
     }
 
@@ -204,7 +199,7 @@ impl Endpoint {
 
 impl Changes<'_> {
     /// Waits for the next change. Cancel safe.
-    pub(in crate::cluster) async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         let Some(seen) = &self.tls else {
             // Cannot fail: the keyring holds the sender.
             _ = self.keys.changed().await;

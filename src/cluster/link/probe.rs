@@ -12,7 +12,7 @@ use super::handshake::{HandshakeError, Hello};
 pub struct ProbeError(#[from] DialError);
 
 /// Returns the hello of the cluster node at an address. The probe does not affect that node.
-pub(in crate::cluster) async fn probe(own: &Endpoint, address: &str) -> Result<Hello, ProbeError> {
+pub(crate) async fn probe(own: &Endpoint, address: &str) -> Result<Hello, ProbeError> {
     let hello = timeout(HANDSHAKE_MAX, own.ask(address)).await.unwrap_or(Err(DialError::Timeout))?;
     if hello.node == own.hello.node {
         return Err(DialError::Handshake(HandshakeError::OwnNode).into());
@@ -22,7 +22,7 @@ pub(in crate::cluster) async fn probe(own: &Endpoint, address: &str) -> Result<H
 
 /// Returns the hello of another process with this node's id, if one answers at the address. The caller must
 /// apply a timeout.
-pub(in crate::cluster) async fn probe_twin(own: &Endpoint, address: &str) -> Option<Hello> {
+pub(crate) async fn probe_twin(own: &Endpoint, address: &str) -> Option<Hello> {
     let hello = own.ask(address).await.ok()?;
     let is_other = hello.node == own.hello.node && hello.incarnation != own.hello.incarnation;
     is_other.then_some(hello)

@@ -2,27 +2,27 @@
 
 use super::channel::Cipher;
 use super::handshake::Versions;
-use crate::cluster::frame::feature_bits::{
+use crate::frame::feature_bits::{
     FEATURE_AES, FEATURE_COPIED, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH,
     FEATURE_QUESTIONS, FEATURE_RAFT, FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
 };
-use crate::cluster::settings::{Consistency, Settings};
+use crate::settings::{Consistency, Settings};
 
 /// The protocol versions and features that a release announces in the handshake.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) struct Release {
-    pub(in crate::cluster) versions: Versions,
+pub(crate) struct Release {
+    pub(crate) versions: Versions,
     /// The mask of the feature bits that the release knows.
-    pub(in crate::cluster) features: u64,
+    pub(crate) features: u64,
 }
 
 impl Release {
     /// The current release.
-    pub(in crate::cluster) const THIS: Self = Self { versions: Versions::OURS, features: u64::MAX };
+    pub(crate) const THIS: Self = Self { versions: Versions::OURS, features: u64::MAX };
 }
 
 /// The bits of [`FEATURES`] that this node's settings and processor allow.
-pub(in crate::cluster) fn features_wanted(settings: &Settings) -> u64 {
+pub(crate) fn features_wanted(settings: &Settings) -> u64 {
     // Features that use the session sender require session support.
     let without_sessions =
         !(FEATURE_SESSIONS | FEATURE_DRAIN | FEATURE_DIRECTORY | FEATURE_WILLS | FEATURE_QUESTIONS);

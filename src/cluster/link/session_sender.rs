@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use flockmq_mqtt::session::Snapshot;
 use parking_lot::Mutex;
 
 use super::LinkError;
-use crate::cluster::frame::{ControlFrame, PIECE_BYTES_MAX};
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::frame::SessionFrame;
-use crate::session::Snapshot;
+use crate::frame::{ControlFrame, PIECE_BYTES_MAX};
+use crate::stamp::Stamp;
+use crate::takeover::frame::SessionFrame;
 
 /// Maximum number of queued short frames. A peer with such a backlog is effectively down.
 const FRAMES_MAX: usize = 1 << 17;
@@ -22,7 +22,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The session sender of a link. Refuses everything unless connected to a peer that supports session frames.
 #[derive(Default)]
-pub(in crate::cluster) struct SessionSender(Mutex<SendQueue>);
+pub(crate) struct SessionSender(Mutex<SendQueue>);
 
 #[derive(Default)]
 struct SendQueue {
@@ -40,12 +40,12 @@ struct SendQueue {
 }
 
 /// Spilled messages that a session transfer needs from the disk.
-pub(in crate::cluster) struct Missing {
+pub(crate) struct Missing {
     /// For [`SessionSender::supply`].
-    pub(in crate::cluster) reading: u64,
+    pub(crate) reading: u64,
     /// The session's number in the store.
-    pub(in crate::cluster) session: u64,
-    pub(in crate::cluster) places: Vec<u64>,
+    pub(crate) session: u64,
+    pub(crate) places: Vec<u64>,
 }
 
 struct Transfer {
@@ -58,23 +58,23 @@ struct Transfer {
 
 impl SessionSender {
     /// A connection is there.
-    pub(in crate::cluster) fn open(&self) {
+    pub(crate) fn open(&self) {
         let mut queue = self.0.lock();
         *queue = SendQueue { is_open: true, last_reading: queue.last_reading, ..SendQueue::default() };
     }
 
     /// Closes the sender and discards its queue. Callers resend on the next connection.
-    pub(in crate::cluster) fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut queue = self.0.lock();
         *queue = SendQueue { last_reading: queue.last_reading, ..SendQueue::default() };
     }
 
-    pub(in crate::cluster) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.0.lock().is_open
     }
 
     /// Queues a short frame. Returns false if the sender is closed or full.
-    pub(in crate::cluster) fn send(&self, frame: impl ControlFrame) -> bool {
+    pub(crate) fn send(&self, frame: impl ControlFrame) -> bool {
         let mut queue = self.0.lock();
         let takes = queue.is_open && queue.frames.len() < FRAMES_MAX;
         if takes {
@@ -84,12 +84,7 @@ impl SessionSender {
     }
 
     /// Queues a session, or a session's tail if `epoch` is `None`.
-    pub(in crate::cluster) fn send_session(
-        &self,
-        request: u64,
-        epoch: Option<Stamp>,
-        snapshot: Box<Snapshot>,
-    ) {
+    pub(crate) fn send_session(&self, request: u64, epoch: Option<Stamp>, snapshot: Box<Snapshot>) {
         let mut queue = self.0.lock();
 
         // A resend or a tail replaces the transfer in progress for the same request.
@@ -101,10 +96,7 @@ impl SessionSender {
     }
 
     /// Sends a list that may be long.
-    pub(in crate::cluster) fn send_list<F: ControlFrame>(
-        &self,
-        frames: impl Iterator<Item = F> + Send + 'static,
-    ) {
+    pub(crate) fn send_list<F: ControlFrame>(&self, frames: impl Iterator<Item = F> + Send + 'static) {
         let mut queue = self.0.lock();
         if queue.is_open {
             queue.lists.push_back(Box::new(frames.map(|frame| Box::new(frame) as Box<dyn ControlFrame>)));
@@ -113,7 +105,7 @@ impl SessionSender {
 
     /// Appends the next frames: short ones, then one piece of the session whose turn it is. Returns their number,
     /// without those of remote queries.
-    pub(in crate::cluster) fn encode_next(&self, now: Instant, out: &mut Vec<u8>) -> Result<u64, LinkError> {
+    pub(crate) fn encode_next(&self, now: Instant, out: &mut Vec<u8>) -> Result<u64, LinkError> {
         let (frames, transfer, list) = {
             let mut queue = self.0.lock();
             let count = queue.frames.len().min(FRAMES_PER_TURN_MAX);
@@ -161,12 +153,12 @@ impl SessionSender {
     }
 
     /// Takes the disk reads that transfers are waiting for.
-    pub(in crate::cluster) fn take_missing(&self) -> Vec<Missing> {
+    pub(crate) fn take_missing(&self) -> Vec<Missing> {
         std::mem::take(&mut self.0.lock().missing)
     }
 
     /// Supplies the result of a disk read and resumes its transfer.
-    pub(in crate::cluster) fn supply(&self, reading: u64, read: Snapshot) {
+    pub(crate) fn supply(&self, reading: u64, read: Snapshot) {
         let mut queue = self.0.lock();
         let at = queue.incomplete.iter().position(|(number, _)| *number == reading);
         if let Some((_, mut transfer)) = at.map(|at| queue.incomplete.swap_remove(at)) {

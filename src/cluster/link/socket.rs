@@ -5,20 +5,20 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use flockmq_runtime::net::mesh::TcpStream;
+use flockmq_runtime::tls::{NodeConfig, explain_to_node};
 use rustls::ConnectionCommon;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::handshake::HandshakeError;
-use crate::net::mesh::TcpStream;
-use crate::tls::{NodeConfig, explain_to_node};
 
 /// The label under which TLS exports the key of the Noise handshake inside it.
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-flockmq-link";
 
 /// The byte stream of a connection. Links take the TCP stream out, so they pay nothing for the choice.
-pub(in crate::cluster) enum Socket {
+pub(crate) enum Socket {
     Tcp(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }

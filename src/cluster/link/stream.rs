@@ -13,7 +13,7 @@ const KEPT_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
 
 /// Why a link ended.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cluster) enum StreamError {
+pub(crate) enum StreamError {
     /// The connection broke or was closed.
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),
@@ -26,7 +26,7 @@ pub(in crate::cluster) enum StreamError {
 }
 
 /// The receiving half of a link.
-pub(in crate::cluster) struct Reader<R> {
+pub(crate) struct Reader<R> {
     io: R,
     opener: Opener,
     sealed: Vec<u8>,
@@ -36,14 +36,14 @@ pub(in crate::cluster) struct Reader<R> {
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(in crate::cluster) fn new(io: R, opener: Opener) -> Self {
+    pub(crate) fn new(io: R, opener: Opener) -> Self {
         Self { io, opener, sealed: vec![0; READ_BYTES_MAX], sealed_len: 0, plain: Vec::new(), consumed: 0 }
     }
 
     /// Waits for bytes and decrypts the complete records into [`Reader::bytes`].
     ///
     /// Cancel safe.
-    pub(in crate::cluster) async fn fill(&mut self) -> Result<(), StreamError> {
+    pub(crate) async fn fill(&mut self) -> Result<(), StreamError> {
         self.plain.drain(..self.consumed);
         self.consumed = 0;
         if self.plain.is_empty() && self.plain.capacity() > KEPT_BYTES_MAX {
@@ -61,31 +61,31 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     /// The decrypted bytes that have not been consumed yet.
-    pub(in crate::cluster) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.plain[self.consumed..]
     }
 
     /// Marks the first `len` of [`Reader::bytes`] as used.
-    pub(in crate::cluster) fn consume(&mut self, len: usize) {
+    pub(crate) fn consume(&mut self, len: usize) {
         self.consumed += len;
         debug_assert!(self.consumed <= self.plain.len(), "only what is there can be consumed");
     }
 }
 
 /// The sending half of a link.
-pub(in crate::cluster) struct Writer<W> {
+pub(crate) struct Writer<W> {
     io: W,
     sealer: Sealer,
     sealed: Vec<u8>,
 }
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
-    pub(in crate::cluster) fn new(io: W, sealer: Sealer) -> Self {
+    pub(crate) fn new(io: W, sealer: Sealer) -> Self {
         Self { io, sealer, sealed: Vec::new() }
     }
 
     /// Writes all of `plain`. Cancelling it ends the link: half a record may have been written.
-    pub(in crate::cluster) async fn send(&mut self, plain: &[u8]) -> Result<(), StreamError> {
+    pub(crate) async fn send(&mut self, plain: &[u8]) -> Result<(), StreamError> {
         // Encrypt one record at a time to keep the buffer small.
         for piece in plain.chunks(super::channel::PLAIN_BYTES_MAX) {
             self.sealed.clear();

@@ -8,17 +8,17 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Link;
-use crate::cluster::forwarding::peer_queues::PeerQueues;
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::table::NodeIdx;
-use crate::cluster::takeover::frame::SessionFrame;
+use crate::forwarding::peer_queues::PeerQueues;
+use crate::frame::ControlFrame;
+use crate::node_id::NodeId;
+use crate::routing::table::NodeIdx;
+use crate::takeover::frame::SessionFrame;
 
 /// Starts the tasks that keep a new link connected.
-pub(in crate::cluster) type Connect = Box<dyn Fn(&Arc<Link>) + Send + Sync>;
+pub(crate) type Connect = Box<dyn Fn(&Arc<Link>) + Send + Sync>;
 
 /// The links to all peers.
-pub(in crate::cluster) struct Links {
+pub(crate) struct Links {
     links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
     /// The links by the route table's node index, for the hot path.
     by_index: ArcSwap<Vec<Option<Arc<Link>>>>,
@@ -28,30 +28,26 @@ pub(in crate::cluster) struct Links {
 }
 
 impl Links {
-    pub(in crate::cluster) fn new(
-        queues: Arc<PeerQueues>,
-        stop: CancellationToken,
-        connect: Connect,
-    ) -> Self {
+    pub(crate) fn new(queues: Arc<PeerQueues>, stop: CancellationToken, connect: Connect) -> Self {
         Self { links: Mutex::default(), by_index: ArcSwap::default(), queues, stop, connect }
     }
 
-    pub(in crate::cluster) fn all(&self) -> Vec<Arc<Link>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         self.links.lock().values().map(Arc::clone).collect()
     }
 
-    pub(in crate::cluster) fn remove(&self, peer: NodeId) -> Option<Arc<Link>> {
+    pub(crate) fn remove(&self, peer: NodeId) -> Option<Arc<Link>> {
         // Hold the table's lock, so a new link cannot take the queue before this one has let it go.
         let mut links = self.links.lock();
         links.remove(&peer).inspect(|link| link.queue.with(|queue| queue.set_link(None)))
     }
 
-    pub(in crate::cluster) fn get(&self, peer: NodeId) -> Option<Arc<Link>> {
+    pub(crate) fn get(&self, peer: NodeId) -> Option<Arc<Link>> {
         self.links.lock().get(&peer).cloned()
     }
 
     /// The link to a peer; made when there is none yet.
-    pub(in crate::cluster) fn get_or_create(&self, peer: NodeId) -> Arc<Link> {
+    pub(crate) fn get_or_create(&self, peer: NodeId) -> Arc<Link> {
         let mut links = self.links.lock();
         if let Some(link) = links.get(&peer) {
             return Arc::clone(link);
@@ -65,25 +61,25 @@ impl Links {
     }
 
     #[cfg(test)]
-    pub(in crate::cluster) fn contains(&self, peer: NodeId) -> bool {
+    pub(crate) fn contains(&self, peer: NodeId) -> bool {
         self.links.lock().contains_key(&peer)
     }
 
     /// The peers whose links satisfy the predicate.
-    pub(in crate::cluster) fn peers_where(&self, are: impl Fn(&Link) -> bool) -> Vec<NodeId> {
+    pub(crate) fn peers_where(&self, are: impl Fn(&Link) -> bool) -> Vec<NodeId> {
         self.links.lock().iter().filter(|(_, link)| are(link)).map(|(id, _)| *id).collect()
     }
 
-    pub(in crate::cluster) fn peers_with_sessions(&self) -> Vec<NodeId> {
+    pub(crate) fn peers_with_sessions(&self) -> Vec<NodeId> {
         self.peers_where(|link| link.session_sender.is_open())
     }
 
     /// The links by the route table's index of their nodes.
-    pub(in crate::cluster) fn by_index(&self) -> arc_swap::Guard<Arc<Vec<Option<Arc<Link>>>>> {
+    pub(crate) fn by_index(&self) -> arc_swap::Guard<Arc<Vec<Option<Arc<Link>>>>> {
         self.by_index.load()
     }
 
-    pub(in crate::cluster) fn place(&self, index: NodeIdx, link: Option<Arc<Link>>) {
+    pub(crate) fn place(&self, index: NodeIdx, link: Option<Arc<Link>>) {
         self.by_index.rcu(|links| {
             let mut links = Vec::clone(links);
             if links.len() <= index.index() {
@@ -94,13 +90,13 @@ impl Links {
         });
     }
 
-    pub(in crate::cluster) fn wake_control(&self) {
+    pub(crate) fn wake_control(&self) {
         for link in self.by_index.load().iter().flatten() {
             link.wake_control();
         }
     }
 
-    pub(in crate::cluster) fn send_session_frame(&self, to: NodeId, frame: SessionFrame) {
+    pub(crate) fn send_session_frame(&self, to: NodeId, frame: SessionFrame) {
         if let Some(link) = self.get(to)
             && link.session_sender.send(frame.downgraded(|bit| link.has(bit)))
         {
@@ -110,7 +106,7 @@ impl Links {
 
     /// Sends a frame that must not be lost while the connection lasts. If the queue is full, restarts the
     /// connection, which resends all state.
-    pub(in crate::cluster) fn send_or_reconnect(&self, to: NodeId, frame: impl ControlFrame) {
+    pub(crate) fn send_or_reconnect(&self, to: NodeId, frame: impl ControlFrame) {
         let Some(link) = self.get(to) else { return };
         if link.session_sender.send(frame) {
             link.wake_control();
@@ -120,7 +116,7 @@ impl Links {
     }
 
     /// Answers a peer's flush markers, except those that are behind unsent entries.
-    pub(in crate::cluster) fn answer_flush_markers(&self, link: &Link) {
+    pub(crate) fn answer_flush_markers(&self, link: &Link) {
         let (markers, through) = link.queue.with(|queue| queue.take_flush_markers());
         for number in markers {
             let numbering = link.numbering();

@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Maximum number of entries.
-pub(in crate::cluster) const FORGOTTEN_MAX: usize = 1_024;
+pub(crate) const FORGOTTEN_MAX: usize = 1_024;
 
 /// A node and its last refused incarnation.
-pub(in crate::cluster) type Floor = (NodeId, u64);
+pub(crate) type Floor = (NodeId, u64);
 
 /// The forgotten nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Forgotten {
+pub(crate) struct Forgotten {
     floors: BTreeMap<NodeId, u64>,
     /// Incremented on every change, so a link knows when to resend the list.
     version: u64,
@@ -24,7 +24,7 @@ pub(in crate::cluster) struct Forgotten {
 
 impl Forgotten {
     /// Merges an entry. Returns true if the list changed.
-    pub(in crate::cluster) fn insert(&mut self, (node, floor): Floor) -> bool {
+    pub(crate) fn insert(&mut self, (node, floor): Floor) -> bool {
         if floor == 0 || self.refuses(node, floor) {
             return false;
         }
@@ -42,17 +42,17 @@ impl Forgotten {
     }
 
     /// Whether this incarnation of the node is refused.
-    pub(in crate::cluster) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
+    pub(crate) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
         self.floors.get(&node).is_some_and(|&floor| incarnation <= floor)
     }
 
     /// All entries, by id.
-    pub(in crate::cluster) fn list(&self) -> Vec<Floor> {
+    pub(crate) fn list(&self) -> Vec<Floor> {
         self.floors.iter().map(|(id, floor)| (*id, *floor)).collect()
     }
 
     /// Number of changes so far.
-    pub(in crate::cluster) fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version
     }
 }
@@ -60,7 +60,7 @@ impl Forgotten {
 /// Breaks the tie between two nodes that have forgotten each other, whose parts of the cluster could
 /// otherwise never merge: the node with the greater id accepts being forgotten. `own` is this node's id and
 /// incarnation; `floors` is the other node's list.
-pub(in crate::cluster) fn gives_way(own: Floor, other: NodeId, floors: &[Floor]) -> Option<Floor> {
+pub(crate) fn gives_way(own: Floor, other: NodeId, floors: &[Floor]) -> Option<Floor> {
     let (me, incarnation) = own;
     let mut floors = floors.iter().filter(|_| other < me);
     floors.find(|(id, floor)| *id == me && incarnation <= *floor).copied()

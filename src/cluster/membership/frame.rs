@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::forgotten::{FORGOTTEN_MAX, Floor};
 use super::past::EarlierLife;
-use crate::cluster::frame::{ControlFrame, FrameError, Kinds, get, put};
+use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
 
 /// Feature bit: the node reports its record of a peer's earlier incarnations.
 pub(super) const FEATURE_PAST: u64 = 1 << 15;

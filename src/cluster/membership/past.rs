@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::ABSENCE_MAX;
+use crate::node_id::NodeId;
+use crate::retained::ABSENCE_MAX;
 
 /// A peer's record of the last earlier incarnation of a node with which it was in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ const NOTE_AGE_MAX_MS: u64 = 5 * 60_000;
 
 /// The evidence about this node's earlier incarnations.
 #[derive(Debug)]
-pub(in crate::cluster) struct Past {
+pub(crate) struct Past {
     /// The incarnation that last wrote the data directory; 0 if there was none.
     data_of: u64,
     /// The directory's last liveness timestamp, in Unix milliseconds; 0 if unknown.
@@ -49,18 +49,18 @@ pub(in crate::cluster) struct Past {
 }
 
 impl Past {
-    pub(in crate::cluster) fn new(data_of: u64, data_until_ms: u64) -> Self {
+    pub(crate) fn new(data_of: u64, data_until_ms: u64) -> Self {
         Self { data_of, data_until_ms, told: BTreeSet::new(), is_confirmed: false, is_out_of_date: false }
     }
 
     /// Whether the peer has sent its record, or there is no earlier data to check.
-    pub(in crate::cluster) fn has_heard(&self, peer: NodeId) -> bool {
+    pub(crate) fn has_heard(&self, peer: NodeId) -> bool {
         self.data_of == 0 || self.told.contains(&peer)
     }
 
     /// Handles a peer's record. Only its first report counts; later ones follow a reconnect. `born_ms` is the
     /// start of the current incarnation, in Unix milliseconds.
-    pub(in crate::cluster) fn on_told(
+    pub(crate) fn on_told(
         &mut self,
         peer: NodeId,
         life: Option<EarlierLife>,

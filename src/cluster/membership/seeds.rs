@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// The outcome of a search for the nodes at all seeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Seeds {
+pub(crate) enum Seeds {
     Found(BTreeSet<NodeId>),
     /// No node is known at these seeds.
     Missing(Vec<String>),
@@ -16,15 +16,12 @@ pub(in crate::cluster) enum Seeds {
 }
 
 /// Whether a node's address is that of a seed with these resolved addresses.
-pub(in crate::cluster) fn is_at(address: &str, seed: &str, resolved: &[SocketAddr]) -> bool {
+pub(crate) fn is_at(address: &str, seed: &str, resolved: &[SocketAddr]) -> bool {
     address == seed || address.parse().is_ok_and(|address: SocketAddr| resolved.contains(&address))
 }
 
 /// Finds the seeds among these nodes and their addresses.
-pub(in crate::cluster) fn find(
-    seeds: &BTreeMap<String, Vec<SocketAddr>>,
-    nodes: &[(NodeId, String)],
-) -> Seeds {
+pub(crate) fn find(seeds: &BTreeMap<String, Vec<SocketAddr>>, nodes: &[(NodeId, String)]) -> Seeds {
     let (mut found, mut missing) = (BTreeSet::new(), Vec::new());
     for (seed, resolved) in seeds {
         let of_family =

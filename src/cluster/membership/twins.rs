@@ -29,23 +29,23 @@ pub enum Renewal {
 
 /// This process's status in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Standing {
+pub(crate) struct Standing {
     /// The process has started to accept clients.
-    pub(in crate::cluster) is_serving: bool,
+    pub(crate) is_serving: bool,
     /// At least one peer is live.
-    pub(in crate::cluster) is_accepted: bool,
+    pub(crate) is_accepted: bool,
     /// At least one running peer has had no link to this process for a long time.
-    pub(in crate::cluster) is_refused: bool,
+    pub(crate) is_refused: bool,
 }
 
 /// Another process that answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Twin {
-    pub(in crate::cluster) incarnation: u64,
+pub(crate) struct Twin {
+    pub(crate) incarnation: u64,
     /// `host:port` of its mesh port.
-    pub(in crate::cluster) address: String,
+    pub(crate) address: String,
     /// The incarnation that last wrote the data directory from which the twin started; 0 if unknown.
-    pub(in crate::cluster) data_of: u64,
+    pub(crate) data_of: u64,
 }
 
 /// A process that has, or had, this node's id.
@@ -59,7 +59,7 @@ struct Namesake {
 
 /// All other known processes with this node's id.
 #[derive(Debug)]
-pub(in crate::cluster) struct Twins {
+pub(crate) struct Twins {
     /// This process's incarnation.
     own: u64,
     /// The incarnation that last wrote the data directory from which this process started; 0 if there was
@@ -71,12 +71,12 @@ pub(in crate::cluster) struct Twins {
 }
 
 impl Twins {
-    pub(in crate::cluster) fn new(own: u64, data_of: u64) -> Self {
+    pub(crate) fn new(own: u64, data_of: u64) -> Self {
         Self { own, data_of, namesakes: BTreeMap::new(), twin: None }
     }
 
     /// Gossip knows a process with this node's id.
-    pub(in crate::cluster) fn on_namesake(&mut self, incarnation: u64, address: &str, heartbeat: u64) {
+    pub(crate) fn on_namesake(&mut self, incarnation: u64, address: &str, heartbeat: u64) {
         if incarnation == self.own {
             return;
         }
@@ -91,7 +91,7 @@ impl Twins {
 
     /// The addresses to probe now. Each process is probed once, and again while it answers or its heartbeat
     /// increases.
-    pub(in crate::cluster) fn take_addresses(&mut self, now: Instant) -> Vec<String> {
+    pub(crate) fn take_addresses(&mut self, now: Instant) -> Vec<String> {
         let answering = self.twin.as_ref().map(|twin| twin.incarnation);
         let mut addresses = Vec::new();
         for (incarnation, namesake) in &mut self.namesakes {
@@ -108,7 +108,7 @@ impl Twins {
     }
 
     /// Records a probe's result: the twin at the address, if any.
-    pub(in crate::cluster) fn on_answer(&mut self, address: &str, twin: Option<Twin>) {
+    pub(crate) fn on_answer(&mut self, address: &str, twin: Option<Twin>) {
         if let Some(twin) = &twin {
             self.on_namesake(twin.incarnation, address, 0);
         }
@@ -118,12 +118,12 @@ impl Twins {
     }
 
     /// The other process that lives, if there is one.
-    pub(in crate::cluster) fn twin(&self) -> Option<&Twin> {
+    pub(crate) fn twin(&self) -> Option<&Twin> {
         self.twin.as_ref()
     }
 
     /// Whether this process has to start anew, and how.
-    pub(in crate::cluster) fn renewal(&self, standing: Standing) -> Option<Renewal> {
+    pub(crate) fn renewal(&self, standing: Standing) -> Option<Renewal> {
         let Standing { is_serving, is_accepted, is_refused } = standing;
         let Some(twin) = &self.twin else {
             let newest = self.namesakes.last_key_value().map(|(incarnation, _)| *incarnation);
@@ -147,8 +147,9 @@ impl Twins {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     const STARTING: Standing = Standing { is_serving: false, is_accepted: false, is_refused: false };
     const ACCEPTED: Standing = Standing { is_serving: true, is_accepted: true, is_refused: false };

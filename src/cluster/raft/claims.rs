@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use flockmq_mqtt::session::ClientId;
 use serde::{Deserialize, Serialize};
 
 use super::command::{ClientKey, Ownership};
 use super::proposals::Ticket;
-use crate::session::ClientId;
 
 /// The place at which a client may still be connected from before a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

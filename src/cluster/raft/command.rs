@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use flockmq_mqtt::session::ClientId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::cluster::node_id::NodeId;
-use crate::session::ClientId;
+use crate::node_id::NodeId;
 
 /// A member's identity in the group. Random, and stored with the log, so a node that has lost its log has a new one.
 pub(super) type RaftId = u64;

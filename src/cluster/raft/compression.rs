@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write as _};
 
-use crate::cluster::settings::Compression;
+use crate::settings::Compression;
 
 /// Largest snapshot, enough for 30 million clients.
 pub(super) const SNAPSHOT_BYTES_MAX: usize = 1 << 30;

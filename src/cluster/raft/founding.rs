@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::command::{GroupId, RaftId};
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// A node's report of its place in Raft mode, which it sends to all peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

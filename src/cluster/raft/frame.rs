@@ -1,5 +1,6 @@
 //! The frames of Raft mode. docs/internals/raft.md specifies their bodies.
 
+use flockmq_mqtt::log_position::LogPosition;
 use serde::{Deserialize, Serialize};
 
 use super::claims::Predecessor;
@@ -7,11 +8,10 @@ use super::command::{Batch, ClientKey, GroupId, RaftId};
 use super::founding::Standing;
 use super::leases::LeaseRequest;
 use super::log::{Entry, Position, SnapshotHead, Vote};
-use crate::cluster::frame::feature_bits::FEATURE_RAFT;
-use crate::cluster::frame::{ControlFrame, FrameError, Kinds, get, put};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::log_position::LogPosition;
+use crate::frame::feature_bits::FEATURE_RAFT;
+use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[

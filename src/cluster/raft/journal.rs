@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{GroupId, RaftId};
 use super::log::{Entry, Position, SnapshotHead, Vote};
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// The beginning of both files, with the version of their layout.
 const MAGIC: &[u8] = b"FLKRAFT1";

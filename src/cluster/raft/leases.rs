@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::Decision;
 use super::table::Head;
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// A node's request for a lease, which counts from the moment at which the node asks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::command::{Proposal, RaftId};
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// The place of an entry in the log. Two leaders of one term are ordered by their ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::command::{Batch, ClientKey, Command};
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Most commands that wait for a batch. Claims beyond that are refused.
 const WAITING_MAX: usize = 1 << 16;

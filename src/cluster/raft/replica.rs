@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
+use flockmq_mqtt::session::ClientId;
+
 use super::claims::{Attempt, Claims, Grant, Predecessor};
 use super::command::{ClientKey, Command, Ownership, Proposal, Seat};
 use super::proposals::{Proposals, Ticket};
 use super::table::{Event, Table};
-use crate::cluster::node_id::NodeId;
-use crate::session::ClientId;
+use crate::node_id::NodeId;
 
 /// The outcomes of claims whose clients wait; `None` is a refusal.
 pub(super) type Outcomes = Vec<(Ticket, Option<Grant>)>;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Batch, ClientKey, Command, Decision, Ownership, Proposal, RaftId, Seat};
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Number of shards of the claims. A snapshot shares them with the table until they are written to.
 const SHARDS: usize = 256;

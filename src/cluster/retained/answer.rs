@@ -4,11 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use flockmq_mqtt::message::{Body, ReadAhead, Reading, StoredMessage, Wanted, next_wanted};
+use flockmq_mqtt::topic::{TopicFilter, TopicName};
+
 use super::replica::{Missing, Replica};
 use super::{Lookup, RetainedStore};
-use crate::cluster::stamp::Stamp;
-use crate::message::{Body, ReadAhead, Reading, StoredMessage, Wanted, next_wanted};
-use crate::topic::{TopicFilter, TopicName};
+use crate::stamp::Stamp;
 
 /// Maximum number of entries found per scan step.
 const FOUND_MAX: usize = 128;

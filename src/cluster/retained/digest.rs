@@ -1,8 +1,8 @@
 //! The digest that replicas compare: one order-independent, incrementally updated hash for each of a fixed
 //! number of buckets.
 
-use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
-use crate::cluster::stamp::Stamp;
+use crate::hash::{FNV_OFFSET, fnv, mix};
+use crate::stamp::Stamp;
 
 /// Number of buckets into which topics are hashed. Replicas exchange the buckets that differ.
 pub const BUCKETS: usize = 256;

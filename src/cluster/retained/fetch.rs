@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::message::Message;
-use crate::topic::TopicName;
+use flockmq_mqtt::message::Message;
+use flockmq_mqtt::topic::TopicName;
+
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The limits for the results of one fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +153,7 @@ mod tests {
     const ROOM: Room = Room { topics: 100, bytes: 100_000 };
 
     fn topic(name: &str) -> TopicName {
-        crate::topic::TopicRef::parse(name).unwrap().into()
+        flockmq_mqtt::topic::TopicRef::parse(name).unwrap().into()
     }
 
     fn stamp(time: u64) -> Stamp {

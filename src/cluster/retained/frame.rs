@@ -1,18 +1,14 @@
 //! Frames of retained messages: PRIVATE RETAIN on the data stream, digests and PRIVATE SUBSCRIBE on the control stream.
 
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use serde::{Deserialize, Serialize};
 
 use super::{BUCKETS, Hashes};
-use crate::cluster::frame::feature_bits::FEATURE_FETCH;
-use crate::cluster::frame::publish::{
-    BodyReader, Publish, decode_number, decode_publish, encode_number, sized,
-};
-use crate::cluster::frame::{
-    ControlFrame, FRAME_VERSION, FrameError, HEADER_LEN, Kinds, LENGTH_LEN, get, put,
-};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::topic::{TopicFilter, TopicRef};
+use crate::frame::feature_bits::FEATURE_FETCH;
+use crate::frame::publish::{BodyReader, Publish, decode_number, decode_publish, encode_number, sized};
+use crate::frame::{ControlFrame, FRAME_VERSION, FrameError, HEADER_LEN, Kinds, LENGTH_LEN, get, put};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[

@@ -22,15 +22,15 @@ pub(crate) mod tests;
 
 use std::sync::Arc;
 
-use super::stamp::Stamp;
-use crate::message::{Reading, StoredMessage, Wanted};
-use crate::topic::{TopicFilter, TopicName};
+use flockmq_mqtt::message::{Reading, StoredMessage, Wanted};
+use flockmq_mqtt::topic::{TopicFilter, TopicName};
 
 pub use self::answer::{Answer, FetchAnswer, Found};
 pub use self::digest::{BUCKETS, Hashes, bucket_of};
 pub use self::fetch::{Fetch, NoRoom, Room};
 pub use self::repair::{Ask, Repair};
 pub use self::replica::{ABSENCE_MAX, Missing, News, Replica};
+use super::stamp::Stamp;
 
 /// Finds the message behind an entry that is not a deletion.
 pub type Lookup<'a> = dyn Fn(&TopicName) -> Option<StoredMessage> + 'a;

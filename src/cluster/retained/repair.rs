@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::digest::Hashes;
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Timeout for a request without progress.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -210,9 +210,10 @@ impl Peer {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::super::BUCKETS;
     use super::*;
-    use crate::net::clock;
 
     const A: NodeId = NodeId::new(1);
     const B: NodeId = NodeId::new(2);

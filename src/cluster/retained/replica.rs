@@ -11,11 +11,12 @@ use std::collections::btree_map::Entry;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::topic::TopicName;
+
 use super::digest::{BUCKETS, Hashes, bucket_of, fingerprint};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::seeded_bugs::{self, Bug};
-use crate::topic::TopicName;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// Maximum number of tombstones. Beyond it, the bucket's oldest is dropped even if some node has not seen it.
 const DEAD_MAX: usize = 1_000_000;

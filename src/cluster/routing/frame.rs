@@ -1,18 +1,16 @@
 //! The wire form of routes, changes and digests.
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::topic::{ShareName, TOPIC_BYTES_MAX, TopicFilter};
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::{SnapshotBegin, SnapshotChunk, SnapshotResume, WireChunk};
 use super::table::{Change, DELTA_BYTES_MAX, Delta, Digest, RouteKey};
-use crate::cluster::frame::{
-    CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, HEADER_LEN, Kinds, append, get, put,
-};
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
-use crate::topic::{ShareName, TOPIC_BYTES_MAX, TopicFilter};
+use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, HEADER_LEN, Kinds, append, get, put};
+use crate::node_id::NodeId;
 
 /// The kinds of these frames.
-pub(in crate::cluster) const KINDS: &[Kinds] = &[
+pub(crate) const KINDS: &[Kinds] = &[
     Kinds::control(HELLO..=SNAPSHOT_END, "routes"),
     Kinds::control(PULL..=PULL_REFUSED, "pull"),
     Kinds::control(SNAPSHOT_RESUME..=SNAPSHOT_RESUME, "snapshot"),
@@ -86,7 +84,7 @@ pub enum RouteFrame {
 
 impl RouteFrame {
     /// The name in the error for a frame that arrives in the wrong place.
-    pub(in crate::cluster) fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Hello { .. } => "hello",
             Self::HelloReply { .. } => "hello reply",

@@ -5,14 +5,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use flockmq_mqtt::topic::{
+    FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind, TopicFilter, TopicRef,
+};
 use smallvec::SmallVec;
 
-use crate::cluster::node_id::NodeId;
-use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind, TopicFilter, TopicRef};
+use crate::node_id::NodeId;
 
 /// Offline interest by peer. Cheap to clone, so it can be replaced while readers use it.
 #[derive(Clone, Default)]
-pub(in crate::cluster) struct OfflineInterest(BTreeMap<NodeId, Arc<Peer>>);
+pub(crate) struct OfflineInterest(BTreeMap<NodeId, Arc<Peer>>);
 
 /// The subscriptions of one peer's persistent sessions.
 #[derive(Default)]
@@ -33,11 +35,7 @@ struct Wanted {
 
 impl OfflineInterest {
     /// Records the subscriptions of the persistent sessions of a peer that has left.
-    pub(in crate::cluster) fn insert(
-        &mut self,
-        peer: NodeId,
-        filters: impl IntoIterator<Item = SubscriptionFilter>,
-    ) {
+    pub(crate) fn insert(&mut self, peer: NodeId, filters: impl IntoIterator<Item = SubscriptionFilter>) {
         let mut wants = Peer::default();
         for SubscriptionFilter { kind, filter } in filters {
             let wanted = wants.index.get_or_insert_with(&filter, Wanted::default);
@@ -55,29 +53,29 @@ impl OfflineInterest {
     }
 
     /// Removes a peer that has returned or is no longer expected.
-    pub(in crate::cluster) fn remove(&mut self, peer: NodeId) {
+    pub(crate) fn remove(&mut self, peer: NodeId) {
         self.0.remove(&peer);
     }
 
-    pub(in crate::cluster) fn contains(&self, peer: NodeId) -> bool {
+    pub(crate) fn contains(&self, peer: NodeId) -> bool {
         self.0.contains_key(&peer)
     }
 
-    pub(in crate::cluster) fn ids(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = NodeId> {
         self.0.keys().copied()
     }
 
-    pub(in crate::cluster) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether any offline peer has shared subscriptions.
-    pub(in crate::cluster) fn has_groups(&self) -> bool {
+    pub(crate) fn has_groups(&self) -> bool {
         self.0.values().any(|wants| wants.has_groups)
     }
 
     /// The offline peers with a non-shared subscription that matches this topic.
-    pub(in crate::cluster) fn peers(&self, topic: TopicRef<'_>) -> SmallVec<[NodeId; 2]> {
+    pub(crate) fn peers(&self, topic: TopicRef<'_>) -> SmallVec<[NodeId; 2]> {
         let wants_it = |wants: &Peer| {
             let mut is_plain = false;
             wants.index.for_each_match(topic, |wanted| is_plain |= wanted.is_plain);
@@ -87,7 +85,7 @@ impl OfflineInterest {
     }
 
     /// The shared subscriptions that match this topic, each with the first offline peer that has a member.
-    pub(in crate::cluster) fn groups(&self, topic: TopicRef<'_>) -> BTreeMap<SubscriptionFilter, NodeId> {
+    pub(crate) fn groups(&self, topic: TopicRef<'_>) -> BTreeMap<SubscriptionFilter, NodeId> {
         let mut groups = BTreeMap::new();
         for (peer, _) in self.0.iter().filter(|(_, wants)| wants.has_groups) {
             let shared = self.filters(*peer, topic).into_iter().filter(|filter| filter.share().is_some());
@@ -97,7 +95,7 @@ impl OfflineInterest {
     }
 
     /// The first peer that has members of this group.
-    pub(in crate::cluster) fn holder(&self, share: &SubscriptionFilter) -> Option<NodeId> {
+    pub(crate) fn holder(&self, share: &SubscriptionFilter) -> Option<NodeId> {
         let name = share.share()?;
         let has =
             |wants: &Peer| wants.index.get(&share.filter).is_some_and(|wanted| wanted.shares.contains(name));
@@ -105,7 +103,7 @@ impl OfflineInterest {
     }
 
     /// The peer's subscriptions that match this topic.
-    pub(in crate::cluster) fn filters(&self, peer: NodeId, topic: TopicRef<'_>) -> Vec<SubscriptionFilter> {
+    pub(crate) fn filters(&self, peer: NodeId, topic: TopicRef<'_>) -> Vec<SubscriptionFilter> {
         let mut filters = Vec::new();
         let mut add = |filter: &TopicFilter, wanted: &Wanted| {
             let shares =

@@ -1,15 +1,15 @@
 //! Splits a route snapshot into frames and reassembles it. Chunks are small, so they do not block the stream
 //! for long.
 
+use flockmq_mqtt::log_position::LogPosition;
 use lz4_flex::block;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::frame::{ROUTE_LEN_MAX, RouteFrame, WireRoute};
 use super::table::{DELTA_BYTES_MAX, Digest, RouteKey, Snapshot, add_hashes};
-use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, FrameError, get, write};
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use crate::frame::{CONTROL_FRAME_LEN_MAX, FrameError, get, write};
+use crate::node_id::NodeId;
 
 /// Maximum number of routes in a snapshot.
 pub const SNAPSHOT_KEYS_MAX: u64 = 16 * 1_024 * 1_024;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
-use tracing::error;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::error;
 
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
 
 /// The acknowledgements that a route had when its barrier ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,16 +28,16 @@ impl Reach {
 }
 
 /// Callback for the end of a barrier.
-pub(in crate::cluster) type Done = Box<dyn FnOnce(Reach) + Send>;
+pub(crate) type Done = Box<dyn FnOnce(Reach) + Send>;
 
 /// Barriers that ended, to be run by the caller when it holds no lock.
 #[derive(Default)]
 #[must_use]
-pub(in crate::cluster) struct Ended(Vec<(Done, Reach)>);
+pub(crate) struct Ended(Vec<(Done, Reach)>);
 
 impl Ended {
     /// Runs the callbacks. Panics are caught, so they cannot end the link that delivered the acknowledgement.
-    pub(in crate::cluster) fn run(self) {
+    pub(crate) fn run(self) {
         for (done, reach) in self.0 {
             if catch_unwind(AssertUnwindSafe(|| done(reach))).is_err() {
                 error!("a callback that waited for a route panicked");
@@ -45,19 +45,19 @@ impl Ended {
         }
     }
 
-    pub(in crate::cluster) fn append(&mut self, mut other: Self) {
+    pub(crate) fn append(&mut self, mut other: Self) {
         self.0.append(&mut other.0);
     }
 
     /// Number of barriers that ended without all acknowledgements.
-    pub(in crate::cluster) fn incomplete(&self) -> usize {
+    pub(crate) fn incomplete(&self) -> usize {
         self.0.iter().filter(|(_, reach)| !reach.is_everybody()).count()
     }
 }
 
 /// All waiting barriers, and what each peer that counts has acknowledged.
 #[derive(Default)]
-pub(in crate::cluster) struct SubackBarriers {
+pub(crate) struct SubackBarriers {
     acked: BTreeMap<NodeId, LogPosition>,
     waiting: BTreeMap<(LogPosition, u64), Done>,
     /// Ordered by deadline, since all barriers have the same timeout.
@@ -67,7 +67,7 @@ pub(in crate::cluster) struct SubackBarriers {
 
 impl SubackBarriers {
     /// Starts a barrier; it may end in the same call.
-    pub(in crate::cluster) fn wait(&mut self, position: LogPosition, deadline: Instant, done: Done) -> Ended {
+    pub(crate) fn wait(&mut self, position: LogPosition, deadline: Instant, done: Done) -> Ended {
         if self.everybody_has(position) {
             return Ended(vec![(done, self.reach(position))]);
         }
@@ -79,7 +79,7 @@ impl SubackBarriers {
     }
 
     /// A peer acknowledged; ignored for peers that do not count.
-    pub(in crate::cluster) fn on_ack(&mut self, peer: NodeId, position: LogPosition) -> Ended {
+    pub(crate) fn on_ack(&mut self, peer: NodeId, position: LogPosition) -> Ended {
         match self.acked.get_mut(&peer) {
             Some(acked) if *acked < position => *acked = position,
             _ => return Ended::default(),
@@ -88,14 +88,14 @@ impl SubackBarriers {
     }
 
     /// From now on the barriers wait for this peer too. `acked` is what it acknowledged already.
-    pub(in crate::cluster) fn count(&mut self, peer: NodeId, acked: LogPosition) -> Ended {
+    pub(crate) fn count(&mut self, peer: NodeId, acked: LogPosition) -> Ended {
         self.acked.insert(peer, acked);
         // The peer may already have been counted at a lower position.
         self.finish_reached()
     }
 
     /// The peer is gone: nobody waits for it any more.
-    pub(in crate::cluster) fn discount(&mut self, peer: NodeId) -> Ended {
+    pub(crate) fn discount(&mut self, peer: NodeId) -> Ended {
         if self.acked.remove(&peer).is_none() {
             return Ended::default();
         }
@@ -103,7 +103,7 @@ impl SubackBarriers {
     }
 
     /// Ends the barriers whose time is up.
-    pub(in crate::cluster) fn on_timeout(&mut self, now: Instant) -> Ended {
+    pub(crate) fn on_timeout(&mut self, now: Instant) -> Ended {
         let mut ended = Ended::default();
         while let Some((deadline, key)) = self.deadlines.front().copied() {
             if deadline > now && self.waiting.contains_key(&key) {
@@ -118,12 +118,12 @@ impl SubackBarriers {
     }
 
     /// When [`SubackBarriers::on_timeout`] has something to do.
-    pub(in crate::cluster) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.deadlines.front().map(|(deadline, _)| *deadline)
     }
 
     /// Ends all barriers at shutdown.
-    pub(in crate::cluster) fn finish_all(&mut self) -> Ended {
+    pub(crate) fn finish_all(&mut self) -> Ended {
         self.deadlines.clear();
         let waiting = std::mem::take(&mut self.waiting);
         Ended(waiting.into_iter().map(|((position, _), done)| (done, self.reach(position))).collect())
@@ -131,7 +131,7 @@ impl SubackBarriers {
 
     /// Number of pending barriers.
     #[cfg(test)]
-    pub(in crate::cluster) fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.waiting.len().max(self.deadlines.len())
     }
 
@@ -169,8 +169,9 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
+    use flockmq_runtime::net::clock::now;
+
     use super::*;
-    use crate::net::clock::now;
 
     const TIMEOUT: Duration = Duration::from_millis(500);
 

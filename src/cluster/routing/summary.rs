@@ -1,12 +1,13 @@
 //! Compares how far nodes are with the logs of routes. Sans-io.
 
+use flockmq_mqtt::log_position::LogPosition;
+
 use super::table::{Digest, Routes};
-use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use crate::hash::{FNV_OFFSET, fnv, mix};
+use crate::node_id::NodeId;
 
 /// This node's positions in its own route log and in those of its peers.
-pub(in crate::cluster) fn positions(
+pub(crate) fn positions(
     me: NodeId,
     own: LogPosition,
     peers: impl Iterator<Item = NodeId>,
@@ -17,7 +18,7 @@ pub(in crate::cluster) fn positions(
 }
 
 /// An order-independent hash of all positions. Part of the protocol.
-pub(in crate::cluster) fn summary(positions: &[(NodeId, LogPosition)]) -> u64 {
+pub(crate) fn summary(positions: &[(NodeId, LogPosition)]) -> u64 {
     let hashes = positions.iter().map(|(owner, position)| {
         let hash = fnv(FNV_OFFSET, &owner.as_u128().to_be_bytes());
         let hash = fnv(hash, &position.incarnation.to_be_bytes());
@@ -27,6 +28,6 @@ pub(in crate::cluster) fn summary(positions: &[(NodeId, LogPosition)]) -> u64 {
 }
 
 /// Whether the local digest equals the owner's, or is at a later position.
-pub(in crate::cluster) fn agrees(here: Option<Digest>, claim: Digest) -> bool {
+pub(crate) fn agrees(here: Option<Digest>, claim: Digest) -> bool {
     here.is_some_and(|here| here == claim || claim.position < here.position)
 }

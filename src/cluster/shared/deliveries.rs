@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use flockmq_mqtt::message::{DeliveryOutcome, Qos, Room};
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::SharedDelivery;
-use crate::cluster::node_id::NodeId;
-use crate::message::{DeliveryOutcome, Qos, Room};
-use crate::topic::SubscriptionFilter;
+use crate::node_id::NodeId;
 
 /// Memory overhead of a delivery, in addition to its message.
 const DELIVERY_BYTES: usize = 256;

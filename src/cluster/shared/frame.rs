@@ -1,13 +1,13 @@
 //! Shared subscription frames: member load on the control stream; shared deliveries and their outcomes on the
 //! data stream.
 
+use flockmq_mqtt::message::{DeliveryOutcome, Room};
+use flockmq_mqtt::topic::{ShareName, SubscriptionFilter, TopicFilter};
 use serde::{Deserialize, Serialize};
 
 use super::GroupState;
-use crate::cluster::frame::publish::{BodyReader, Publish, decode_publish, group_len, push_group};
-use crate::cluster::frame::{ControlFrame, DATA_FRAME_LEN_MAX, FrameError, Kinds, append, get, put};
-use crate::message::{DeliveryOutcome, Room};
-use crate::topic::{ShareName, SubscriptionFilter, TopicFilter};
+use crate::frame::publish::{BodyReader, Publish, decode_publish, group_len, push_group};
+use crate::frame::{ControlFrame, DATA_FRAME_LEN_MAX, FrameError, Kinds, append, get, put};
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] =

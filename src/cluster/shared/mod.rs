@@ -13,14 +13,13 @@ mod tests;
 
 use std::sync::Arc;
 
+use flockmq_mqtt::message::{Message, Qos, Receipt, Room};
+use flockmq_mqtt::topic::SubscriptionFilter;
 use smallvec::SmallVec;
-
-use super::node_id::NodeId;
-use crate::message::{Message, Qos, Receipt, Room};
-use crate::topic::SubscriptionFilter;
 
 pub use self::deliveries::{Ended, Lost, SharedDeliveries};
 pub use self::states::{GroupSnapshot, NodeLoad, States};
+use super::node_id::NodeId;
 
 /// The availability and load of one node's members of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

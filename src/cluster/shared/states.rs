@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_mqtt::message::{Qos, Room};
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::{GroupState, RemoteGroup};
-use crate::cluster::node_id::NodeId;
-use crate::message::{Qos, Room};
-use crate::topic::SubscriptionFilter;
+use crate::node_id::NodeId;
 
 /// Number of message counters per group. Each publisher maps to one lane: see [`States::next_snapshot`].
 const LANES: usize = 16;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use flockmq_mqtt::message::{DeliveryOutcome, Publication, Tag};
+use flockmq_mqtt::topic::TopicRef;
 use proptest::prelude::*;
 use smallvec::SmallVec;
 
 use super::*;
-use crate::message::{DeliveryOutcome, Publication, Tag};
-use crate::topic::TopicRef;
 
 fn node(number: u128) -> NodeId {
     NodeId::new(number)

@@ -1,10 +1,10 @@
 //! The record of adopted nodes, which travels by gossip: a node reads it before it opens any link, to learn whether
 //! the sessions on its disk are still its own.
 
+use flockmq_mqtt::log_position::LogPosition;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
 
 /// The most that fits into one value of gossip, beside the settled incarnation.
 const BYTES_MAX: usize = 750;

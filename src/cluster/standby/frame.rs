@@ -1,15 +1,15 @@
 //! The frames of standbys: the log in pieces, a standby's progress, and the questions of an adoption.
 
 use bytes::Bytes;
+use flockmq_mqtt::log_position::LogPosition;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
-use crate::cluster::frame::{
+use crate::frame::feature_bits::FEATURE_SESSIONS;
+use crate::frame::{
     CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append, get, put, write,
 };
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// Feature bit: the node can be a standby, and passes spooled messages on to an adopter.
 pub(super) const FEATURE_STANDBY: u64 = 1 << 18;

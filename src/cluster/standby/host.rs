@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::message::{Message, MessageId};
-use crate::session::{ClientId, Snapshot};
-use crate::session_log::{Later, Log, SessionCopy};
+use flockmq_mqtt::message::{Message, MessageId};
+use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::session_log::{Later, Log, SessionCopy};
+
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// This node's sessions, as owner and as adopter. Implemented by the broker. A ticket names writes of the store.
 pub trait StandbyHost: Send + Sync {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::MessageId;
+
 use super::frame::Answer;
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
-use crate::message::MessageId;
+use crate::node_id::NodeId;
 
 /// Most messages that are remembered from the start of one spool. The owner can have received only the first ones.
 const FIRST_MAX: usize = 1 << 16;

@@ -6,14 +6,15 @@ mod rivals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use flockmq_mqtt::session::{ClientId, Snapshot};
+
 use super::frame::{Applicant, SessionFrame};
 use super::{
     Action, Arrived, Claimed, DEPARTURE_MAX, Demand, FETCHES_MAX, Failure, Fetch, MoveId, OFFERS_MAX,
     OLD_MIN, Older, Search, Takeover, TakeoverRequest, Ticket,
 };
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::session::{ClientId, Snapshot};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// Maximum number of redirects that a claim follows. Two nodes that each moved a since-ended session to the
 /// other would otherwise redirect forever.

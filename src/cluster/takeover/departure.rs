@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::{ClientId, Snapshot};
+
 use super::frame::{Applicant, SessionFrame};
 use super::{Action, DEPARTURE_MAX, MoveId, Takeover, TakeoverReply, TakeoverRequest};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::session::{ClientId, Snapshot};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// Time for which requests are redirected after a session has moved, to cover requests in flight.
 const MOVED_MAX: Duration = Duration::from_secs(10);

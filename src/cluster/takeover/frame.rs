@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::session::ClientId;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
-use crate::cluster::frame::{
+use crate::frame::feature_bits::FEATURE_SESSIONS;
+use crate::frame::{
     CLIENT_ID_BYTES_MAX, CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append,
     client_id, get, put, write,
 };
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// Feature bit: session requests state the user, and the node refuses to hand over another user's session.
 const FEATURE_OWNERS: u64 = 1 << 17;
@@ -210,7 +210,7 @@ struct WireReqBy<'a> {
 
 impl SessionFrame {
     /// The frame in a form that the peer understands. `has` tells the peer's feature bits.
-    pub(in crate::cluster) fn downgraded(self, has: impl Fn(u64) -> bool) -> Self {
+    pub(crate) fn downgraded(self, has: impl Fn(u64) -> bool) -> Self {
         match self {
             Self::Req { request, client, clean, joins, epoch, .. } if !has(FEATURE_OWNERS) => {
                 Self::Req { request, client, clean, joins, epoch, by: Applicant::Unsaid }

@@ -23,6 +23,8 @@ pub(super) mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::{ClientId, Snapshot};
+
 use self::claim::Claim;
 use self::departure::{Departure, Moved};
 use self::frame::{Applicant, SessionFrame};
@@ -30,7 +32,6 @@ use self::late_messages::LateMessages;
 use self::late_messages::tails::Tails;
 use super::node_id::{NodeId, first_number};
 use super::stamp::Stamp;
-use crate::session::{ClientId, Snapshot};
 
 /// Maximum number of concurrent session fetches without a waiting client.
 const FETCHES_MAX: usize = 64;

@@ -9,7 +9,7 @@ const FOUND_MAX: Duration = Duration::from_secs(1);
 
 /// Regular beats, and the last pause between two of them.
 #[derive(Debug)]
-pub(in crate::cluster) struct Pulse {
+pub(crate) struct Pulse {
     last: Instant,
     pause: Option<Pause>,
 }
@@ -21,12 +21,12 @@ struct Pause {
 }
 
 impl Pulse {
-    pub(in crate::cluster) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { last: now, pause: None }
     }
 
     /// To be called much more often than [`PAUSE_MIN`].
-    pub(in crate::cluster) fn beat(&mut self, now: Instant) {
+    pub(crate) fn beat(&mut self, now: Instant) {
         if self.last + PAUSE_MIN <= now {
             self.pause = Some(Pause { since: self.last, until: now });
         }
@@ -34,7 +34,7 @@ impl Pulse {
     }
 
     /// The earliest possible arrival time of input that is read now.
-    pub(in crate::cluster) fn earliest(&self, now: Instant) -> Instant {
+    pub(crate) fn earliest(&self, now: Instant) -> Instant {
         let present = (self.last + PAUSE_MIN <= now).then_some(self.last);
         let past = self.pause.filter(|pause| now < pause.until + FOUND_MAX).map(|pause| pause.since);
         past.or(present).unwrap_or(now)
@@ -43,8 +43,9 @@ impl Pulse {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     #[test]
     fn input_read_after_a_process_pause_dates_from_its_start() {

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::{ClientId, Snapshot};
+
 use super::frame::Applicant;
 use super::{Arrived, MoveId, TakeoverReply, TakeoverRequest};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::wills::WillReplica;
-use crate::log_position::LogPosition;
-use crate::session::{ClientId, Snapshot};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::wills::WillReplica;
 
 /// Maximum time that a client's new connection waits for the packets already received on its previous
 /// connection, on any node, to be handled.

@@ -2,11 +2,12 @@
 
 mod drain;
 mod merges;
-pub(in crate::cluster) mod world;
+pub(crate) mod world;
+
+use flockmq_runtime::net::clock;
 
 use self::world::{TIMEOUT, World, client, node};
 use super::*;
-use crate::net::clock;
 
 #[test]
 fn takeover_moves_the_session_and_leaves_nothing_behind() {

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use flockmq_mqtt::message::{Publication, Qos};
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::TcpListener;
+
 use super::node::{Node, Setup, publish, route, until};
 use super::proxy::Proxy;
 use super::registry::Registry;
-use crate::cluster::{ForgetError, JoinError, PeerState, RouteKey};
-use crate::message::{Publication, Qos};
-use crate::metrics::DropReason;
-use crate::net::TcpListener;
+use crate::{ForgetError, JoinError, PeerState, RouteKey};
 
 /// Whether nothing of the node is left in this one.
-fn is_gone_at(node: &Node, id: crate::cluster::NodeId) -> bool {
+fn is_gone_at(node: &Node, id: crate::NodeId) -> bool {
     let status = node.cluster.admin().status();
     let page = node.metrics.encode().unwrap();
     status.nodes.iter().all(|seen| seen.id != id)
@@ -114,7 +115,7 @@ async fn check_alone(node: &Node) {
     assert!(node.metrics.encode().unwrap().contains("flockmq_cluster_forgotten 1\n"));
     // The state changes slightly before the links are removed.
     until("nothing is sent to anybody", || node.publish("theirs", b"x") == 0).await;
-    let topic = crate::topic::TopicRef::parse("theirs").unwrap();
+    let topic = flockmq_mqtt::topic::TopicRef::parse("theirs").unwrap();
     assert_eq!(node.cluster.admin().explain(topic, Qos::AtLeastOnce).len(), 0);
     // Nobody is waited for.
     let reach = node.reachable("mine").await;
@@ -235,7 +236,7 @@ async fn the_routes_of_a_node_that_leaves_are_dropped_at_once() {
     let status = nodes[0].cluster.admin().status();
     let left = status.nodes.iter().find(|node| node.id == id).unwrap();
     assert_eq!((left.state, left.lag, left.digest_agrees), ("left", 0, true));
-    let topic = crate::topic::TopicRef::parse("mine").unwrap();
+    let topic = flockmq_mqtt::topic::TopicRef::parse("mine").unwrap();
     let hops = nodes[0].cluster.admin().explain(topic, Qos::AtLeastOnce);
     assert!(hops[0].why.contains("has left") && !hops[0].why.contains("not arrived"), "{hops:?}");
     let node = nodes[0].cluster.membership().forget("node2", false).unwrap();

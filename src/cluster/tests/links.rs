@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::metrics::DropReason;
 use tokio::time::timeout;
 
 use super::node::{Node, Setup, id, publish, route, until};
 use super::proxy::Proxy;
 use super::registry::Registry;
-use crate::cluster::{Claimed, Demand, PeerState};
-use crate::metrics::DropReason;
-use crate::session::ClientId;
+use crate::{Claimed, Demand, PeerState};
 
 /// Two nodes in step, each of which reaches the other through a proxy.
 struct Pair {

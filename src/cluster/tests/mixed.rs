@@ -3,10 +3,10 @@
 
 use super::node::{Node, Setup, id, route, until};
 use super::registry::Registry;
-use crate::cluster::PeerState;
-use crate::cluster::frame::feature_bits::FEATURES;
-use crate::cluster::link::handshake::Versions;
-use crate::cluster::link::release::Release;
+use crate::PeerState;
+use crate::frame::feature_bits::FEATURES;
+use crate::link::handshake::Versions;
+use crate::link::release::Release;
 
 /// Three nodes, of which the second is of another release.
 async fn mixed_flock(other: Release) -> Vec<Node> {

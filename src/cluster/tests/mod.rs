@@ -96,7 +96,7 @@ async fn forwarded_publish_arrives_unchanged() {
     let payload = vec![7; 300_000];
     let mut publication = publish("t", &payload);
     publication.retain = true;
-    publication.qos = crate::message::Qos::ExactlyOnce;
+    publication.qos = flockmq_mqtt::message::Qos::ExactlyOnce;
     publication.properties = &[0x26, 0, 1, b'k', 0, 1, b'v'];
     publication.publisher = Some("client 1");
     assert_eq!(nodes[0].forward(&publication), 1);

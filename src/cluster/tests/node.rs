@@ -4,23 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::message::{
+    MessageId, Publication, Qos, Reading, Receipt, Room, StoredMessage, Tag, Wanted,
+};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
+use flockmq_runtime::metrics::{DROP_REASONS, DropReason, Metrics};
+use flockmq_runtime::net::mesh::TcpListener;
+use flockmq_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use super::registry::Registry;
-use crate::cluster::link::release::Release;
-use crate::cluster::retained::tests::map::{Map, retained};
-use crate::cluster::retained::{Lookup, Replica};
-use crate::cluster::{
+use crate::link::release::Release;
+use crate::retained::tests::map::{Map, retained};
+use crate::retained::{Lookup, Replica};
+use crate::{
     Arrival, Cluster, Entrance, Identity, Inbound, InboundBurst, Keyring, NodeId, PeerState, Reach,
     RetainedStore, RouteKey, Secret, Settings, Stamp, Touched,
 };
-use crate::message::{MessageId, Publication, Qos, Reading, Receipt, Room, StoredMessage, Tag, Wanted};
-use crate::metrics::{DROP_REASONS, DropReason, Metrics};
-use crate::net::mesh::TcpListener;
-use crate::tasks::Tasks;
-use crate::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
 
 /// The settings that tests vary.
 #[derive(Clone)]
@@ -186,7 +188,7 @@ impl Node {
     /// Retains a message with the given timestamp.
     pub(super) fn retain_at(&self, stamp: Stamp, topic: &str, payload: &[u8]) -> usize {
         let publication = retained(topic, payload);
-        self.inbound.map.lock().set(crate::net::clock::now(), &publication, stamp);
+        self.inbound.map.lock().set(flockmq_runtime::net::clock::now(), &publication, stamp);
         let mut touched = Touched::new();
         let copies = self.cluster.forwarding().forward_retained(
             self.cluster.context().name_message(),
@@ -201,7 +203,7 @@ impl Node {
     /// Retains a message without forwarding it, as during a partition.
     pub(super) fn retain_alone(&self, topic: &str, payload: &[u8]) {
         let stamp = self.cluster.context().stamp();
-        self.inbound.map.lock().set(crate::net::clock::now(), &retained(topic, payload), stamp);
+        self.inbound.map.lock().set(flockmq_runtime::net::clock::now(), &retained(topic, payload), stamp);
     }
 
     /// Topics and payloads that are retained here.
@@ -211,7 +213,10 @@ impl Node {
 
     /// Number of repair requests for retained messages so far.
     pub(super) fn queries(&self) -> u64 {
-        self.metrics.cluster_repairs.get_or_create(&crate::metrics::ReasonLabel { reason: "retained" }).get()
+        crate::ClusterMetrics::new(&self.metrics)
+            .cluster_repairs
+            .get_or_create(&flockmq_runtime::metrics::ReasonLabel { reason: "retained" })
+            .get()
     }
 
     pub(super) fn state_of(&self, peer: NodeId) -> Option<PeerState> {
@@ -232,7 +237,10 @@ impl Node {
     }
 
     pub(super) fn rejected(&self, reason: &'static str) -> u64 {
-        self.metrics.cluster_rejected.get_or_create(&crate::metrics::ReasonLabel { reason }).get()
+        crate::ClusterMetrics::new(&self.metrics)
+            .cluster_rejected
+            .get_or_create(&flockmq_runtime::metrics::ReasonLabel { reason })
+            .get()
     }
 
     /// Total rejections whose reason starts with this prefix.

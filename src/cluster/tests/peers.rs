@@ -1,8 +1,9 @@
 //! Nodes that come and go.
 
+use flockmq_runtime::metrics::DropReason;
+
 use super::node::{Node, Setup, until};
-use crate::cluster::PeerState;
-use crate::metrics::DropReason;
+use crate::PeerState;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_node_is_down_and_its_next_incarnation_is_live() {

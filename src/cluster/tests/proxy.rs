@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use flockmq_runtime::net::mesh::{TcpListener, TcpStream};
+use flockmq_runtime::tasks::Tasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
-
-use crate::net::mesh::{TcpListener, TcpStream};
-use crate::tasks::Tasks;
 
 pub(super) struct Proxy {
     pub(super) address: String,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
-use crate::cluster::NodeId;
-use crate::cluster::membership::gossip::{Advertised, Member, Membership};
+use crate::NodeId;
+use crate::membership::gossip::{Advertised, Member, Membership};
 
 #[derive(Clone, Default)]
 pub(super) struct Registry(Arc<Mutex<Table>>);

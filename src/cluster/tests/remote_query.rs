@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::node::{Node, Setup, until};
-use crate::cluster::{Answer, QueryHandler, QueryMethod, RemoteQuery};
+use crate::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 
 /// Answers with the query's body, or else with its path repeated this many times.
 struct Echo(usize);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::node::{Node, Setup, id, until};
 use super::proxy::Proxy;
 use super::registry::Registry;
-use crate::cluster::retained::Answer;
-use crate::cluster::{RetainedStore as _, Stamp};
+use crate::retained::Answer;
+use crate::{RetainedStore as _, Stamp};
 
 fn map(entries: &[(&str, &str)]) -> BTreeMap<String, Vec<u8>> {
     entries.iter().map(|(topic, payload)| ((*topic).to_owned(), payload.as_bytes().to_vec())).collect()
@@ -227,7 +227,7 @@ async fn retained_fetch_returns_messages_from_all_linked_peers() {
     until("the others have heard of it", || nodes[2].inbound.moved.lock().len() == 3).await;
     assert_eq!(nodes[2].retained().len(), 1, "and do not keep it");
 
-    let filter = crate::topic::TopicFilter::parse("a/+").unwrap();
+    let filter = flockmq_mqtt::topic::TopicFilter::parse("a/+").unwrap();
     let mut id = 0;
     let asked = nodes[2].cluster.retained().fetch_retained(&filter, |begun| id = begun);
     assert_eq!(asked, [nodes[0].id, nodes[1].id].into());
@@ -271,7 +271,7 @@ async fn retained_mode_mismatch_raises_an_alarm() {
     // Nodes that replicate everything still store new publishes.
     nodes[1].retain("t", b"x");
     until("it is kept", || nodes[0].retained().len() == 1).await;
-    let filter = crate::topic::TopicFilter::parse("#").unwrap();
+    let filter = flockmq_mqtt::topic::TopicFilter::parse("#").unwrap();
     assert!(
         nodes[1].cluster.retained().fetch_retained(&filter, |_| {}).is_empty(),
         "it would not know the question"

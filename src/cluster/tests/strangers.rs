@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use flockmq_runtime::net::mesh::TcpStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::node::{Node, Setup, until};
-use crate::net::mesh::TcpStream;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_another_secret_or_name_never_joins() {

@@ -4,24 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::info;
+use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
-use tracing::info;
 
 use super::frame::WillFrame;
 use super::{Action, WillReplica, Wills};
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::node_id::{NodeId, first_number};
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::publishers::driver::PublishOrder;
-use crate::cluster::takeover::session_registry::driver::RegistryDriver;
-use crate::metrics::ReasonLabel;
-use crate::net::clock::now;
-use crate::session::ClientId;
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::membership::driver::MembershipDriver;
+use crate::node_id::{NodeId, first_number};
+use crate::stamp::Stamp;
+use crate::takeover::publishers::driver::PublishOrder;
+use crate::takeover::session_registry::driver::RegistryDriver;
 
 /// Replicates the Wills of this node's clients, and publishes those of nodes that have died.
 pub struct WillDriver {
@@ -35,7 +35,7 @@ pub struct WillDriver {
 }
 
 impl WillDriver {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         session_registry: &Arc<RegistryDriver>,
@@ -62,50 +62,50 @@ impl WillDriver {
     }
 
     /// Restores the Will replicas that an earlier incarnation published or found void, each as owner, client
-    /// and session epoch. Call before [`crate::cluster::Cluster::start`].
+    /// and session epoch. Call before [`crate::Cluster::start`].
     pub fn recover_spent_wills(&self, spent: impl IntoIterator<Item = (NodeId, ClientId, Stamp)>) {
         self.drive(|wills, _| wills.recover_spent(spent));
     }
 
     /// The node `at` claims the client's session under this epoch: an older Will that is held for the client is void.
-    pub(in crate::cluster) fn on_claim(&self, client: &ClientId, epoch: Stamp, at: NodeId) {
+    pub(crate) fn on_claim(&self, client: &ClientId, epoch: Stamp, at: NodeId) {
         self.drive(|wills, _| wills.on_claim(now(), client, epoch, at));
     }
 
     /// A peer is down.
-    pub(in crate::cluster) fn on_peer_down(&self, peer: NodeId) {
+    pub(crate) fn on_peer_down(&self, peer: NodeId) {
         let since = self.last_sign(peer);
         self.drive(|wills, _| wills.on_down(now(), peer, since));
     }
 
     /// Handles a peer that was down and is back with the same incarnation.
-    pub(in crate::cluster) fn on_peer_back(&self, peer: NodeId) {
+    pub(crate) fn on_peer_back(&self, peer: NodeId) {
         self.drive(|wills, out| wills.on_back(peer, out));
     }
 
     /// A peer has left in order, and sees to the Wills of its clients itself.
-    pub(in crate::cluster) fn on_peer_left(&self, peer: NodeId) {
+    pub(crate) fn on_peer_left(&self, peer: NodeId) {
         self.drive(|wills, _| wills.on_left(peer));
     }
 
     /// Handles a peer whose incarnation ended without a graceful leave.
-    pub(in crate::cluster) fn on_peer_ended(&self, peer: NodeId) {
+    pub(crate) fn on_peer_ended(&self, peer: NodeId) {
         self.drive(|wills, _| wills.on_ended(now(), peer));
     }
 
     /// Runs the Will timers and updates the metrics.
-    pub(in crate::cluster) fn on_tick(&self) {
+    pub(crate) fn on_tick(&self) {
         let is_idle = self.wills.lock().is_idle();
         if !is_idle {
             let live: BTreeSet<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
             self.drive(|wills, out| wills.on_timeout(now(), |node| live.contains(&node), out));
         }
         let (held, bytes) = self.wills.lock().held();
-        self.context.metrics.held_wills.set(i64::try_from(held).unwrap_or(i64::MAX));
-        self.context.metrics.held_will_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.context.counters.held_wills.set(i64::try_from(held).unwrap_or(i64::MAX));
+        self.context.counters.held_will_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
-    pub(in crate::cluster) fn on_frame(&self, from: NodeId, frame: WillFrame) {
+    pub(crate) fn on_frame(&self, from: NodeId, frame: WillFrame) {
         self.drive(|wills, out| wills.on_frame(now(), from, frame, out));
     }
 
@@ -173,7 +173,7 @@ impl WillDriver {
             }
             Action::Count(outcome) => {
                 let label = ReasonLabel { reason: outcome.as_str() };
-                self.context.metrics.held_will_fates.get_or_create(&label).inc();
+                self.context.counters.held_will_fates.get_or_create(&label).inc();
             }
         }
     }

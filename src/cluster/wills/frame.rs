@@ -1,12 +1,12 @@
 //! Will replication frames.
 
+use flockmq_mqtt::session::ClientId;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
-use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, client_id, get, put};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use crate::frame::feature_bits::FEATURE_SESSIONS;
+use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, client_id, get, put};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::control(ENTRUST..=FIRE, "Will").needing(FEATURE_SESSIONS)];

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::ClientId;
+
 use super::frame::PublishVote;
 use super::{ANSWER_MAX, Action, RETRY_PAUSE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// Memory overhead of an entry, in addition to the Will and the Client Identifier.
 const OVERHEAD: usize = size_of::<Held>() + 128;

@@ -20,14 +20,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::ClientId;
+
+pub use self::frame::WILL_BYTES_MAX;
 use self::frame::{PublishVote, WillFrame};
 use self::held::Held;
 use self::owned::Owned;
 use super::node_id::NodeId;
 use super::stamp::Stamp;
-use crate::session::ClientId;
-
-pub use self::frame::WILL_BYTES_MAX;
 
 /// Holders of each Will.
 const HOLDERS: usize = 2;

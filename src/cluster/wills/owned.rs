@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use flockmq_mqtt::session::ClientId;
+
 use super::frame::WillFrame;
 use super::{Action, HOLDERS, SETTLE_PAUSE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::rendezvous::first_nodes;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use crate::node_id::NodeId;
+use crate::rendezvous::first_nodes;
+use crate::stamp::Stamp;
 
 /// The replication state of a local client's Will. The broker has its contents.
 #[derive(Debug)]

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
+use flockmq_runtime::net::clock;
 use proptest::prelude::*;
 
 use super::*;
-use crate::cluster::rendezvous::first_nodes;
-use crate::net::clock;
+use crate::rendezvous::first_nodes;
 
 const DEAD_AFTER: Duration = Duration::from_millis(2_500);
 /// The node whose client has the Will.

@@ -6,16 +6,16 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use flockmq_auth::http_users::Role;
+use flockmq_auth::managed::{API_KEYS_MAX, ApiKey, KEY, check_key_name, entry_key};
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{AccessSpread, change, check_room, entries, full, parse_query, registry, remove_entry};
-use crate::auth::http_users::Role;
-use crate::auth::managed::{API_KEYS_MAX, ApiKey, KEY, check_key_name, entry_key};
-use crate::http::State;
-use crate::http::changes::{Body, Refusal, allow, permit};
-use crate::http::openapi::{Routes, serve};
-use crate::net::clock;
+use crate::State;
+use crate::changes::{Body, Refusal, allow, permit};
+use crate::openapi::{Routes, serve};
 
 /// Longest life of a key with an end: 100 years.
 const SECONDS_MAX: u64 = 3_153_600_000;

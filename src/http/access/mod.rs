@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use flockmq_cluster::{AccessEdit, AccessEntry, AccessRegistry, Confirmation, NodeId, NodeStatus, TableFull};
+use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -16,8 +18,6 @@ use super::State;
 use super::changes::Refusal;
 use super::openapi::Routes;
 use super::query::Query;
-use crate::cluster::{AccessEdit, AccessEntry, AccessRegistry, Confirmation, NodeId, NodeStatus, TableFull};
-use crate::net::clock;
 
 /// Time that a change waits for the nodes that are present; shorter than the timeout of the caller.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(3);

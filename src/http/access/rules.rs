@@ -5,14 +5,14 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::HeaderMap;
+use flockmq_auth::managed::{ManagedRule, RULE, RULES_MAX, RuleAction, RuleId, RulePermission, entry_key};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{AccessSpread, change, check_room, entries, full, parse_query, registry, remove_entry};
-use crate::auth::managed::{ManagedRule, RULE, RULES_MAX, RuleAction, RuleId, RulePermission, entry_key};
-use crate::http::State;
-use crate::http::changes::{Body, Refusal, allow, permit};
-use crate::http::openapi::{Routes, serve};
+use crate::State;
+use crate::changes::{Body, Refusal, allow, permit};
+use crate::openapi::{Routes, serve};
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, add, remove);

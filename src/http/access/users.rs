@@ -7,20 +7,20 @@ use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
+use flockmq_auth::managed::{
+    DECOY_SEED, MANAGED_USERS_MAX, Password, USER, UserName, Verifier, entry_key, hash_password,
+};
+use flockmq_broker::Pattern;
+use flockmq_cluster::AccessEdit;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{AccessSpread, change, check_room, entries, full, parse_query, registry, remove_entry};
-use crate::auth::managed::{
-    DECOY_SEED, MANAGED_USERS_MAX, Password, USER, UserName, Verifier, entry_key, hash_password,
-};
-use crate::broker::Pattern;
-use crate::cluster::AccessEdit;
-use crate::http::State;
-use crate::http::changes::{Body, Refusal, allow, permit};
-use crate::http::listings::page;
-use crate::http::openapi::{Paging, Routes, serve};
+use crate::State;
+use crate::changes::{Body, Refusal, allow, permit};
+use crate::listings::page;
+use crate::openapi::{Paging, Routes, serve};
 
 const ANONYMOUS: &str = "this node also accepts anonymous clients: auth.allow_anonymous = false ends that";
 

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
+use flockmq_cluster::NodeId;
+use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::conditions::{Alarm, AlarmKey};
 use super::reports::refresh;
-use crate::cluster::NodeId;
-use crate::http::State;
-use crate::http::changes::Refusal;
-use crate::http::flock::Unreachable;
-use crate::http::openapi::{Routes, serve};
-use crate::http::query::Query;
-use crate::net::clock;
+use crate::State;
+use crate::changes::Refusal;
+use crate::flock::Unreachable;
+use crate::openapi::{Routes, serve};
+use crate::query::Query;
 
 /// Time that the answer waits for peers: longer than a query to a silent one takes to fail.
 const PATIENCE: Duration = Duration::from_secs(4);

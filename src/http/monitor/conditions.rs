@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::{NodeId, NodeStatus, Status};
+use flockmq_runtime::incidents::remedy;
+use flockmq_runtime::metrics::{Fullness, ReasonLabel};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::events::{FlockEvent, cut_off};
 use super::series::{Series, add};
-use crate::cluster::{NodeId, NodeStatus, Status};
-use crate::http::State;
-use crate::incidents::remedy;
-use crate::metrics::{Fullness, ReasonLabel};
+use crate::State;
 
 /// Time for which a loss or a refusal keeps its alarm raised.
 const RECENT: Duration = Duration::from_secs(60);

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_cluster::{NodeId, NodeStatus, Status};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use crate::cluster::{NodeId, NodeStatus, Status};
 
 /// Time after this node's start in which it meets the nodes that were there before it.
 const MEETING_MS: u64 = 30_000;

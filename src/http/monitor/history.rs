@@ -7,6 +7,8 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::Extensions;
 use axum::response::Response;
+use flockmq_cluster::NodeId;
+use flockmq_runtime::net::clock;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -17,14 +19,12 @@ use super::conditions::Alarm;
 use super::events::FlockEvent;
 use super::reports::refresh;
 use super::series::{Sample, Step};
-use crate::cluster::NodeId;
-use crate::http::State;
-use crate::http::changes::Refusal;
-use crate::http::flock::Unreachable;
-use crate::http::openapi::{Routes, serve};
-use crate::http::query::Query;
-use crate::http::stream::{self, Source, write_event};
-use crate::net::clock;
+use crate::State;
+use crate::changes::Refusal;
+use crate::flock::Unreachable;
+use crate::openapi::{Routes, serve};
+use crate::query::Query;
+use crate::stream::{self, Source, write_event};
 
 /// Time that an answer waits for the peers' newest samples.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -91,7 +91,7 @@ struct HistoryNode {
     /// Clients that connected in each step, by the id of the node at which they were before.
     arrivals: BTreeMap<String, Vec<u32>>,
     /// The progress of the node's drain.
-    #[schema(value_type = Option<crate::broker::DrainReport>)]
+    #[schema(value_type = Option<flockmq_broker::DrainReport>)]
     drain: Option<Value>,
 }
 

@@ -15,20 +15,20 @@ mod whereabouts;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use parking_lot::Mutex;
-use serde_json::Value;
-use tokio::sync::Notify;
-
-use super::openapi::Routes;
-use crate::cluster::{Identity, NodeId};
-use crate::incidents::Fingerprint;
-use crate::net::clock;
 use conditions::Alarm;
 use events::FlockEvent;
+use flockmq_cluster::{Identity, NodeId};
+use flockmq_runtime::incidents::Fingerprint;
+use flockmq_runtime::net::clock;
+use parking_lot::Mutex;
 use reports::Fetching;
 pub(super) use sampler::run;
+use serde_json::Value;
 use series::{Series, Step};
+use tokio::sync::Notify;
 use whereabouts::Whereabouts;
+
+use super::openapi::Routes;
 
 /// Most events of the flock that are kept, and most of this node's own that are kept for its peers.
 const EVENTS_MAX: usize = 2_000;

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::StatusCode;
+use flockmq_cluster::{NodeId, NodeStatus, QueryMethod, Status};
+use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -16,13 +18,11 @@ use super::conditions::Alarm;
 use super::events::FlockEvent;
 use super::series::{Sample, Step, add};
 use super::{Flock, Peer, clock_behind_ms};
-use crate::cluster::{NodeId, NodeStatus, QueryMethod, Status};
-use crate::http::State;
-use crate::http::changes::Refusal;
-use crate::http::flock::{Unreachable, ask_one, can_ask};
-use crate::http::openapi::{Routes, serve};
-use crate::http::query::Query;
-use crate::net::clock;
+use crate::State;
+use crate::changes::Refusal;
+use crate::flock::{Unreachable, ask_one, can_ask};
+use crate::openapi::{Routes, serve};
+use crate::query::Query;
 
 /// Most peers that are asked in a second while nobody looks.
 const ROUTINE_PEERS_MAX: usize = 4;
@@ -63,7 +63,7 @@ struct HistoryReport {
     /// All alarms of the node.
     alarms: Vec<Alarm>,
     /// The progress of its drain.
-    #[schema(value_type = Option<crate::broker::DrainReport>)]
+    #[schema(value_type = Option<flockmq_broker::DrainReport>)]
     drain: Option<Value>,
 }
 

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_cluster::Status;
+use flockmq_runtime::metrics::{DROP_REASONS, Metrics};
+use flockmq_runtime::net::clock;
 use serde_json::json;
 
 use super::conditions::{Conditions, recent_losses};
@@ -10,11 +13,8 @@ use super::events::{FlockEvent, Membership};
 use super::reports::{self, Fetching, Occasion};
 use super::series::{Sample, Step, add};
 use super::{Flock, Peer, Record, unix_ms_of};
-use crate::cluster::Status;
-use crate::http::State;
-use crate::http::answer::alone;
-use crate::metrics::{DROP_REASONS, Metrics};
-use crate::net::clock;
+use crate::State;
+use crate::answer::alone;
 
 /// Time after a full second at which it is sampled. A timer that ends a little early still finds it over.
 const LATE_MS: u64 = 5;
@@ -35,7 +35,7 @@ struct Sampler {
 }
 
 /// Takes the first sample now, and returns the task that takes the others until the node stops.
-pub(in crate::http) fn run(state: State) -> impl Future<Output = ()> + Send {
+pub(crate) fn run(state: State) -> impl Future<Output = ()> + Send {
     let (id, name) = (state.identity.id, &state.identity.name);
     let started = FlockEvent::new(clock::unix_ms(), "node_started", id, name, "has started");
     state.monitor.flock.lock().add_event(started);

@@ -2,10 +2,9 @@
 
 use std::collections::VecDeque;
 
+use flockmq_cluster::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use crate::cluster::NodeId;
 
 /// Most seconds that one late sample stands for. A longer silence stays a gap.
 const LATE_SECONDS_MAX: u64 = 10;

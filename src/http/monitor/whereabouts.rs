@@ -7,10 +7,9 @@ use std::collections::VecDeque;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-
-use crate::cluster::NodeId;
-use crate::hashing::HashMap;
-use crate::incidents::Fingerprint;
+use flockmq_cluster::NodeId;
+use flockmq_mqtt::hashing::HashMap;
+use flockmq_runtime::incidents::Fingerprint;
 
 /// Most clients in each of the table's two generations.
 const GENERATION_MAX: usize = 100_000;

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::session::Expiry;
+use flockmq_runtime::net::clock;
+use flockmq_storage::{self as storage, Disk, Moment, Recovered, Store};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
 use proptest::test_runner::RngSeed;
 
-use crate::codec::Qos;
 use crate::mosquitto::database::{MAGIC, Stage};
 use crate::mosquitto::{Contents, Database, DatabaseError, Tally};
-use crate::net::clock;
-use crate::session::Expiry;
-use crate::storage::{self, Disk, Moment, Recovered, Store};
 
 const NOW_SECONDS: u64 = 1_800_000_000;
 const NEVER: u32 = u32::MAX;

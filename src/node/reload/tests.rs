@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use flockmq_auth::http_users::{Role, token_line};
+use flockmq_runtime::net::ask::{Access, Method, ask_with};
 use proptest::prelude::{Strategy, any, prop, proptest};
 use proptest::test_runner::Config as Cases;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::auth::http_users::{Role, token_line};
 use crate::config::{Overrides, load, load_again};
-use crate::net::ask::{Access, Method, ask_with};
 use crate::node::Node;
 
 const LEVELS: [&str; 3] = ["info", "warn", "debug"];

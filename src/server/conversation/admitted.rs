@@ -6,54 +6,54 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use tokio::sync::oneshot;
-use tracing::field::display;
-use tracing::{debug, info};
-
-use super::{Conversation, End, Stage};
-use crate::broker::{
+use flockmq_broker::{
     Attached, Burst, Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX, LastPackets, NotYet, Wire,
 };
-use crate::codec::ReasonCode;
-use crate::net::clock;
-use crate::net::places::{self, PutOut};
-use crate::server::connect_queue::Place;
-use crate::server::connection::Connection;
-use crate::server::newcomers::{Newcomer, QUICK_CHECKS};
-use crate::server::throttle::Throttle;
-use crate::server::transport::Security;
-use crate::server::unfinished::Unfinished;
-use crate::session::{ClientId, Negotiated};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::{ClientId, Negotiated};
+use flockmq_runtime::net::clock;
+use flockmq_runtime::net::places::{self, PutOut};
+use flockmq_runtime::{debug, info};
+use tokio::sync::oneshot;
+use tracing::field::display;
+
+use super::{Conversation, End, Stage};
+use crate::connect_queue::Place;
+use crate::connection::Connection;
+use crate::newcomers::{Newcomer, QUICK_CHECKS};
+use crate::throttle::Throttle;
+use crate::transport::Security;
+use crate::unfinished::Unfinished;
 
 /// The state of a connection until its client is admitted.
-pub(in crate::server) struct Entrance {
+pub(crate) struct Entrance {
     /// The client's address; behind a load balancer, taken from the PROXY header.
-    pub(in crate::server) address: SocketAddr,
+    pub(crate) address: SocketAddr,
     /// Set if the node is too busy for the client: the delay after which it may retry.
-    pub(in crate::server) busy: Option<Duration>,
-    pub(in crate::server) handshake: places::Place<Weak<Connection>>,
+    pub(crate) busy: Option<Duration>,
+    pub(crate) handshake: places::Place<Weak<Connection>>,
     /// The entry among the connections whose CONNECT has not been handled.
-    pub(in crate::server) newcomer: Option<Newcomer>,
+    pub(crate) newcomer: Option<Newcomer>,
     /// An older connection has a CONNECT of the same client that has not been handled.
-    pub(in crate::server) is_behind: bool,
+    pub(crate) is_behind: bool,
     /// The Client Identifier and User Name, once the CONNECT has arrived.
-    pub(in crate::server) names: Option<Box<(String, Option<String>)>>,
+    pub(crate) names: Option<Box<(String, Option<String>)>>,
     /// The client's Maximum Packet Size, once known from its CONNECT.
-    pub(in crate::server) packet_size_max: u32,
+    pub(crate) packet_size_max: u32,
     /// The facts of the transport, once the CONNECT has arrived and if there are any.
-    pub(in crate::server) security: Option<Box<Security>>,
+    pub(crate) security: Option<Box<Security>>,
     /// When the connection was accepted.
-    pub(in crate::server) came: Instant,
+    pub(crate) came: Instant,
     /// Whether the client has closed its side; `None` if not checked.
-    pub(in crate::server) has_end: Option<bool>,
+    pub(crate) has_end: Option<bool>,
     /// This connection's share of the budget for buffered handshake bytes.
-    pub(in crate::server) unfinished: Unfinished,
+    pub(crate) unfinished: Unfinished,
     /// The position among the client's waiting connections.
-    pub(in crate::server) place: Option<Place>,
+    pub(crate) place: Option<Place>,
 }
 
 /// A step that must complete before a connection proceeds.
-pub(in crate::server) enum Earlier {
+pub(crate) enum Earlier {
     /// An earlier connection of the client that waits for its session.
     Connect(oneshot::Receiver<()>),
     /// Handling of the packets already received on the client's current connection.

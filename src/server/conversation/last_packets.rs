@@ -5,9 +5,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_broker::{Attached, Burst};
+use flockmq_runtime::net::clock;
+
 use super::{Conversation, End, SCRATCH};
-use crate::broker::{Attached, Burst};
-use crate::net::clock;
 
 /// Most bytes read from a connection before it is taken over. Larger than a socket buffer under the usual
 /// system limits.

@@ -4,17 +4,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use super::{Conversation, End, Stage};
-use crate::broker::Wire as _;
-use crate::codec::{
+use flockmq_broker::Wire as _;
+use flockmq_mqtt::codec::{
     self, ConnAck, ConnAckProperties, DecodeError, ProtocolVersion, ReasonCode, UserProperties,
 };
-use crate::incidents::{Kind, Who};
-use crate::metrics::ReasonLabel;
-use crate::net::clock;
-use crate::net::places::Newcomer;
-use crate::server::Shared;
-use crate::server::transport::{Violation, protocol_of};
+use flockmq_runtime::incidents::{Kind, Who};
+use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::net::places::Newcomer;
+
+use super::{Conversation, End, Stage};
+use crate::Shared;
+use crate::transport::{Violation, protocol_of};
 
 /// The User Property that tells a client after how many milliseconds to retry.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
@@ -156,12 +157,12 @@ impl Conversation {
 }
 
 impl Shared {
-    pub(in crate::server) fn count_refused(&self, reason: &'static str) {
+    pub(crate) fn count_refused(&self, reason: &'static str) {
         self.metrics.connections_refused.get_or_create(&ReasonLabel { reason }).inc();
     }
 
     /// Counts and reports the refusal of a client that has not identified itself.
-    pub(in crate::server) fn refuse_unknown(&self, address: SocketAddr, reason: &'static str) {
+    pub(crate) fn refuse_unknown(&self, address: SocketAddr, reason: &'static str) {
         self.count_refused(reason);
         let who = Who { address: Some(address), ..Who::default() };
         self.metrics.incidents.tell(Kind::Refused, who, reason, &"");

@@ -3,8 +3,8 @@
 
 use std::fmt::Display;
 
-use crate::codec::{Packet, PacketId, PacketType, ReasonCode};
-use crate::visible::quoted;
+use flockmq_mqtt::codec::{Packet, PacketId, PacketType, ReasonCode};
+use flockmq_mqtt::visible::quoted;
 
 /// Filters or reason codes that are shown of one packet.
 const LISTED_MAX: usize = 16;

@@ -137,11 +137,11 @@ async fn takeover_comes_after_the_backlog_of_a_rate_limited_client() {
     let old = node.client(b'c').await;
     old.send(&publish("t").repeat(MESSAGES));
     until(|| node.received() == 1).await;
-    let began = crate::net::clock::now();
+    let began = flockmq_runtime::net::clock::now();
     old.send_unheard(&publish("t"), false);
     let _new = node.client(b'c').await;
     assert!(
-        crate::net::clock::now() < began + Duration::from_secs(1),
+        flockmq_runtime::net::clock::now() < began + Duration::from_secs(1),
         "no second message was within the rate"
     );
     assert_eq!(topics(&watcher).await, vec!["t"; MESSAGES + 1]);

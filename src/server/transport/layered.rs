@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 
 use super::{Layer, Security, Violation, discard};
-use crate::server::socket::Socket;
+use crate::socket::Socket;
 
 /// Most bytes that are encoded before the socket has taken the earlier ones.
 const WRITE_BYTES: usize = 64 << 10;

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use flockmq_runtime::tls::Certificates;
 use layered::Layered;
 use proxy::Proxy;
 pub(super) use proxy::is_in;
@@ -25,7 +26,6 @@ use websocket::WebSocket;
 
 use super::settings::Listener;
 use super::socket::Socket;
-use crate::tls::Certificates;
 
 /// Most characters of a detail in a log line. Clients and libraries supply the text.
 const DETAIL_CHARS_MAX: usize = 200;

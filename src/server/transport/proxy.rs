@@ -136,7 +136,7 @@ fn parse(bytes: &[u8]) -> Result<Option<Introduction>, NoHeader> {
 }
 
 /// Whether `address` is in one of the networks. An IPv4-mapped IPv6 address counts as IPv4.
-pub(in crate::server) fn is_in(networks: &[IpNet], address: IpAddr) -> bool {
+pub(crate) fn is_in(networks: &[IpNet], address: IpAddr) -> bool {
     let address = address.to_canonical();
     networks.iter().any(|network| network.contains(&address))
 }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use atomic_waker::AtomicWaker;
+use flockmq_runtime::tls::{Certificates, Loaded, UserNameField};
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
@@ -18,8 +19,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::tls::describe_certificate;
 use super::{Security, Violation, take_held};
-use crate::server::socket::Socket;
-use crate::tls::{Certificates, Loaded, UserNameField};
+use crate::socket::Socket;
 
 /// Bytes in flight in each direction of a connection. They take the place of TCP's socket buffers.
 const WINDOW_BYTES: u32 = 256 << 10;
@@ -31,7 +31,7 @@ const IDLE_MS_MAX: u32 = 90_000;
 const PEEK_BYTES: usize = 256;
 
 /// An open UDP port.
-pub(in crate::server) struct Port {
+pub(crate) struct Port {
     endpoint: Endpoint,
     certificates: Arc<Certificates>,
 }
@@ -67,16 +67,16 @@ struct Readiness {
 }
 
 impl Port {
-    pub(in crate::server) fn bind(address: SocketAddr, certificates: Arc<Certificates>) -> io::Result<Self> {
+    pub(crate) fn bind(address: SocketAddr, certificates: Arc<Certificates>) -> io::Result<Self> {
         Ok(Self { endpoint: Endpoint::server(config(&certificates.loaded())?, address)?, certificates })
     }
 
-    pub(in crate::server) fn address(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
         self.endpoint.local_addr()
     }
 
     /// Waits for a client that has proved its address, so that forged datagrams take no handshake slot.
-    pub(in crate::server) async fn accept(&self) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
+    pub(crate) async fn accept(&self) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
         loop {
             let incoming = self.endpoint.accept().await.ok_or(io::ErrorKind::NotConnected)?;
             if !incoming.remote_address_validated() {

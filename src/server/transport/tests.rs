@@ -4,6 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use flockmq_runtime::net::clock;
+use flockmq_runtime::tls::demo::Authority;
+use flockmq_runtime::tls::{self, Loaded};
 use parking_lot::Mutex;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,10 +14,7 @@ use rustls::{ClientConfig, ClientConnection};
 use tempfile::TempDir;
 
 use super::{Layer, Layered, Tls, Violation, WebSocket, take_held};
-use crate::net::clock;
-use crate::server::{Socket, WebSocketSettings};
-use crate::tls::demo::Authority;
-use crate::tls::{self, Loaded};
+use crate::{Socket, WebSocketSettings};
 
 /// The example of RFC 6455, section 1.3, for MQTT.
 const REQUEST: &str = "GET /mqtt?token=1 HTTP/1.1\r\nHost: a\r\nupgrade: WebSocket\r\nConnection: keep-alive, Upgrade\r\n\

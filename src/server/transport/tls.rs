@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
 
+use flockmq_runtime::tls::{self, Loaded, UserNameField};
 use rustls::pki_types::CertificateDer;
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{
@@ -13,7 +14,6 @@ use rustls::unbuffered::{
 use rustls::{AlertDescription, CertificateError, Error, ProtocolVersion, ServerConfig};
 
 use super::{Layer, Security, Source, Violation, discard, protocol_of, take_held};
-use crate::tls::{self, Loaded, UserNameField};
 
 /// Most and fewest bytes of one read from below.
 const READ_BYTES_MAX: usize = 64 << 10;

@@ -5,6 +5,11 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use flockmq_mqtt::message::{Message, Publication, Qos, Tag};
+use flockmq_mqtt::session::{Change, ClientId, Queued};
+use flockmq_mqtt::topic::{TopicName, TopicRef};
+use flockmq_runtime::net::clock;
+
 use super::super::batch::Batch;
 use super::super::disk::{Disk, Opened};
 use super::super::engine::Engine;
@@ -16,10 +21,6 @@ use super::super::recovery;
 use super::super::scribe::{Scribe, read_copy};
 use super::super::{Away, DataDir, Findings, Head, Later, Moment, Stamp, Write, check, export, import};
 use super::torn;
-use crate::message::{Message, Publication, Qos, Tag};
-use crate::net::clock;
-use crate::session::{Change, ClientId, Queued};
-use crate::topic::{TopicName, TopicRef};
 
 const UNIX_MS: u64 = 1_700_000_000_000;
 

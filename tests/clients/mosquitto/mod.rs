@@ -7,9 +7,9 @@ use std::process::Stdio;
 
 use program::Program;
 
+use crate::clients::{PASSWORD, Standalone, USER};
 use crate::support::mosquitto::command;
 use crate::support::mqtt::Version::{self, V5, V311};
-use crate::{PASSWORD, Standalone, USER};
 
 /// Runs a flow in both versions, with a fresh node for each.
 fn check(flow: impl Fn(SocketAddr, Version)) {

@@ -10,8 +10,8 @@ use std::thread;
 
 use tokio::sync::oneshot;
 
-use crate::clients::Library;
-use crate::job::{Answer, Connect, Job, Publish, Subscribe};
+use crate::clients::job::{Answer, Connect, Job, Publish, Subscribe};
+use crate::clients::library::Library;
 use crate::support::PATIENCE;
 use crate::support::inbox::{Inbox, Message};
 

@@ -8,7 +8,7 @@ use ::rumqttc::{
 };
 
 use super::{Events, News, PACKET_SIZE_MAX, REQUESTS_MAX, Requests, acknowledged};
-use crate::job::{Answer, Connect, Publish, Subscribe};
+use crate::clients::job::{Answer, Connect, Publish, Subscribe};
 use crate::support::inbox::{Message, Properties};
 
 pub(super) fn open(connect: &Connect) -> (Box<dyn Requests>, Loop) {

@@ -12,7 +12,7 @@ use ::rumqttc::v5::mqttbytes::v5::{
 use ::rumqttc::v5::{AsyncClient, ConnectionError, Event, EventLoop, MqttOptions, StateError};
 
 use super::{Events, News, PACKET_SIZE_MAX, REQUESTS_MAX, Requests, acknowledged};
-use crate::job::{Answer, Connect, Publish, Subscribe};
+use crate::clients::job::{Answer, Connect, Publish, Subscribe};
 use crate::support::inbox::{Message, Properties};
 
 /// Numeric values of reason codes, which rumqttc exposes only by name.

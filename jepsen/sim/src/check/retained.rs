@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use flockmq::cluster::Stamp;
+use flockmq_cluster::Stamp;
 
 use crate::history::{History, Life, Write};
 use crate::host::Slot;

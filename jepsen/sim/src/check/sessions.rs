@@ -5,7 +5,7 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::codec::Qos;
+use flockmq_mqtt::codec::Qos;
 
 use crate::history::{History, Life, Message};
 use crate::host::Slot;

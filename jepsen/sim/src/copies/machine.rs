@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::auth::Authenticator;
-use flockmq::broker::{self, Broker};
-use flockmq::cluster::{
-    self, Cluster, Consistency, Identity, Inbound, Isolated, NodeId, RaftSettings, RaftStatus, Secret,
+use flockmq_auth::Authenticator;
+use flockmq_broker::{self as broker, Broker};
+use flockmq_cluster::{
+    self as cluster, Cluster, Consistency, Identity, Inbound, Isolated, NodeId, RaftSettings, RaftStatus,
+    Secret,
 };
-use flockmq::metrics::Metrics;
-use flockmq::net::clock;
-use flockmq::server::{self, Acceptor, Listener};
-use flockmq::storage::{self, Memory, Moment, Recovered, Store};
-use flockmq::tasks::Tasks;
-use flockmq::{session, simulated};
+use flockmq_mqtt::session;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::simulated;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_server::{self as server, Acceptor, Listener};
+use flockmq_storage::{self as storage, Memory, Moment, Recovered, Store};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::{Instrument as _, error_span};
@@ -180,7 +182,8 @@ impl Machine {
 
     /// Whether its node runs and refuses clients.
     pub fn lacks_lease(&self) -> bool {
-        self.running().is_ok_and(|running| running.metrics.raft.has_lease.get() == 0)
+        self.running()
+            .is_ok_and(|running| flockmq_cluster::RaftMetrics::new(&running.metrics).has_lease.get() == 0)
     }
 
     /// Whether its node has a working link to the other one, or is that one.
@@ -242,7 +245,8 @@ impl Machine {
 
     /// The bytes that it has written to its log for the standbys.
     pub fn log_bytes(&self) -> u64 {
-        self.running().map_or(0, |running| running.metrics.copies.log_bytes.get())
+        self.running()
+            .map_or(0, |running| flockmq_cluster::CopiesMetrics::new(&running.metrics).log_bytes.get())
     }
 
     /// An error if the node's ledger has a difference.

@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::codec::{
+use flockmq_mqtt::codec::{
     Connect, ConnectProperties, Packet, PacketId, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode,
     Subscribe, SubscribeFilter, SubscribeOptions, UserProperties,
 };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::cluster::{Compression, Isolated, RaftSettings, RaftStatus};
+use flockmq_cluster::{Compression, Isolated, RaftSettings, RaftStatus};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};

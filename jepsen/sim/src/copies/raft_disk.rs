@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use flockmq::cluster::{RaftDisk, RaftFile};
+use flockmq_cluster::{RaftDisk, RaftFile};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::codec::{
+use flockmq_mqtt::codec::{
     Connect, ConnectProperties, Disconnect, Packet, PacketId, PubRel, Publish, Qos, ReasonCode, Will,
     WillProperties,
 };

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use flockmq::codec::Qos;
-use flockmq::session::ClientId;
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::session::ClientId;
 
 use super::World;
 use crate::check;

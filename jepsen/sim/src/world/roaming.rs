@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq::codec::Qos;
+use flockmq_mqtt::codec::Qos;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tracing::debug;

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
+use flockmq_mqtt::message::{Message, Publication};
+use flockmq_mqtt::session::{Ahead, Backlog, Outlook, Room, Wait, queued_bytes};
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::report::{CopyReport, GroupReport, Outcome};
-use crate::broker::clients::{Prospect, is_withheld};
-use crate::broker::settings::SharedStrategy;
-use crate::broker::subscriptions::{Found, FoundGroup, FoundPlain, Sink, Subscriptions, Target, key};
-use crate::codec::Qos;
-use crate::hashing::{HashMap, HashMapExt as _};
-use crate::message::{Message, Publication};
-use crate::session::{Ahead, Backlog, Outlook, Room, Wait, queued_bytes};
-use crate::topic::SubscriptionFilter;
+use crate::clients::{Prospect, is_withheld};
+use crate::settings::SharedStrategy;
+use crate::subscriptions::{Found, FoundGroup, FoundPlain, Sink, Subscriptions, Target, key};
 
 /// Predicts every copy of a message, in the order of the clients' names. `groups` has the choices of the groups with members
 /// at other nodes.

@@ -11,24 +11,25 @@ mod report;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::broker::access::Access;
-use crate::broker::clients::{Client, Clients};
-use crate::broker::context::Context;
-use crate::broker::retained::Retained;
-use crate::broker::sessions::Lifecycle;
-use crate::broker::shared::{Dispatcher, Foreseen};
-use crate::broker::subscriptions::{Found, Subscriptions};
-use crate::broker::topics::{Destination, SYS_PREFIX, TopicRules};
-use crate::cluster::{GroupState, Hop, NodeLoad};
-use crate::codec::Qos;
-use crate::message::{Publication, Tag};
-use crate::session::{Ahead, ClientId, Session};
-use crate::topic::{NameError, TopicName, TopicRef};
 use copies::predict;
+use flockmq_cluster::{GroupState, Hop, NodeLoad};
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::{Publication, Tag};
+use flockmq_mqtt::session::{Ahead, ClientId, Session};
+use flockmq_mqtt::topic::{NameError, TopicName, TopicRef};
 pub use report::{
     ClientReport, CopyReport, Explanation, GroupNode, GroupReport, NotMatching, NoteReport, Outcome,
     RetainedReport, SessionReport,
 };
+
+use crate::access::Access;
+use crate::clients::{Client, Clients};
+use crate::context::Context;
+use crate::retained::Retained;
+use crate::sessions::Lifecycle;
+use crate::shared::{Dispatcher, Foreseen};
+use crate::subscriptions::{Found, Subscriptions};
+use crate::topics::{Destination, SYS_PREFIX, TopicRules};
 
 /// Maximum number of matching subscriptions listed, and of one client's non-matching subscriptions.
 const LISTED_MAX: usize = 1_000;
@@ -61,7 +62,7 @@ pub enum QuestionError {
 }
 
 /// Maximum length of an MQTT string.
-pub(in crate::broker) const CLIENT_ID_BYTES_MAX: usize = 65_535;
+pub(crate) const CLIENT_ID_BYTES_MAX: usize = 65_535;
 
 impl Question {
     /// Asks for all recipients of a QoS 1 message to `topic`, published on this node by an unspecified
@@ -131,7 +132,7 @@ pub struct Explainer {
 
 impl Explainer {
     #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
-    pub(in crate::broker) fn new(
+    pub(crate) fn new(
         context: &Context,
         retained: &Arc<Retained>,
         subscriptions: &Arc<Subscriptions>,
@@ -224,7 +225,7 @@ impl Explainer {
         explanation.with_verdict()
     }
 
-    /// Resolves the topic with the steps that [`Broker::on_packet`](crate::broker::Broker::on_packet) takes
+    /// Resolves the topic with the steps that [`Broker::on_packet`](crate::Broker::on_packet) takes
     /// before the index lookup.
     fn way(&self, question: &Question) -> Way {
         let asked = question.topic.clone();

@@ -1,9 +1,8 @@
 //! The answer to a question about a topic, as it is written in JSON.
 
+use flockmq_cluster::{Hop, NodeId};
 use serde::Serialize;
 use utoipa::ToSchema;
-
-use crate::cluster::{Hop, NodeId};
 
 /// The recipients of a message with their subscriptions, and the reasons why other clients would not receive
 /// it.

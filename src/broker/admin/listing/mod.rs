@@ -13,15 +13,16 @@ mod tree;
 
 use std::sync::Arc;
 
-use super::backlogs::Backlogs;
-use crate::broker::clients::{Client, Clients};
-use crate::broker::context::Context;
 pub use page::{Listed, Page, PageError};
 pub use pattern::{Pattern, PatternError};
 pub use retained::{PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery};
 pub use sessions::{ConnectionListing, SessionCounts, SessionListing, SessionQuery};
 pub use subscriptions::{SubscriptionListing, SubscriptionQuery};
 pub use tree::{TreeChild, TreeLevel, TreeRest};
+
+use super::backlogs::Backlogs;
+use crate::clients::{Client, Clients};
+use crate::context::Context;
 
 /// Number of clients sorted at a time, so that the first page does not sort them all.
 const CHUNK: usize = 16_384;
@@ -34,11 +35,7 @@ pub struct Listings {
 }
 
 impl Listings {
-    pub(in crate::broker) fn new(
-        context: &Context,
-        clients: &Arc<Clients>,
-        backlogs: &Arc<Backlogs>,
-    ) -> Self {
+    pub(crate) fn new(context: &Context, clients: &Arc<Clients>, backlogs: &Arc<Backlogs>) -> Self {
         Self { context: context.clone(), clients: Arc::clone(clients), backlogs: Arc::clone(backlogs) }
     }
 

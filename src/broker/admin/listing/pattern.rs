@@ -1,7 +1,7 @@
 //! Search patterns for names: a substring, or a glob with `*` and `?`.
 
 /// Maximum length of a pattern.
-pub(in crate::broker) const PATTERN_BYTES_MAX: usize = 256;
+pub(crate) const PATTERN_BYTES_MAX: usize = 256;
 
 /// A pattern for names.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use flockmq_mqtt::message::{Publication, StoredMessage, Tag};
+use flockmq_mqtt::topic::{FilterError, NameError, Step, TopicFilter, TopicName};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::page::{Listed, Page, Sheet};
-use crate::broker::retained::Retained;
-use crate::message::{Publication, StoredMessage, Tag};
-use crate::topic::{FilterError, NameError, Step, TopicFilter, TopicName};
+use crate::retained::Retained;
 
 /// Maximum topics scanned per acquisition of the store's lock.
 const LOOKS_PER_LOCK: usize = 1_000;
@@ -69,7 +69,7 @@ pub struct PayloadListing {
 }
 
 impl RetainedAdmin {
-    pub(in crate::broker) fn new(retained: &Arc<Retained>) -> Self {
+    pub(crate) fn new(retained: &Arc<Retained>) -> Self {
         Self { retained: Arc::clone(retained) }
     }
 

@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
+use flockmq_mqtt::session::{Expiry, Overview};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Listings;
 use super::page::{Listed, Page, Sheet};
 use super::pattern::Pattern;
-use crate::broker::clients::{Client, Survey};
-use crate::session::{Expiry, Overview};
+use crate::clients::{Client, Survey};
 
 /// Approximate size of a row, excluding its names.
 const ROW_BYTES: usize = 400;

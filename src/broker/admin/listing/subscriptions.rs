@@ -1,14 +1,14 @@
 //! Lists subscriptions, sorted by Client Identifier and then by filter.
 
+use flockmq_mqtt::session::Subscription;
+use flockmq_mqtt::topic::{NameError, ShareName, SubscriptionFilter, SubscriptionKind, TopicName};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Listings;
 use super::page::{Listed, Page, Sheet};
 use super::pattern::Pattern;
-use crate::broker::clients::Client;
-use crate::session::Subscription;
-use crate::topic::{NameError, ShareName, SubscriptionFilter, SubscriptionKind, TopicName};
+use crate::clients::Client;
 
 /// Separates the parts of a key. Neither part can contain it, and it sorts before every other character.
 const BETWEEN: char = '\0';

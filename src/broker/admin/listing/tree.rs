@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use flockmq_mqtt::message::StoredMessage;
+use flockmq_mqtt::topic::TopicName;
+
 use super::page::Page;
 use super::retained::{RetainedAdmin, RetainedListing};
-use crate::message::StoredMessage;
-use crate::topic::TopicName;
 
 /// Most topics counted per acquisition of the store's lock.
 const LOOKS_PER_LOCK: usize = 1_000;

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::Cluster;
 use parking_lot::Mutex;
 
-use crate::broker::clients::Clients;
-use crate::broker::context::Context;
-use crate::cluster::Cluster;
+use crate::clients::Clients;
+use crate::context::Context;
 
 /// Time for which all nodes must be reachable. By then duplicate sessions have been merged and their late
 /// messages have arrived.
@@ -32,7 +32,7 @@ enum DedupPhase {
 }
 
 /// Tracks whether any session has a widened deduplication window, and narrows them all again.
-pub(in crate::broker) struct DedupWindow {
+pub(crate) struct DedupWindow {
     context: Context,
     clients: Arc<Clients>,
     phase: Mutex<DedupPhase>,
@@ -41,7 +41,7 @@ pub(in crate::broker) struct DedupWindow {
 }
 
 impl DedupWindow {
-    pub(in crate::broker) fn new(context: &Context, clients: &Arc<Clients>) -> Self {
+    pub(crate) fn new(context: &Context, clients: &Arc<Clients>) -> Self {
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),
@@ -51,7 +51,7 @@ impl DedupWindow {
     }
 
     /// Whether some node is unreachable, so that duplicates may arrive after a session has resumed.
-    pub(in crate::broker) fn must_widen(&self, now: Instant) -> bool {
+    pub(crate) fn must_widen(&self, now: Instant) -> bool {
         let must_widen =
             self.context.cluster.as_ref().is_some_and(|cluster| !cluster.takeover().hears_everybody(now));
         if must_widen {
@@ -61,7 +61,7 @@ impl DedupWindow {
     }
 
     /// Whether a duplicate session may still be waiting to be merged.
-    pub(in crate::broker) fn expects_merges(&self, now: Instant) -> bool {
+    pub(crate) fn expects_merges(&self, now: Instant) -> bool {
         let is_heard = |it: &Arc<Cluster>| it.takeover().has_heard_everybody_for(now, MERGED_AFTER);
         let is_heard = self.context.cluster.as_ref().is_none_or(is_heard);
         let mut unheard_at = self.unheard_at.lock();
@@ -72,7 +72,7 @@ impl DedupWindow {
     }
 
     /// Records that some session has widened its window.
-    pub(in crate::broker) fn on_widened(&self) {
+    pub(crate) fn on_widened(&self) {
         let mut phase = self.phase.lock();
         if matches!(*phase, DedupPhase::None) {
             *phase = DedupPhase::Present;
@@ -80,7 +80,7 @@ impl DedupWindow {
     }
 
     /// Narrows all windows once the cluster has been stable for long enough. Call periodically.
-    pub(in crate::broker) fn narrow_when_settled(&self, now: Instant) {
+    pub(crate) fn narrow_when_settled(&self, now: Instant) {
         let is_over = match *self.phase.lock() {
             DedupPhase::None => return,
             DedupPhase::Present => None,

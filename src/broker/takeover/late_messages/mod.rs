@@ -14,20 +14,20 @@ mod moved_sessions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use dedup_window::DedupWindow;
+use flockmq_cluster::{MoveId, NodeId, Stamp};
+use flockmq_mqtt::message::{MessageId, Publication};
+use flockmq_mqtt::session::{ClientId, Snapshot, Subscription};
+use flockmq_runtime::metrics::DropReason;
+pub(crate) use moved_sessions::{LateQueues, MovedSessions};
 use parking_lot::Mutex;
 
-use crate::broker::clients::{Client, Clients, Moving, on_disk};
-use crate::broker::context::Context;
-use crate::broker::subscribe::SubscribeHandler;
-use crate::cluster::{MoveId, NodeId, Stamp};
-use crate::message::{MessageId, Publication};
-use crate::metrics::DropReason;
-use crate::session::{ClientId, Snapshot, Subscription};
-pub(in crate::broker) use dedup_window::DedupWindow;
-pub(in crate::broker) use moved_sessions::{LateQueues, MovedSessions};
+use crate::clients::{Client, Clients, Moving, on_disk};
+use crate::context::Context;
+use crate::subscribe::SubscribeHandler;
 
 /// Collects messages for sessions that have moved to other nodes.
-pub(in crate::broker) struct LateMessages {
+pub(crate) struct LateMessages {
     context: Context,
     clients: Arc<Clients>,
     subscribe: Arc<SubscribeHandler>,
@@ -38,11 +38,7 @@ pub(in crate::broker) struct LateMessages {
 }
 
 impl LateMessages {
-    pub(in crate::broker) fn new(
-        context: &Context,
-        clients: &Arc<Clients>,
-        subscribe: &Arc<SubscribeHandler>,
-    ) -> Self {
+    pub(crate) fn new(context: &Context, clients: &Arc<Clients>, subscribe: &Arc<SubscribeHandler>) -> Self {
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),
@@ -107,7 +103,7 @@ impl LateMessages {
     }
 
     /// Notes a session that another node has adopted, for the messages that the `missing` peers still have for it.
-    pub(in crate::broker) fn note_moved(
+    pub(crate) fn note_moved(
         &self,
         client: &ClientId,
         epoch: Stamp,
@@ -129,7 +125,7 @@ impl LateMessages {
     }
 
     /// Copies a message of a peer into `queues`, for each moved session that subscribes to it.
-    pub(in crate::broker) fn collect_for_moved(
+    pub(crate) fn collect_for_moved(
         &self,
         from: NodeId,
         id: MessageId,
@@ -143,7 +139,7 @@ impl LateMessages {
     }
 
     /// Sends the collected messages after their sessions.
-    pub(in crate::broker) fn send_on(&self, queues: LateQueues) {
+    pub(crate) fn send_on(&self, queues: LateQueues) {
         for (client, (epoch, user, queue)) in queues {
             // A session that has moved back to this node has already received these messages.
             if let Some(cluster) =

@@ -5,19 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use flockmq_cluster::{NodeId, Stamp};
+use flockmq_mqtt::message::{MessageId, Publication, Qos};
+use flockmq_mqtt::session::{ClientId, Queued, Subscription};
+use flockmq_mqtt::topic::FilterIndex;
 use parking_lot::Mutex;
-
-use crate::cluster::{NodeId, Stamp};
-use crate::message::{MessageId, Publication, Qos};
-use crate::session::{ClientId, Queued, Subscription};
-use crate::topic::FilterIndex;
 
 /// Maximum number of recorded sessions.
 const NOTES_MAX: usize = 1 << 17;
 
 /// The records of all sessions that await late messages.
 #[derive(Default)]
-pub(in crate::broker) struct MovedSessions {
+pub(crate) struct MovedSessions {
     /// Whether [`NOTES_MAX`] does not apply.
     is_unlimited: bool,
     notes: Mutex<Notes>,
@@ -45,13 +44,13 @@ struct Note {
 }
 
 /// Late messages by client, with the session's last epoch on this node and its owner.
-pub(in crate::broker) type LateQueues = BTreeMap<ClientId, LateQueue>;
+pub(crate) type LateQueues = BTreeMap<ClientId, LateQueue>;
 
-pub(in crate::broker) type LateQueue = (Stamp, Option<Arc<str>>, Vec<Queued>);
+pub(crate) type LateQueue = (Stamp, Option<Arc<str>>, Vec<Queued>);
 
 impl MovedSessions {
     /// For sessions whose number is limited elsewhere.
-    pub(in crate::broker) fn unlimited() -> Self {
+    pub(crate) fn unlimited() -> Self {
         Self { is_unlimited: true, ..Self::default() }
     }
 
@@ -60,7 +59,7 @@ impl MovedSessions {
     }
 
     /// A session has left, and these peers may have messages for it.
-    pub(in crate::broker) fn note(
+    pub(crate) fn note(
         &self,
         client: &ClientId,
         (epoch, user): (Stamp, Option<Arc<str>>),
@@ -91,7 +90,7 @@ impl MovedSessions {
 
     /// Adds a copy of a peer's message for each matching session that has moved away. Returns the number of
     /// copies that did not fit.
-    pub(in crate::broker) fn follow(
+    pub(crate) fn follow(
         &self,
         from: NodeId,
         id: MessageId,
@@ -192,9 +191,10 @@ impl Notes {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_mqtt::codec::SubscribeOptions;
+    use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+
     use super::*;
-    use crate::codec::SubscribeOptions;
-    use crate::topic::{SubscriptionFilter, TopicRef};
 
     const P: NodeId = NodeId::new(1);
     const Q: NodeId = NodeId::new(2);
@@ -218,7 +218,7 @@ mod tests {
             properties: &[],
             expires_at: None,
             publisher: None,
-            tag: crate::message::Tag::NONE,
+            tag: flockmq_mqtt::message::Tag::NONE,
         };
         let (id, mut found) = (MessageId { node: from.as_u128(), incarnation: 1, seq: 1 }, LateQueues::new());
         let left_out = moved.follow(from, id, &publication, &mut found);

@@ -2,8 +2,9 @@
 
 use std::cell::Cell;
 
+use flockmq_mqtt::codec::{PublishProperties, Will, WillProperties};
+
 use super::*;
-use crate::codec::{PublishProperties, Will, WillProperties};
 
 thread_local! {
     /// By how much the wall clock of this test's nodes is ahead.
@@ -67,7 +68,7 @@ fn times(disk_node: &DiskNode, start: (Instant, u64), right_at: usize) -> [usize
         let is_over = [
             came("later"),
             came("will"),
-            metrics.retained.get() == 0,
+            crate::BrokerMetrics::new(metrics).retained.get() == 0,
             metrics.sessions.get() == 1,
             broker.bans().list(clock.now()).is_empty(),
         ];

@@ -1,8 +1,9 @@
 //! Wills of clients whose sessions end with their connections, when the node is killed.
 
+use flockmq_mqtt::codec::{Will, WillProperties};
+
 use super::super::authorizing::{rules, with_will};
 use super::*;
-use crate::codec::{Will, WillProperties};
 
 /// A CONNECT of a device: Clean Session, and a retained Will on the topic of its status.
 fn device(name: &str) -> Connect<'_> {
@@ -102,7 +103,10 @@ fn a_clean_session_costs_the_disk_nothing_without_a_will_and_one_record_with_one
     let written = |disk_node: &mut DiskNode| {
         disk_node.writer.write();
         let metrics = &disk_node.node.metrics;
-        (metrics.storage_commits.get(), metrics.storage_writes.get())
+        (
+            flockmq_storage::StorageMetrics::new(metrics).storage_commits.get(),
+            flockmq_storage::StorageMetrics::new(metrics).storage_writes.get(),
+        )
     };
     let before = written(&mut disk_node);
     let plain = disk_node.node.client("plain");

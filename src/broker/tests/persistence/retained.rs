@@ -1,8 +1,9 @@
 //! Retained messages beyond the memory limit: clients see no difference.
 
+use flockmq_mqtt::codec::PublishProperties;
+
 use super::*;
-use crate::broker::{Page, RetainedQuery, RetainedSettings};
-use crate::codec::PublishProperties;
+use crate::{Page, RetainedQuery, RetainedSettings};
 
 const PADDING: usize = 10_000;
 const MEMORY_MAX: usize = 1 << 20;
@@ -47,7 +48,7 @@ impl DiskNode {
     }
 
     fn in_memory(&self) -> usize {
-        self.node.metrics.retained_memory_bytes.get() as usize
+        crate::BrokerMetrics::new(&self.node.metrics).retained_memory_bytes.get() as usize
     }
 }
 
@@ -72,7 +73,9 @@ fn retained_messages_beyond_their_memory_come_whole_and_in_order() {
     all.push("kept/small:x".to_owned());
     for _ in 0..2 {
         assert!(disk_node.in_memory() <= MEMORY_MAX, "{} bytes", disk_node.in_memory());
-        assert!(300 * PADDING <= disk_node.node.metrics.retained_bytes.get() as usize);
+        assert!(
+            300 * PADDING <= crate::BrokerMetrics::new(&disk_node.node.metrics).retained_bytes.get() as usize
+        );
         for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
             assert_eq!(disk_node.subscribe("viewer", "kept/#", qos), all);
         }
@@ -136,9 +139,8 @@ fn retained_messages_on_disk_are_listed_expired_and_removed() {
             .retained
             .list_retained(disk_node.node.clock.now(), &query, &page)
             .unwrap();
-        let row = |row: &crate::broker::RetainedListing| {
-            (row.topic.clone(), row.payload_bytes, row.expires_in_seconds)
-        };
+        let row =
+            |row: &crate::RetainedListing| (row.topic.clone(), row.payload_bytes, row.expires_in_seconds);
         listed.rows.iter().map(row).collect::<Vec<_>>()
     };
     let row = |topic: &str, expiry| (topic.to_owned(), PADDING + 1, expiry);

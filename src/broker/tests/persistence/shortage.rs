@@ -2,9 +2,10 @@
 
 use std::sync::Barrier;
 
+use flockmq_storage::{Condition, Room};
+
 use super::super::super::Duty;
 use super::*;
-use crate::storage::{Condition, Room};
 
 /// A disk that is nearly full as long as a test says so.
 struct NearlyFull(Memory, Arc<AtomicBool>);
@@ -43,7 +44,7 @@ fn nearly_full_disk_refuses_messages_but_allows_deletions() {
     assert!(
         obstacle.ends_with("nearly full: 7 MiB are left, and 9 MiB are kept for deletions (disk_reserve)")
     );
-    assert_eq!(disk_node.node.metrics.storage_failing.get(), 1);
+    assert_eq!(flockmq_storage::StorageMetrics::new(&disk_node.node.metrics).storage_failing.get(), 1);
     for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
         assert_eq!(from.publish("q/plain", "refused", qos), "QuotaExceeded");
     }
@@ -59,7 +60,7 @@ fn nearly_full_disk_refuses_messages_but_allows_deletions() {
     is_short.store(false, Ordering::Relaxed);
     disk_node.writer.write();
     assert_eq!(disk_node.node.broker.storage_obstacle(), None);
-    assert_eq!(disk_node.node.metrics.storage_failing.get(), 0);
+    assert_eq!(flockmq_storage::StorageMetrics::new(&disk_node.node.metrics).storage_failing.get(), 0);
     publish(&from, 2, "second", Qos::AtLeastOnce, false);
     disk_node.writer.write();
     assert_eq!(from.received(), ["PUBACK #2 Success"]);
@@ -96,7 +97,13 @@ fn stalled_disk_is_reported_and_persistent_messages_are_refused() {
     gate.wait();
     let now = clock::now();
     _ = node.broker.on_tick(now);
-    assert_eq!((node.broker.storage_obstacle(), node.metrics.storage_waiting.get()), (None, 1));
+    assert_eq!(
+        (
+            node.broker.storage_obstacle(),
+            flockmq_storage::StorageMetrics::new(&node.metrics).storage_waiting.get()
+        ),
+        (None, 1)
+    );
     _ = node.broker.on_tick(now + secs(60));
     let obstacle = node.broker.storage_obstacle();
     assert!(obstacle.is_some_and(|obstacle| obstacle.ends_with("the disk does not answer")));
@@ -106,7 +113,13 @@ fn stalled_disk_is_reported_and_persistent_messages_are_refused() {
     gate.wait();
     write.join().unwrap();
     _ = node.broker.on_tick(now + secs(61));
-    assert_eq!((node.broker.storage_obstacle(), node.metrics.storage_waiting.get()), (None, 0));
+    assert_eq!(
+        (
+            node.broker.storage_obstacle(),
+            flockmq_storage::StorageMetrics::new(&node.metrics).storage_waiting.get()
+        ),
+        (None, 0)
+    );
     assert_eq!(from.received(), ["PUBACK #2 NoMatchingSubscribers"]);
 }
 

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use proptest::prelude::*;
 
 use super::*;
-use crate::broker::SessionsSettings;
+use crate::SessionsSettings;
 
 /// A payload size at which a few messages fill one read-ahead.
 const PADDING: usize = 60_000;
@@ -65,7 +65,7 @@ impl Place {
     /// Creates an offline session with these messages queued.
     fn sleeper(&mut self, payloads: impl IntoIterator<Item = String>) {
         let to = self.disk_node.connect("receiver");
-        to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
+        to.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
         self.disk_node.writer.write();
         to.lose_connection();
         let from = self.disk_node.node.client("sender");
@@ -159,7 +159,7 @@ fn shared_subscription_redispatches_spilled_messages() {
         for peer in [&a, &b] {
             peer.send_subscribe(
                 "$share/g/q/#",
-                crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce),
+                flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce),
                 None,
             );
         }
@@ -169,7 +169,11 @@ fn shared_subscription_redispatches_spilled_messages() {
         let from = place.disk_node.node.client("sender");
         (0..20).for_each(|number| place.publish(&from, number + 1, &long(usize::from(number))));
         let b = place.disk_node.connect("b");
-        b.send_subscribe("$share/g/q/#", crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
+        b.send_subscribe(
+            "$share/g/q/#",
+            flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce),
+            None,
+        );
         if ends {
             place.disk_node.node.connect(&Connect::new(V5, "a")).disconnect();
         }
@@ -191,7 +195,7 @@ fn session_may_end_during_a_shared_subscription_redispatch() {
     let [a, b] = ["a", "b"].map(|name| place.disk_node.connect(name));
     let join = |peer: &Peer, group| {
         let filter = format!("$share/{group}/q/#");
-        peer.send_subscribe(&filter, crate::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
+        peer.send_subscribe(&filter, flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
     };
     ["g", "h"].into_iter().for_each(|group| join(&a, group));
     place.disk_node.writer.write();
@@ -233,7 +237,7 @@ fn message_removed_during_takeover_is_not_counted_as_unreadable() {
     let read = Arc::new(Mutex::new(None));
     let answer = Arc::clone(&read);
     let then = Box::new(move |snapshot| *answer.lock() = Some(snapshot));
-    crate::cluster::Sessions::read_waiting(
+    flockmq_cluster::Sessions::read_waiting(
         place.disk_node.node.broker.takeover(),
         1,
         vec![1, 2, 1_000],
@@ -370,7 +374,7 @@ impl Side {
     fn new(queue_memory_max: usize, restarts: bool, sessions: session::Settings) -> Self {
         let mut place = Place::new(queue_memory_max, sessions);
         let to = place.disk_node.connect("receiver");
-        to.send_subscribe("q/#", crate::codec::SubscribeOptions::with_qos(Qos::ExactlyOnce), None);
+        to.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::ExactlyOnce), None);
         let from = place.disk_node.connect("sender");
         Self {
             place,
@@ -390,9 +394,9 @@ impl Side {
                 let padding = if *is_long { PADDING } else { 0 };
                 self.sender.last_id += 1;
                 let payload = format!("{number}{}", ".".repeat(padding));
-                let properties = crate::codec::PublishProperties {
+                let properties = flockmq_mqtt::codec::PublishProperties {
                     message_expiry: *expiry,
-                    ..crate::codec::PublishProperties::default()
+                    ..flockmq_mqtt::codec::PublishProperties::default()
                 };
                 self.from.send(&Packet::Publish(Publish {
                     qos: *qos,

@@ -1,8 +1,9 @@
 //! A stored session that a client ends from another node.
 
+use flockmq_cluster::{Applicant, MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
+use flockmq_mqtt::session::ClientId;
+
 use super::*;
-use crate::cluster::{Applicant, MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
-use crate::session::ClientId;
 
 #[test]
 fn clean_start_on_another_node_waits_until_the_session_has_left_the_disk() {

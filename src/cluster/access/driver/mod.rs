@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 pub use self::registry::{AccessEdit, AccessRegistry};
 use super::frame::{AccessFrame, FEATURE_ACCESS};
 use super::peer::{Peer, Sending};
-use crate::cluster::context::Context;
-use crate::cluster::feature::{ControlWriter, Feature};
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::node_id::NodeId;
+use crate::context::Context;
+use crate::feature::{ControlWriter, Feature};
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::membership::driver::MembershipDriver;
+use crate::node_id::NodeId;
 
 /// Replicates the registry to all peers. Does nothing until it has one.
 pub struct AccessDriver {
@@ -41,7 +41,7 @@ pub enum Confirmation {
 struct Exchange(Mutex<Option<Peer>>);
 
 impl AccessDriver {
-    pub(in crate::cluster) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
@@ -74,7 +74,7 @@ impl AccessDriver {
 
     /// Whether the entries of the present peers are in force here. After the grace period, only peers that have
     /// begun to send theirs are waited for.
-    pub(in crate::cluster) fn is_caught_up(&self, grace_is_over: bool) -> bool {
+    pub(crate) fn is_caught_up(&self, grace_is_over: bool) -> bool {
         let Some(registry) = self.registry.get().filter(|_| !self.context.is_join_over()) else {
             return true;
         };

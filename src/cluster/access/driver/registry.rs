@@ -5,14 +5,14 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use flockmq_runtime::net::clock::unix_ms;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cluster::access::table::Table;
-use crate::cluster::access::{AccessEntry, TableFull};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::{Stamp, StampClock};
-use crate::net::clock::unix_ms;
+use crate::access::table::Table;
+use crate::access::{AccessEntry, TableFull};
+use crate::node_id::NodeId;
+use crate::stamp::{Stamp, StampClock};
 
 /// The entries of this node, and the progress of putting them in force and storing them.
 ///

@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 
 use super::frame::{FEATURE_POST, QueryFrame};
 use super::{Answer, OpenQueries, QueryHandler, QueryMethod, RemoteQuery};
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::node_id::{NodeId, first_number};
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::node_id::{NodeId, first_number};
 
 /// Sends queries to peers, and hands theirs to the [`QueryHandler`].
 pub struct QueryDriver {
@@ -23,7 +23,7 @@ pub struct QueryDriver {
 }
 
 impl QueryDriver {
-    pub(in crate::cluster) fn new(context: &Arc<Context>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             queries: Mutex::new(OpenQueries::new(first_number(context.identity.incarnation))),

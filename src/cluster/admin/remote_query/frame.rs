@@ -1,8 +1,8 @@
 //! Remote query frames: an HTTP API request sent over the link, and its answer in chunks.
 
 use super::{Answer, QueryMethod, RemoteQuery};
-use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
-use crate::cluster::frame::{
+use crate::frame::feature_bits::FEATURE_SESSIONS;
+use crate::frame::{
     CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append, get, put, write,
 };
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::oneshot;
 
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Maximum number of pending queries.
 const OPEN_MAX: usize = 1_024;
@@ -68,7 +68,7 @@ pub trait QueryHandler: Send + Sync + 'static {
 
 /// The pending remote queries.
 #[derive(Debug)]
-pub(in crate::cluster) struct OpenQueries {
+pub(crate) struct OpenQueries {
     last: u64,
     open: BTreeMap<u64, Open>,
 }
@@ -82,12 +82,12 @@ struct Open {
 
 impl OpenQueries {
     /// Creates an empty set whose query numbers follow `first`.
-    pub(in crate::cluster) fn new(first: u64) -> Self {
+    pub(crate) fn new(first: u64) -> Self {
         Self { last: first, open: BTreeMap::new() }
     }
 
     /// `None` when too many are open. The receiver fails when there will be no answer.
-    pub(in crate::cluster) fn open(&mut self, to: NodeId) -> Option<(u64, oneshot::Receiver<Answer>)> {
+    pub(crate) fn open(&mut self, to: NodeId) -> Option<(u64, oneshot::Receiver<Answer>)> {
         if OPEN_MAX <= self.open.len() {
             return None;
         }
@@ -98,24 +98,17 @@ impl OpenQueries {
     }
 
     /// Closes a query that was abandoned or could not be sent.
-    pub(in crate::cluster) fn close(&mut self, number: u64) {
+    pub(crate) fn close(&mut self, number: u64) {
         self.open.remove(&number);
     }
 
     /// Fails all queries to a peer whose link is lost.
-    pub(in crate::cluster) fn on_gone(&mut self, peer: NodeId) {
+    pub(crate) fn on_gone(&mut self, peer: NodeId) {
         self.open.retain(|_, open| open.to != peer);
     }
 
     /// Handles a chunk of an answer. Ignores it unless the query is pending and was sent to this peer.
-    pub(in crate::cluster) fn on_piece(
-        &mut self,
-        from: NodeId,
-        number: u64,
-        status: u16,
-        is_last: bool,
-        bytes: &[u8],
-    ) {
+    pub(crate) fn on_piece(&mut self, from: NodeId, number: u64, status: u16, is_last: bool, bytes: &[u8]) {
         let Some(open) = self.open.get_mut(&number).filter(|open| open.to == from) else { return };
         if ANSWER_BYTES_MAX < open.body.len() + bytes.len() {
             self.open.remove(&number);

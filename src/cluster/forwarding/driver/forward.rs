@@ -4,26 +4,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use flockmq_mqtt::message::{DurabilityWait, Keep, MessageId, Publication, Qos, Step, Steps, Tag};
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::metrics::{DropReason, Metrics};
+use flockmq_runtime::net::clock::now;
 use smallvec::SmallVec;
 
 use super::ForwardingDriver;
-use crate::cluster::forwarding::queue::spool::Purpose;
-use crate::cluster::forwarding::queue::{Claim, Queue};
-use crate::cluster::frame::FrameError;
-use crate::cluster::frame::publish::Publish;
-use crate::cluster::link::Link;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::frame::{Retain, RetainMoved};
-use crate::cluster::routing::table::NodeSet;
-use crate::cluster::shared::RemoteGroup;
-use crate::cluster::stamp::Stamp;
-use crate::message::{DurabilityWait, Keep, MessageId, Publication, Qos, Step, Steps, Tag};
-use crate::metrics::{DropReason, Metrics};
-use crate::net::clock::now;
-use crate::topic::TopicRef;
+use crate::forwarding::queue::spool::Purpose;
+use crate::forwarding::queue::{Claim, Queue};
+use crate::frame::FrameError;
+use crate::frame::publish::Publish;
+use crate::link::Link;
+use crate::node_id::NodeId;
+use crate::retained::frame::{Retain, RetainMoved};
+use crate::routing::table::NodeSet;
+use crate::shared::RemoteGroup;
+use crate::stamp::Stamp;
 
 /// Topics of this level belong to one node and are never forwarded.
-pub(in crate::cluster) const SYS_PREFIX: &str = "$SYS/";
+pub(crate) const SYS_PREFIX: &str = "$SYS/";
 
 /// The links with frames queued since the last flush, and reusable buffers for forwarding.
 #[derive(Default)]
@@ -45,7 +45,7 @@ pub struct Touched {
     /// Every live node, whatever its routes.
     live: NodeSet,
     /// Determines how much queue capacity this publisher's messages may use.
-    pub(in crate::cluster) claim: Claim,
+    pub(crate) claim: Claim,
     frame: Vec<u8>,
     retain_frame: Vec<u8>,
     moved_frame: Vec<u8>,
@@ -62,7 +62,7 @@ impl Touched {
     }
 
     /// Counts the copies, and lets each link send.
-    pub(in crate::cluster) fn flush(&mut self, metrics: &Metrics) {
+    pub(crate) fn flush(&mut self, metrics: &Metrics) {
         if 0 < self.copies {
             metrics.messages_forwarded.inc_by(std::mem::take(&mut self.copies));
         }
@@ -77,7 +77,7 @@ impl Touched {
     /// Notes a step of the copy for a peer. Call before the copy enters the peer's queue, where its next step may be
     /// recorded at any time.
     #[inline]
-    pub(in crate::cluster) fn note(&mut self, peer: NodeId, tag: Tag, step: Step) {
+    pub(crate) fn note(&mut self, peer: NodeId, tag: Tag, step: Step) {
         if tag.is_none() {
             return;
         }
@@ -87,7 +87,7 @@ impl Touched {
         }
     }
 
-    pub(in crate::cluster) fn touch(&mut self, link: &Arc<Link>) {
+    pub(crate) fn touch(&mut self, link: &Arc<Link>) {
         if !self.links.iter().any(|known| Arc::ptr_eq(known, link)) {
             self.links.push(Arc::clone(link));
         }
@@ -100,7 +100,7 @@ impl Touched {
     }
 
     /// The durability wait that must complete before the last forwarded message is acknowledged.
-    pub(in crate::cluster) fn durability_wait(&mut self) -> &mut DurabilityWait {
+    pub(crate) fn durability_wait(&mut self) -> &mut DurabilityWait {
         &mut self.durability_wait
     }
 

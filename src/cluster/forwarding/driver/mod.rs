@@ -1,6 +1,6 @@
 //! Forwards publishes to the peers that want them, and makes publishers wait while the queues to those peers are too full.
 
-pub(in crate::cluster) mod forward;
+pub(crate) mod forward;
 mod receive;
 mod spool;
 
@@ -9,26 +9,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tracing::warn;
+use flockmq_mqtt::message::Qos;
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 
 use super::frame::{ForwardData, Kept};
 use super::peer_queue::PeerQueue;
 use super::queue::spool::Gone;
 use super::queue::{Claim, Queue};
-use crate::cluster::context::{Context, come_true};
-use crate::cluster::feature::Feature;
-use crate::cluster::frame::Kinds;
-use crate::cluster::intake::Intake;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::routing::table::{NodeIdx, NodeSet};
-use crate::message::Qos;
-use crate::metrics::DropReason;
-use crate::net::clock::now;
-use crate::topic::TopicRef;
+use crate::context::{Context, come_true};
+use crate::feature::Feature;
+use crate::frame::Kinds;
+use crate::intake::Intake;
+use crate::link::{Link, LinkError};
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
+use crate::routing::driver::RoutingDriver;
+use crate::routing::table::{NodeIdx, NodeSet};
 
 /// Minimum assumed throughput. A peer's timeout is extended by the time that a long frame takes at this rate,
 /// because older releases send no sign of life while receiving one.
@@ -44,7 +44,7 @@ pub struct ForwardingDriver {
 }
 
 impl ForwardingDriver {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
@@ -64,7 +64,7 @@ impl ForwardingDriver {
     }
 
     /// Returns the first peer whose congested queue this message would enter. The publisher must then wait
-    /// for [`crate::cluster::Inbound::on_relief`].
+    /// for [`crate::Inbound::on_relief`].
     ///
     /// A shared subscription counts only if all its nodes are congested, since otherwise another node gets
     /// the message.
@@ -114,7 +114,7 @@ impl ForwardingDriver {
     }
 
     /// The next bytes for the link's data connection.
-    pub(in crate::cluster) fn take(&self, link: &Link) -> Result<Option<Bytes>, LinkError> {
+    pub(crate) fn take(&self, link: &Link) -> Result<Option<Bytes>, LinkError> {
         let is_held = |spooled: &_| self.is_held(&link.queue, spooled);
         let bytes = self.change_for(link, |queue| queue.take(now, is_held))?;
         self.context.links.answer_flush_markers(link);
@@ -122,13 +122,13 @@ impl ForwardingDriver {
     }
 
     /// Handles the peer's acknowledgement of the frames up to this sequence number.
-    pub(in crate::cluster) fn on_ack(&self, link: &Link, through: u64) -> Result<(), LinkError> {
+    pub(crate) fn on_ack(&self, link: &Link, through: u64) -> Result<(), LinkError> {
         link.queue.volatile_congestion.on_sign();
         Ok(self.change_for(link, |queue| queue.on_ack(through))??)
     }
 
     /// Handles the peer's watermarks for durable entries.
-    pub(in crate::cluster) fn on_kept(&self, link: &Link, kept: Kept) -> Result<(), LinkError> {
+    pub(crate) fn on_kept(&self, link: &Link, kept: Kept) -> Result<(), LinkError> {
         self.change_for(link, |queue| queue.on_kept(kept))
     }
 
@@ -140,7 +140,7 @@ impl ForwardingDriver {
 
     /// Runs an operation that may remove entries from a queue. Afterwards, without the lock, counts the losses,
     /// resumes publishers and ends the waits for both watermarks.
-    pub(in crate::cluster) fn change<T>(&self, queue: &PeerQueue, act: impl FnOnce(&mut Queue) -> T) -> T {
+    pub(crate) fn change<T>(&self, queue: &PeerQueue, act: impl FnOnce(&mut Queue) -> T) -> T {
         let (result, gone, steps, received, durable) = queue.with(|queue| {
             (
                 act(queue),
@@ -205,12 +205,12 @@ impl ForwardingDriver {
     }
 
     /// The acknowledgement timeout for a frame of this length.
-    pub(in crate::cluster) fn patience(&self, frame_len: usize) -> Duration {
+    pub(crate) fn patience(&self, frame_len: usize) -> Duration {
         self.context.settings.dead_after + Duration::from_secs((frame_len / BYTES_PER_SECOND_MIN) as u64)
     }
 
     /// Messages to a peer that it has not acknowledged.
-    pub(in crate::cluster) fn unacked(&self, peer: NodeId) -> u64 {
+    pub(crate) fn unacked(&self, peer: NodeId) -> u64 {
         self.context.queues.get(peer).map_or(0, |queue| queue.read(Queue::unreceived))
     }
 
@@ -225,7 +225,7 @@ impl ForwardingDriver {
     }
 
     /// Whether the peer's queue lacks room even for a volatile message of only `topic_len` bytes.
-    pub(in crate::cluster) fn is_link_full(&self, peer: NodeId, topic_len: usize) -> bool {
+    pub(crate) fn is_link_full(&self, peer: NodeId, topic_len: usize) -> bool {
         self.context
             .links
             .get(peer)

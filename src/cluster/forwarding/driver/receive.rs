@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::cluster::forwarding::frame::{Entrust, EntrustShared};
-use crate::cluster::frame::publish::Publish;
-use crate::cluster::intake::Intake;
-use crate::cluster::retained::Arrival;
-use crate::message::MessageId;
-use crate::topic::SubscriptionFilter;
+use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::topic::SubscriptionFilter;
+
+use crate::forwarding::frame::{Entrust, EntrustShared};
+use crate::frame::publish::Publish;
+use crate::intake::Intake;
+use crate::retained::Arrival;
 
 pub(super) fn take(intake: &mut Intake<'_>, publish: &Publish<'_>) {
     if !intake.counts() {

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use tracing::{info, warn};
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{DurabilityWait, Keep, Message, MessageId, Qos};
+use flockmq_runtime::metrics::{DropReason, PeerLabel};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{info, warn};
 
 use super::ForwardingDriver;
-use crate::cluster::forwarding::peer_queue::PeerQueue;
-use crate::cluster::forwarding::queue::Claim;
-use crate::cluster::forwarding::queue::spool::{Purpose, Spool, SpooledMessage};
-use crate::cluster::forwarding::spool_store::SpoolStore;
-use crate::cluster::link::Link;
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
-use crate::message::{DurabilityWait, Keep, Message, MessageId, Qos};
-use crate::metrics::{DropReason, PeerLabel};
-use crate::net::clock::now;
+use crate::forwarding::peer_queue::PeerQueue;
+use crate::forwarding::queue::Claim;
+use crate::forwarding::queue::spool::{Purpose, Spool, SpooledMessage};
+use crate::forwarding::spool_store::SpoolStore;
+use crate::link::Link;
+use crate::node_id::NodeId;
 
 /// Number of checks per forward timeout.
 const LOOKS_PER_TIMEOUT: u32 = 5;
@@ -30,14 +30,14 @@ const SWEEP_PAUSE: Duration = Duration::from_secs(5);
 
 impl ForwardingDriver {
     /// Whether messages must be durable before they are acknowledged.
-    pub(in crate::cluster) fn awaits_disk(&self) -> bool {
+    pub(crate) fn awaits_disk(&self) -> bool {
         self.context.spool_store().is_some_and(|spool_store| spool_store.is_waited_for())
     }
 
     /// Appends a message to a peer's spool. With a disk, the message is either persisted in this transaction
     /// or added to the durability wait `durability_wait`, as the publisher's acknowledgement requires.
     /// `claim` is `None` for an offline peer. Returns false if the spool is full.
-    pub(in crate::cluster) fn spool(
+    pub(crate) fn spool(
         &self,
         link: &Link,
         id: MessageId,
@@ -90,11 +90,7 @@ impl ForwardingDriver {
     }
 
     /// The first messages for an adopted peer's sessions that may be sent: about `bytes_max`.
-    pub(in crate::cluster) fn spooled_for_sessions(
-        &self,
-        peer: NodeId,
-        bytes_max: usize,
-    ) -> Vec<SpooledMessage> {
+    pub(crate) fn spooled_for_sessions(&self, peer: NodeId, bytes_max: usize) -> Vec<SpooledMessage> {
         let Some(queue) = self.context.queues.get(peer) else { return Vec::new() };
         queue.read(|it| {
             it.spool.unshared(bytes_max).take_while(|it| !self.is_held(&queue, it)).cloned().collect()
@@ -102,7 +98,7 @@ impl ForwardingDriver {
     }
 
     /// Removes the messages of [`Self::spooled_for_sessions`] that the adopter has stored.
-    pub(in crate::cluster) fn on_adopter_stored(&self, peer: NodeId, through: LogPosition) {
+    pub(crate) fn on_adopter_stored(&self, peer: NodeId, through: LogPosition) {
         if let Some(queue) = self.context.queues.get(peer) {
             self.change(&queue, |entries| entries.spool.on_adopter_stored(through));
         }
@@ -114,14 +110,14 @@ impl ForwardingDriver {
     }
 
     /// Drops the spool of a peer that is no longer expected.
-    pub(in crate::cluster) fn forget_queue(&self, peer: NodeId) {
+    pub(crate) fn forget_queue(&self, peer: NodeId) {
         let queue = self.context.queues.retire(peer);
         queue.inspect(|queue| self.empty_queue(queue, DropReason::PeerForgotten));
     }
 
     /// Drops the spool when a peer without a disk stops, since its persistent sessions are gone. A spool
     /// recovered for a peer not met yet is kept, as its sessions may return.
-    pub(in crate::cluster) fn on_life_over(&self, link: &Link) {
+    pub(crate) fn on_life_over(&self, link: &Link) {
         let may_return = link.version().is_none() && self.has_disk();
         if !link.keeps_sessions() && !may_return {
             self.empty_queue(&link.queue, DropReason::PeerDown);
@@ -130,7 +126,7 @@ impl ForwardingDriver {
 
     /// Handles this incarnation being forgotten by the cluster. The next incarnation sends the persisted
     /// spool; without a disk the spool is dropped.
-    pub(in crate::cluster) fn on_parted(&self, peer: NodeId) {
+    pub(crate) fn on_parted(&self, peer: NodeId) {
         if !self.has_disk() {
             self.empty_queue(&self.context.queues.get_or_create(peer), DropReason::PeerDown);
         }
@@ -148,7 +144,7 @@ impl ForwardingDriver {
     /// Persists messages that peers do not store in time, until the cluster stops.
     ///
     /// Calls `give_up` with each offline peer that this node has waited for long enough.
-    pub(in crate::cluster) async fn run_queues(&self, give_up: impl Fn(NodeId)) {
+    pub(crate) async fn run_queues(&self, give_up: impl Fn(NodeId)) {
         let timeout = self.context.settings.forward_timeout;
         let pause = (timeout / LOOKS_PER_TIMEOUT).max(LOOK_PAUSE_MIN);
         // Subtract one check, since a frame queued just after a check is first seen by the next.
@@ -201,13 +197,13 @@ impl ForwardingDriver {
     }
 
     /// Persists all messages that peers have not stored yet.
-    pub(in crate::cluster) fn store_spools(&self) {
+    pub(crate) fn store_spools(&self) {
         let now = now();
         self.look_after_queues(now, Some(now), true);
     }
 
     /// Persists the spools at shutdown. Without a disk or a standby they are lost.
-    pub(in crate::cluster) fn leave_queues(&self, has_standby: bool) {
+    pub(crate) fn leave_queues(&self, has_standby: bool) {
         self.store_spools();
         if self.has_disk() || has_standby {
             return;
@@ -221,7 +217,7 @@ impl ForwardingDriver {
     }
 
     /// Restores the spooled messages of an earlier incarnation, in order. Call before
-    /// [`crate::cluster::Cluster::start`].
+    /// [`crate::Cluster::start`].
     pub fn recover_spool(&self, messages: Vec<(NodeId, SpooledMessage)>) {
         let now = now();
         if !messages.is_empty() {
@@ -243,7 +239,7 @@ impl ForwardingDriver {
     }
 
     /// Restores the position up to which a peer's spooled messages had been received. Call before
-    /// [`crate::cluster::Cluster::start`].
+    /// [`crate::Cluster::start`].
     pub fn recover_taken(&self, peer: NodeId, taken: LogPosition) {
         self.context.queues.get_or_create(peer).incoming.recover(taken);
     }
@@ -254,23 +250,23 @@ impl ForwardingDriver {
     }
 
     /// Whether a peer's spool lacks room for a message with a topic of this length.
-    pub(in crate::cluster) fn is_spool_full(&self, peer: NodeId, topic_len: usize) -> bool {
+    pub(crate) fn is_spool_full(&self, peer: NodeId, topic_len: usize) -> bool {
         let queue = self.context.queues.get(peer);
         queue.is_some_and(|queue| queue.read(|queue| queue.spool.is_full_for(topic_len)))
     }
 
-    pub(in crate::cluster) fn show_queues(&self) {
+    pub(crate) fn show_queues(&self) {
         let queues: Vec<Arc<PeerQueue>> = self.context.queues.all();
         for queue in queues {
             let (label, (messages, bytes)) =
                 (PeerLabel { peer: queue.peer.short() }, queue.read(|queue| queue.spool.size()));
             if messages == 0 && self.context.links.get(queue.peer).is_none() {
-                self.context.metrics.cluster_spool_messages.remove(&label);
-                self.context.metrics.cluster_spool_bytes.remove(&label);
+                self.context.counters.cluster_spool_messages.remove(&label);
+                self.context.counters.cluster_spool_bytes.remove(&label);
                 continue;
             }
-            self.context.metrics.cluster_spool_messages.get_or_create(&label).set(messages as i64);
-            self.context.metrics.cluster_spool_bytes.get_or_create(&label).set(bytes as i64);
+            self.context.counters.cluster_spool_messages.get_or_create(&label).set(messages as i64);
+            self.context.counters.cluster_spool_bytes.get_or_create(&label).set(bytes as i64);
         }
     }
 }

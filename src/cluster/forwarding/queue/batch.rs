@@ -11,7 +11,7 @@ const BATCH_BYTES: usize = 64 * 1_024;
 /// The peer acknowledged a frame that it was never sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("acknowledged a frame that was never sent")]
-pub(in crate::cluster) struct NeverSent;
+pub(crate) struct NeverSent;
 
 /// The amounts that some frames count towards the limits of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

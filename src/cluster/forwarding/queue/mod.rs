@@ -18,12 +18,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 use bytes::Bytes;
+use flockmq_mqtt::log_position::LogPosition;
 
-pub(in crate::cluster) use self::batch::NeverSent;
+pub(crate) use self::batch::NeverSent;
 use self::batch::{Batch, Load, Window};
 use self::spool::{Spool, SpooledMessage};
 use super::frame::Kept;
-use crate::log_position::LogPosition;
 
 /// Memory overhead of a batch, in addition to its frames.
 const BATCH_OVERHEAD_BYTES: usize = 64;
@@ -36,7 +36,7 @@ const FLUSH_MARKERS_MAX: usize = 1 << 17;
 
 /// The capacity that an entry may use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) enum Claim {
+pub(crate) enum Claim {
     /// The remaining free space. An entry of any size fits while at most half of the limit is in use.
     #[default]
     Rest,
@@ -48,14 +48,14 @@ pub(in crate::cluster) enum Claim {
 
 /// The entry did not fit into the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Full;
+pub(crate) struct Full;
 
 /// The messages that entered and left a queue since the last [`Queue::take_flow`], for the ledger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Flow {
-    pub(in crate::cluster) added: usize,
-    pub(in crate::cluster) received: usize,
-    pub(in crate::cluster) dropped: usize,
+pub(crate) struct Flow {
+    pub(crate) added: usize,
+    pub(crate) received: usize,
+    pub(crate) dropped: usize,
 }
 
 /// The state of the data connection.
@@ -72,9 +72,9 @@ enum Connection {
 
 /// The entries for one peer.
 #[derive(Debug)]
-pub(in crate::cluster) struct Queue {
+pub(crate) struct Queue {
     /// The durable entries.
-    pub(in crate::cluster) spool: Spool,
+    pub(crate) spool: Spool,
     /// The volatile entries that wait. Each batch holds a run of consecutive numbers.
     waiting: VecDeque<Batch>,
     window: Window,
@@ -96,7 +96,7 @@ pub(in crate::cluster) struct Queue {
 }
 
 impl Queue {
-    pub(in crate::cluster) fn new(spool: Spool, volatile_bytes_max: usize) -> Self {
+    pub(crate) fn new(spool: Spool, volatile_bytes_max: usize) -> Self {
         Self {
             spool,
             waiting: VecDeque::new(),
@@ -114,12 +114,7 @@ impl Queue {
     }
 
     /// Appends a volatile entry and returns its number. `is_message` says whether dropping it loses a message.
-    pub(in crate::cluster) fn push(
-        &mut self,
-        frame: &[u8],
-        claim: Claim,
-        is_message: bool,
-    ) -> Result<u64, Full> {
+    pub(crate) fn push(&mut self, frame: &[u8], claim: Claim, is_message: bool) -> Result<u64, Full> {
         if !self.has_room(frame.len(), claim) {
             return Err(Full);
         }
@@ -144,7 +139,7 @@ impl Queue {
     }
 
     /// Appends a durable entry. `claim` is `None` for an offline peer.
-    pub(in crate::cluster) fn push_durable(
+    pub(crate) fn push_durable(
         &mut self,
         now: Instant,
         message: SpooledMessage,
@@ -156,13 +151,13 @@ impl Queue {
     }
 
     /// Restores a durable entry of an earlier incarnation. Call in order, before anything is appended.
-    pub(in crate::cluster) fn recover(&mut self, now: Instant, message: SpooledMessage) {
+    pub(crate) fn recover(&mut self, now: Instant, message: SpooledMessage) {
         self.last += 1;
         self.spool.recover(now, self.last, message);
     }
 
     /// Whether a volatile entry of this size finds room.
-    pub(in crate::cluster) fn has_room(&self, frame_len: usize, claim: Claim) -> bool {
+    pub(crate) fn has_room(&self, frame_len: usize, claim: Claim) -> bool {
         let fits = match claim {
             Claim::Promised => true,
             Claim::Rest => {
@@ -181,7 +176,7 @@ impl Queue {
 
     /// The next bytes to write on the current connection. A durable entry that `is_held` waits, with all
     /// entries behind it.
-    pub(in crate::cluster) fn take(
+    pub(crate) fn take(
         &mut self,
         now: impl Fn() -> Instant,
         is_held: impl Fn(&SpooledMessage) -> bool,
@@ -237,7 +232,7 @@ impl Queue {
     ///
     /// # Errors
     /// `through` was never sent, which is the peer's fault.
-    pub(in crate::cluster) fn on_ack(&mut self, through: u64) -> Result<(), NeverSent> {
+    pub(crate) fn on_ack(&mut self, through: u64) -> Result<(), NeverSent> {
         if self.connection != Connection::Cut {
             let freed = self.window.on_ack(through)?;
             self.load -= freed;
@@ -248,7 +243,7 @@ impl Queue {
     }
 
     /// Advances the durable watermark. The first report on a connection also says where sending resumes.
-    pub(in crate::cluster) fn on_kept(&mut self, Kept { taken, kept }: Kept) {
+    pub(crate) fn on_kept(&mut self, Kept { taken, kept }: Kept) {
         self.durable = kept;
         if let Connection::Closed | Connection::Resuming(_) = self.connection {
             self.connection = Connection::Resuming(taken);
@@ -269,20 +264,20 @@ impl Queue {
     }
 
     /// Starts a new connection. Returns the sequence number of its first frame; the peer skips those that it has.
-    pub(in crate::cluster) fn rewind(&mut self) -> u64 {
+    pub(crate) fn rewind(&mut self) -> u64 {
         self.on_closed();
         self.window.rewind()
     }
 
     /// The connection has ended.
-    pub(in crate::cluster) fn on_closed(&mut self) {
+    pub(crate) fn on_closed(&mut self) {
         self.connection = Connection::Closed;
         self.spool.close();
     }
 
     /// Drops the volatile entries and all frames in flight. Returns the number of lost messages, or `None` if
     /// there was no frame.
-    pub(in crate::cluster) fn drop_volatile(&mut self) -> Option<usize> {
+    pub(crate) fn drop_volatile(&mut self) -> Option<usize> {
         if !self.window.is_empty() {
             self.window.clear();
             self.spool.on_lost();
@@ -295,23 +290,23 @@ impl Queue {
     }
 
     /// Hands the queue to the link with this numbering, or to none.
-    pub(in crate::cluster) fn set_link(&mut self, numbering: Option<u64>) {
+    pub(crate) fn set_link(&mut self, numbering: Option<u64>) {
         self.link = numbering;
         self.on_closed();
     }
 
     /// Whether a connection of the link with this numbering has to end.
-    pub(in crate::cluster) fn is_cut(&self, numbering: u64) -> bool {
+    pub(crate) fn is_cut(&self, numbering: u64) -> bool {
         self.connection == Connection::Cut || self.link != Some(numbering)
     }
 
     /// Whether the peer has answered on the current connection.
-    pub(in crate::cluster) fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         matches!(self.connection, Connection::Resuming(_) | Connection::Open)
     }
 
     /// Registers a flush marker: the peer wants an answer once all that is queued now has been sent.
-    pub(in crate::cluster) fn add_flush_marker(&mut self, marker: u64) {
+    pub(crate) fn add_flush_marker(&mut self, marker: u64) {
         self.flush_markers.insert(marker, self.last);
         if FLUSH_MARKERS_MAX < self.flush_markers.len() {
             self.flush_markers.pop_first();
@@ -320,14 +315,14 @@ impl Queue {
 
     /// Takes the flush markers that can be answered, with the sequence number of the last frame sent. Later
     /// entries do not delay a marker, since the queue may never be empty.
-    pub(in crate::cluster) fn take_flush_markers(&mut self) -> (Vec<u64>, u64) {
+    pub(crate) fn take_flush_markers(&mut self) -> (Vec<u64>, u64) {
         let first = self.first_waiting().unwrap_or(u64::MAX);
         let due = self.flush_markers.extract_if(.., |_, last| *last < first);
         (due.map(|(marker, _)| marker).collect(), self.window.last_seq())
     }
 
     /// Whether the link's writer has entries to send or flush markers to answer.
-    pub(in crate::cluster) fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.first_waiting().is_some() || !self.flush_markers.is_empty()
     }
 
@@ -337,48 +332,48 @@ impl Queue {
     }
 
     /// The number of the last entry.
-    pub(in crate::cluster) fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
     /// Entries up to this number may have reached the peer; later ones have not.
-    pub(in crate::cluster) fn sent(&self) -> u64 {
+    pub(crate) fn sent(&self) -> u64 {
         self.sent
     }
 
     /// The received watermark: every entry up to this number has reached the peer or was dropped.
-    pub(in crate::cluster) fn received(&self) -> u64 {
+    pub(crate) fn received(&self) -> u64 {
         self.window.first().into_iter().chain(self.first_waiting()).min().map_or(self.last, |first| first - 1)
     }
 
     /// Number of entries that wait or are in flight.
-    pub(in crate::cluster) fn unreceived(&self) -> u64 {
+    pub(crate) fn unreceived(&self) -> u64 {
         self.load.frames + self.spool.unsent() as u64
     }
 
     /// Number of acknowledgements that the peer owes: one for each frame, and one for each durable entry.
-    pub(in crate::cluster) fn unacknowledged(&self) -> u64 {
+    pub(crate) fn unacknowledged(&self) -> u64 {
         self.load.frames + self.spool.size().0 as u64
     }
 
     /// The sequence number of the oldest unacknowledged frame of the current connection.
-    pub(in crate::cluster) fn awaited(&self) -> Option<u64> {
+    pub(crate) fn awaited(&self) -> Option<u64> {
         self.window.awaited()
     }
 
     /// Size of the oldest batch in flight.
-    pub(in crate::cluster) fn first_bytes(&self) -> usize {
+    pub(crate) fn first_bytes(&self) -> usize {
         self.window.first_bytes()
     }
 
     /// The memory of the volatile entries. The batch that is being filled counts without its overhead.
-    pub(in crate::cluster) fn volatile_bytes(&self) -> usize {
+    pub(crate) fn volatile_bytes(&self) -> usize {
         let batches = self.window.len() + self.waiting.len().saturating_sub(1);
         self.load.volatile_bytes + batches * BATCH_OVERHEAD_BYTES
     }
 
     /// Takes the flow of volatile messages since the last call, with the number that the queue holds.
-    pub(in crate::cluster) fn take_flow(&mut self) -> (Flow, usize) {
+    pub(crate) fn take_flow(&mut self) -> (Flow, usize) {
         (std::mem::take(&mut self.flow), self.load.messages)
     }
 }

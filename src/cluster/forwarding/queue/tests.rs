@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::spool::Progress;
 use super::spool::tests::message;
 use super::*;
-use crate::cluster::forwarding::frame::ForwardData;
-use crate::cluster::frame::publish::Publish;
-use crate::cluster::frame::{DATA_FRAME_LEN_MAX, open, peek};
-use crate::net::clock::now;
+use crate::forwarding::frame::ForwardData;
+use crate::frame::publish::Publish;
+use crate::frame::{DATA_FRAME_LEN_MAX, open, peek};
 
 const FRAME: [u8; 10] = [0; 10];
 const LINK: u64 = 7;

@@ -14,14 +14,13 @@ use sha2::{Digest as _, Sha256};
 use snow::{Builder, HandshakeState};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+pub(crate) use self::versions::Versions;
 use super::channel::{Cipher, Opener, Sealer, Secrets, acceptor_channel, dialer_channel};
-use crate::cluster::frame::feature_bits::FEATURE_AES;
-use crate::cluster::node_id::NodeId;
-
-pub(in crate::cluster) use self::versions::Versions;
+use crate::frame::feature_bits::FEATURE_AES;
+use crate::node_id::NodeId;
 
 /// The longest node name on the wire; a longer one is cut.
-pub(in crate::cluster) const NAME_BYTES_MAX: usize = 128;
+pub(crate) const NAME_BYTES_MAX: usize = 128;
 
 const MAGIC: [u8; 4] = *b"FLKM";
 /// The first bytes of a TLS connection: a handshake record, and the major version.
@@ -37,7 +36,7 @@ const RECORD_OVERHEAD_BYTES: usize = 18;
 
 /// The kind of stream that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum StreamKind {
+pub(crate) enum StreamKind {
     /// Route changes, pings, pulls, and their answers.
     Control = 1,
     /// Publishes and their acknowledgements.
@@ -46,7 +45,7 @@ pub(in crate::cluster) enum StreamKind {
 
 /// The purpose of a connection, as its preamble names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum ConnectionKind {
+pub(crate) enum ConnectionKind {
     /// One of the two streams of a link.
     Stream(StreamKind),
     /// Proves new credentials for a connection that is open.
@@ -62,22 +61,22 @@ impl From<StreamKind> for ConnectionKind {
 }
 
 /// The hash of a handshake. Only the two ends of one connection have the same.
-pub(in crate::cluster) type Transcript = [u8; 32];
+pub(crate) type Transcript = [u8; 32];
 
 /// The identity and features of one end of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Hello {
-    pub(in crate::cluster) node: NodeId,
-    pub(in crate::cluster) incarnation: u64,
-    pub(in crate::cluster) name: String,
+pub(crate) struct Hello {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: u64,
+    pub(crate) name: String,
     /// Optional abilities, one bit each; see [`super::release`].
-    pub(in crate::cluster) features: u64,
+    pub(crate) features: u64,
     /// The incarnation that last wrote the data directory from which this one started; 0 if there was none,
     /// and in earlier releases.
-    pub(in crate::cluster) data_of: u64,
+    pub(crate) data_of: u64,
     /// The connection's two ports as this end sees them, if it offers to skip encryption; otherwise 0, as in
     /// earlier releases. See [`Credentials::on`].
-    pub(in crate::cluster) plain_ports: u32,
+    pub(crate) plain_ports: u32,
 }
 
 /// The hello on the wire. Newer versions append fields; readers ignore what follows the ones they know.
@@ -91,24 +90,24 @@ struct WireHello<'a> {
 
 /// One end's inputs to the handshake.
 #[derive(Clone)]
-pub(in crate::cluster) struct Credentials {
-    pub(in crate::cluster) cluster_hash: [u8; 8],
-    pub(in crate::cluster) key: [u8; 32],
+pub(crate) struct Credentials {
+    pub(crate) cluster_hash: [u8; 8],
+    pub(crate) key: [u8; 32],
     /// A second key, which the acceptor tries if `key` does not open the first message.
-    pub(in crate::cluster) accepted_key: Option<[u8; 32]>,
-    pub(in crate::cluster) versions: Versions,
-    pub(in crate::cluster) hello: Hello,
+    pub(crate) accepted_key: Option<[u8; 32]>,
+    pub(crate) versions: Versions,
+    pub(crate) hello: Hello,
     /// Whether the cluster has a secret.
-    pub(in crate::cluster) has_secret: bool,
+    pub(crate) has_secret: bool,
     /// Whether TLS encrypts the connection already. `key` is then exported from it, and records are skipped.
-    pub(in crate::cluster) is_in_tls: bool,
+    pub(crate) is_in_tls: bool,
 }
 
 impl Credentials {
     /// Returns the credentials for one connection. Without a secret, a loopback connection may skip
     /// encryption: anyone able to capture it can also read both processes' memory. A local proxy could relay
     /// the traffic to another machine, but then the two ends see different ports and keep encrypting.
-    pub(in crate::cluster) fn on(&self, dialer: SocketAddr, acceptor: SocketAddr) -> Self {
+    pub(crate) fn on(&self, dialer: SocketAddr, acceptor: SocketAddr) -> Self {
         let is_local = [dialer, acceptor].iter().all(|end| end.ip().to_canonical().is_loopback());
         let mut own = self.clone();
         if is_local && !self.has_secret {
@@ -119,23 +118,23 @@ impl Credentials {
 }
 
 /// A mutually authenticated connection.
-pub(in crate::cluster) struct Opened {
-    pub(in crate::cluster) kind: ConnectionKind,
+pub(crate) struct Opened {
+    pub(crate) kind: ConnectionKind,
     /// The key that the other end has proven.
     pub(super) key: [u8; 32],
-    pub(in crate::cluster) transcript: Transcript,
+    pub(crate) transcript: Transcript,
     /// The protocol version that both ends speak on it.
-    pub(in crate::cluster) version: u8,
-    pub(in crate::cluster) peer: Hello,
+    pub(crate) version: u8,
+    pub(crate) peer: Hello,
     /// The payload of the dialer's first record. Its meaning depends on the stream kind.
-    pub(in crate::cluster) opening: Vec<u8>,
-    pub(in crate::cluster) sealer: Sealer,
-    pub(in crate::cluster) opener: Opener,
+    pub(crate) opening: Vec<u8>,
+    pub(crate) sealer: Sealer,
+    pub(crate) opener: Opener,
 }
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cluster) enum HandshakeError {
+pub(crate) enum HandshakeError {
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),
@@ -190,7 +189,7 @@ pub(in crate::cluster) enum HandshakeError {
 
 impl HandshakeError {
     /// The metric label of the failure; `None` for an ordinary broken connection.
-    pub(in crate::cluster) fn reason(&self) -> Option<&'static str> {
+    pub(crate) fn reason(&self) -> Option<&'static str> {
         match self {
             Self::Io(_) | Self::Refused | Self::ProofRefused | Self::TlsRefused | Self::OtherNode => None,
             Self::Tls(_) | Self::TlsUnwanted => Some("mesh_tls"),
@@ -204,14 +203,14 @@ impl HandshakeError {
     }
 
     /// Whether the failure points at a configuration that an operator can correct.
-    pub(in crate::cluster) fn is_mendable(&self) -> bool {
+    pub(crate) fn is_mendable(&self) -> bool {
         matches!(self, Self::Cluster | Self::Proof | Self::Version { .. } | Self::Tls(_) | Self::TlsUnwanted)
     }
 }
 
 /// Hashes the cluster name for the preamble. The hash allows a helpful error without showing the name to an
 /// eavesdropper.
-pub(in crate::cluster) fn cluster_hash(name: &str) -> [u8; 8] {
+pub(crate) fn cluster_hash(name: &str) -> [u8; 8] {
     let mut hasher = Sha256::new();
     hasher.update(b"flockmq mesh cluster name\0");
     hasher.update(name.as_bytes());
@@ -225,7 +224,7 @@ pub(in crate::cluster) fn cluster_hash(name: &str) -> [u8; 8] {
 ///
 /// # Errors
 /// The handshake failed. The caller sets the deadline.
-pub(in crate::cluster) async fn dial(
+pub(crate) async fn dial(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     kind: impl Into<ConnectionKind>,
     own: &Credentials,
@@ -258,7 +257,7 @@ pub(in crate::cluster) async fn dial(
 ///
 /// # Errors
 /// The handshake failed. The caller sets the deadline.
-pub(in crate::cluster) async fn probe(
+pub(crate) async fn probe(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
 ) -> Result<Hello, HandshakeError> {
@@ -304,7 +303,7 @@ fn closed_as(error: io::Error, meaning: HandshakeError) -> HandshakeError {
 ///
 /// # Errors
 /// The handshake failed. The caller sets the deadline.
-pub(in crate::cluster) async fn accept(
+pub(crate) async fn accept(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
 ) -> Result<Opened, HandshakeError> {

@@ -2,9 +2,9 @@ use tokio::io::duplex;
 
 use super::*;
 use super::{Credentials, HandshakeError, Hello, Opened, StreamKind, Versions, accept, cluster_hash, dial};
-use crate::cluster::frame::feature_bits::{FEATURE_AES, FEATURE_FORGOTTEN, FEATURES};
-use crate::cluster::link::channel::Cipher;
-use crate::cluster::node_id::NodeId;
+use crate::frame::feature_bits::{FEATURE_AES, FEATURE_FORGOTTEN, FEATURES};
+use crate::link::channel::Cipher;
+use crate::node_id::NodeId;
 
 fn credentials(node: u128) -> Credentials {
     let (node, name) = (NodeId::new(node), "name".to_owned());

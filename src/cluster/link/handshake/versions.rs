@@ -2,21 +2,21 @@
 
 use std::fmt;
 
-use crate::cluster::frame::FRAME_VERSION;
+use crate::frame::FRAME_VERSION;
 
 /// An inclusive range of versions. A peer may send `min` greater than `max`; such a range is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Versions {
+pub(crate) struct Versions {
     pub(super) min: u8,
     pub(super) max: u8,
 }
 
 impl Versions {
     /// The versions of this release: its own and the previous one, if any.
-    pub(in crate::cluster) const OURS: Self = Self::up_to(FRAME_VERSION);
+    pub(crate) const OURS: Self = Self::up_to(FRAME_VERSION);
 
     /// The versions of a release whose newest version is `max`.
-    pub(in crate::cluster) const fn up_to(max: u8) -> Self {
+    pub(crate) const fn up_to(max: u8) -> Self {
         let min = if max <= FIRST { FIRST } else { max - 1 };
         Self { min, max }
     }

@@ -1,14 +1,14 @@
 //! The frames about membership that a dialed control connection sends: the first ones of each turn, and the last of all.
 
 use super::MembershipDriver;
-use crate::cluster::frame::{ControlFrame, FrameError};
-use crate::cluster::link::Link;
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::membership::frame::FEATURE_PAST;
-use crate::cluster::membership::frame::MemberFrame;
+use crate::frame::{ControlFrame, FrameError};
+use crate::link::Link;
+use crate::link::handshake::Hello;
+use crate::membership::frame::FEATURE_PAST;
+use crate::membership::frame::MemberFrame;
 
 /// The progress of one connection in telling its peer about forgotten nodes and this node's goodbye.
-pub(in crate::cluster) struct Announcer<'a> {
+pub(crate) struct Announcer<'a> {
     membership: &'a MembershipDriver,
     link: &'a Link,
     told_forgotten: u64,
@@ -16,18 +16,18 @@ pub(in crate::cluster) struct Announcer<'a> {
 }
 
 impl<'a> Announcer<'a> {
-    pub(in crate::cluster) fn new(membership: &'a MembershipDriver, link: &'a Link) -> Self {
+    pub(crate) fn new(membership: &'a MembershipDriver, link: &'a Link) -> Self {
         Self { membership, link, told_forgotten: 0, said_bye: false }
     }
 
     /// The first frame after the greeting, for a peer that knows it.
-    pub(in crate::cluster) fn opening(&self, peer: &Hello) -> Option<MemberFrame> {
+    pub(crate) fn opening(&self, peer: &Hello) -> Option<MemberFrame> {
         let is_known = peer.features & FEATURE_PAST != 0;
         is_known.then(|| MemberFrame::EarlierLife(self.membership.earlier_life(self.link.peer)))
     }
 
     /// Appends the list of forgotten nodes, if it has changed.
-    pub(in crate::cluster) fn write_first(&mut self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+    pub(crate) fn write_first(&mut self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         if self.told_forgotten != self.membership.forgotten_version() {
             let (version, floors) = self.membership.forgotten();
             MemberFrame::Forgotten(floors).encode(out)?;
@@ -37,7 +37,7 @@ impl<'a> Announcer<'a> {
     }
 
     /// Appends the goodbye, once, when this node leaves.
-    pub(in crate::cluster) fn write_last(&mut self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+    pub(crate) fn write_last(&mut self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         if self.membership.is_leaving() && !self.said_bye {
             self.said_bye = true;
             MemberFrame::Bye.encode(out)?;
@@ -46,7 +46,7 @@ impl<'a> Announcer<'a> {
     }
 
     /// The frames that were appended so far have been sent.
-    pub(in crate::cluster) fn on_sent(&self) {
+    pub(crate) fn on_sent(&self) {
         if self.said_bye {
             self.link.said_bye();
         }

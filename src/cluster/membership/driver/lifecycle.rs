@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use flockmq_runtime::info;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
-use tracing::info;
 use utoipa::ToSchema;
 
 use super::MembershipDriver;
-use crate::cluster::link::probe::{ProbeError, probe};
-use crate::cluster::membership::peers::{PeerState, Peers};
-use crate::cluster::node_id::NodeId;
+use crate::link::probe::{ProbeError, probe};
+use crate::membership::peers::{PeerState, Peers};
+use crate::node_id::NodeId;
 
 /// Time that `join` waits for gossip after a node has answered over TCP.
 const MEET_MAX: Duration = Duration::from_secs(4);

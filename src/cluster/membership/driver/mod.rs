@@ -1,18 +1,21 @@
 //! Feeds link and gossip observations into the peer table, and handles the resulting events.
 
-pub(in crate::cluster) mod announcer;
-pub(in crate::cluster) mod lifecycle;
+pub(crate) mod announcer;
+pub(crate) mod lifecycle;
 mod readiness;
-pub(in crate::cluster) mod twins;
+pub(crate) mod twins;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{error, warn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tracing::{error, warn};
 
 use super::forgotten::{Floor, gives_way};
 use super::frame::MemberFrame;
@@ -20,19 +23,16 @@ use super::gossip::{Member, Membership};
 use super::past::Past;
 use super::peers::{Peer, PeerEvent, PeerState, Peers};
 use super::twins::Renewal;
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::suback_barrier::{Done, Ended, SubackBarriers};
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::node_id::NodeId;
+use crate::routing::suback_barrier::{Done, Ended, SubackBarriers};
 
 /// Receives the events of peers, in their order. No lock is held during a call.
-pub(in crate::cluster) trait PeerObserver: Send + Sync {
+pub(crate) trait PeerObserver: Send + Sync {
     fn on_peer(&self, event: PeerEvent);
 }
 
@@ -60,7 +60,7 @@ pub struct MembershipDriver {
 }
 
 impl MembershipDriver {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         gossip: Arc<dyn Membership>,
         observer: Weak<dyn PeerObserver>,
@@ -87,15 +87,12 @@ impl MembershipDriver {
     }
 
     /// Runs a closure on the locked peer table.
-    pub(in crate::cluster) fn with_peers<T>(&self, look: impl FnOnce(&Peers) -> T) -> T {
+    pub(crate) fn with_peers<T>(&self, look: impl FnOnce(&Peers) -> T) -> T {
         look(&self.state.lock().peers)
     }
 
     /// Changes the peer table, then handles the resulting events.
-    pub(in crate::cluster) fn change_peers<T>(
-        &self,
-        change: impl FnOnce(&mut Peers, &mut Vec<PeerEvent>) -> T,
-    ) -> T {
+    pub(crate) fn change_peers<T>(&self, change: impl FnOnce(&mut Peers, &mut Vec<PeerEvent>) -> T) -> T {
         let mut events = Vec::new();
         let (result, ended) = {
             let mut state = self.state.lock();
@@ -118,7 +115,7 @@ impl MembershipDriver {
     }
 
     /// Takes the members of one gossip round. Returns those that are the present lives of peers.
-    pub(in crate::cluster) fn on_members<'a>(
+    pub(crate) fn on_members<'a>(
         &self,
         now: Instant,
         members: &'a [Member],
@@ -151,7 +148,7 @@ impl MembershipDriver {
     }
 
     /// Warns whenever nodes newly share a name, because operators and commands identify nodes by name.
-    pub(in crate::cluster) fn look_for_shared_names(&self) {
+    pub(crate) fn look_for_shared_names(&self) {
         let shared = self.with_peers(|peers| peers.shared_names(&self.context.identity.name));
         let before = std::mem::replace(&mut *self.shared_names.lock(), shared.clone());
         for name in shared.difference(&before) {
@@ -160,7 +157,7 @@ impl MembershipDriver {
     }
 
     /// Something arrived from the peer.
-    pub(in crate::cluster) fn on_sign(&self, peer: NodeId) {
+    pub(crate) fn on_sign(&self, peer: NodeId) {
         self.change_peers(|peers, events| peers.on_sign(now(), peer, events));
     }
 
@@ -169,12 +166,12 @@ impl MembershipDriver {
     }
 
     /// Records nodes forgotten by a local operator or reported by a peer. Returns true if any entry is new.
-    pub(in crate::cluster) fn on_forgotten(&self, floors: &[Floor]) -> bool {
+    pub(crate) fn on_forgotten(&self, floors: &[Floor]) -> bool {
         let own = floors
             .iter()
             .find(|(id, floor)| *id == self.context.me() && self.context.identity.incarnation <= *floor);
         if own.is_some() && !self.is_forgotten.swap(true, Ordering::AcqRel) {
-            self.context.metrics.cluster_forgotten.set(1);
+            self.context.counters.cluster_forgotten.set(1);
             self.change_peers(|peers, events| peers.part(events));
             match own {
                 // With a data directory the node's state survives, so it can restart itself.
@@ -201,7 +198,7 @@ impl MembershipDriver {
     }
 
     /// The version and the entries of the list of forgotten nodes.
-    pub(in crate::cluster) fn forgotten(&self) -> (u64, Vec<Floor>) {
+    pub(crate) fn forgotten(&self) -> (u64, Vec<Floor>) {
         self.with_peers(|peers| (peers.forgotten().version(), peers.forgotten().list()))
     }
 
@@ -211,13 +208,13 @@ impl MembershipDriver {
     }
 
     /// Whether this incarnation of the node was forgotten.
-    pub(in crate::cluster) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
+    pub(crate) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
         let is_over = self.with_peers(|peers| peers.forgotten().refuses(node, incarnation));
         is_over && !seeded_bugs::has(Bug::FloorIgnored)
     }
 
     /// Live peers that take clients.
-    pub(in crate::cluster) fn open_peers<T>(&self, map: impl Fn(NodeId, &Peer) -> T) -> Vec<T> {
+    pub(crate) fn open_peers<T>(&self, map: impl Fn(NodeId, &Peer) -> T) -> Vec<T> {
         self.with_peers(|peers| {
             let open = peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live && !peer.draining);
             open.map(|(id, peer)| map(id, peer)).collect()
@@ -239,7 +236,7 @@ impl MembershipDriver {
     }
 
     /// Calls `done` when every live peer has acknowledged `position`, or after the SUBACK timeout, whatever `cluster.suback` says.
-    pub(in crate::cluster) fn reach_peers(&self, position: LogPosition, done: Done) {
+    pub(crate) fn reach_peers(&self, position: LogPosition, done: Done) {
         let deadline = now() + self.context.settings.suback_timeout;
         let (ended, is_first) = {
             let barriers = &mut self.state.lock().barriers;
@@ -254,7 +251,7 @@ impl MembershipDriver {
     }
 
     /// The peer has this node's routes up to `position`.
-    pub(in crate::cluster) fn on_acked(&self, peer: NodeId, position: LogPosition, ours: LogPosition) {
+    pub(crate) fn on_acked(&self, peer: NodeId, position: LogPosition, ours: LogPosition) {
         let mut events = Vec::new();
         let ended = {
             let mut state = self.state.lock();
@@ -268,7 +265,7 @@ impl MembershipDriver {
     }
 
     /// Times out SUBACK barriers until the cluster stops.
-    pub(in crate::cluster) async fn run_barrier_timer(&self) {
+    pub(crate) async fn run_barrier_timer(&self) {
         loop {
             let deadline = self.state.lock().barriers.deadline();
             let sleep = async {
@@ -293,13 +290,13 @@ impl MembershipDriver {
     fn end(&self, ended: Ended) {
         let incomplete = ended.incomplete() as u64;
         if 0 < incomplete {
-            self.context.metrics.suback_timeouts.inc_by(incomplete);
+            self.context.counters.suback_timeouts.inc_by(incomplete);
         }
         ended.run();
     }
 
     #[cfg(test)]
-    pub(in crate::cluster) fn barriers_held(&self) -> usize {
+    pub(crate) fn barriers_held(&self) -> usize {
         self.state.lock().barriers.held()
     }
 }

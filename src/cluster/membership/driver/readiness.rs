@@ -4,14 +4,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tracing::{error, warn};
+use flockmq_runtime::net::clock::{now, unix_ms};
+use flockmq_runtime::{error, warn};
 
 use super::MembershipDriver;
-use crate::cluster::membership::frame::FEATURE_PAST;
-use crate::cluster::membership::past::EarlierLife;
-use crate::cluster::membership::twins::Renewal;
-use crate::cluster::node_id::NodeId;
-use crate::net::clock::{now, unix_ms};
+use crate::membership::frame::FEATURE_PAST;
+use crate::membership::past::EarlierLife;
+use crate::membership::twins::Renewal;
+use crate::node_id::NodeId;
 
 impl MembershipDriver {
     /// This node's record of a peer's previous incarnation.
@@ -41,7 +41,7 @@ impl MembershipDriver {
 
     /// Whether every present peer has reported this node's previous incarnation, or never will. Until then no
     /// retained digest is sent, because peers could mistake outdated messages for new ones.
-    pub(in crate::cluster) fn knows_its_past(&self) -> bool {
+    pub(crate) fn knows_its_past(&self) -> bool {
         if self.has_been_ready() || self.context.is_grace_over() {
             return true;
         }
@@ -56,11 +56,7 @@ impl MembershipDriver {
 
     /// Whether this node has caught up with the cluster. Once it has, it stays ready until it leaves: a later
     /// partition is no reason to turn clients away, since both sides serve.
-    pub(in crate::cluster) fn is_ready(
-        &self,
-        seeds_are_known: bool,
-        has_retained: impl FnOnce(bool) -> bool,
-    ) -> bool {
+    pub(crate) fn is_ready(&self, seeds_are_known: bool, has_retained: impl FnOnce(bool) -> bool) -> bool {
         if self.is_leaving()
             || self.is_draining()
             || self.is_forgotten()
@@ -85,11 +81,11 @@ impl MembershipDriver {
     }
 
     /// Whether this node has ever been ready.
-    pub(in crate::cluster) fn has_been_ready(&self) -> bool {
+    pub(crate) fn has_been_ready(&self) -> bool {
         self.was_ready.load(Ordering::Acquire)
     }
 
-    pub(in crate::cluster) fn set_draining(&self) {
+    pub(crate) fn set_draining(&self) {
         self.is_draining.store(true, Ordering::Release);
     }
 
@@ -99,11 +95,11 @@ impl MembershipDriver {
         self.is_draining.load(Ordering::Acquire)
     }
 
-    pub(in crate::cluster) fn set_leaving(&self) {
+    pub(crate) fn set_leaving(&self) {
         self.is_leaving.store(true, Ordering::Release);
     }
 
-    pub(in crate::cluster) fn is_leaving(&self) -> bool {
+    pub(crate) fn is_leaving(&self) -> bool {
         self.is_leaving.load(Ordering::Acquire)
     }
 

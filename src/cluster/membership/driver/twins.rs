@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
 
 use super::MembershipDriver;
-use crate::cluster::context::Context;
-use crate::cluster::link::probe::probe_twin;
-use crate::cluster::membership::peers::{Disagreement, PeerState};
-use crate::cluster::membership::twins::{Standing, Twin, Twins};
-use crate::net::clock::now;
+use crate::context::Context;
+use crate::link::probe::probe_twin;
+use crate::membership::peers::{Disagreement, PeerState};
+use crate::membership::twins::{Standing, Twin, Twins};
 
 /// Interval between checks.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Watches for another process with this node's identity.
-pub(in crate::cluster) struct TwinWatch {
+pub(crate) struct TwinWatch {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     /// The address of another process that runs with this node's id.
@@ -28,7 +28,7 @@ pub(in crate::cluster) struct TwinWatch {
 }
 
 impl TwinWatch {
-    pub(in crate::cluster) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
@@ -37,7 +37,7 @@ impl TwinWatch {
     }
 
     /// Runs until the cluster stops or the node has to start anew. Only a node with a data directory can have a twin.
-    pub(in crate::cluster) async fn run(&self) {
+    pub(crate) async fn run(&self) {
         if !self.context.settings.keeps_sessions {
             return;
         }
@@ -70,7 +70,7 @@ impl TwinWatch {
     }
 
     /// Operator advice about another process with this node's id; empty if there is none.
-    pub(in crate::cluster) fn twin_advice(&self) -> String {
+    pub(crate) fn twin_advice(&self) -> String {
         let twin = self.twin.lock();
         twin.as_ref().map_or_else(String::new, |address| {
             format!("another process runs with this node's identity at {address}: one of the two becomes another node")

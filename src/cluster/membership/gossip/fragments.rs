@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::seal::{FRAGMENT_BYTES_MAX, FRAGMENTS_MAX, Header, Refused};
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Maximum number of incomplete messages. They take at most 4.3 MB and come only from authenticated senders.
 const PARTIALS_MAX: usize = 64;
@@ -97,8 +97,9 @@ impl Partials {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     fn add(
         partials: &mut Partials,

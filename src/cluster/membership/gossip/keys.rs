@@ -16,13 +16,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use flockmq_mqtt::log_position::LogPosition;
 
 use super::validate::VALUE_BYTES_MAX;
 use super::{ADDRESS_BYTES_MAX, Advertised, NAME_BYTES_MAX, RECENT_BYTES_MAX, RECENT_MAX};
-use crate::cluster::membership::forgotten::Floor;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::table::Digest;
-use crate::log_position::LogPosition;
+use crate::membership::forgotten::Floor;
+use crate::node_id::NodeId;
+use crate::routing::table::Digest;
 
 /// The ring of newest deltas.
 pub(super) const RING_KEYS: [&str; RECENT_MAX] = ["d0", "d1", "d2", "d3"];

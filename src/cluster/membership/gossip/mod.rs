@@ -7,7 +7,7 @@ mod fragments;
 mod keys;
 mod replay_window;
 pub mod seal;
-pub(in crate::cluster) mod task;
+pub(crate) mod task;
 mod transport;
 pub mod tunnel;
 mod validate;
@@ -22,24 +22,24 @@ use async_trait::async_trait;
 use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState, spawn_chitchat,
 };
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::mesh::UdpSocket;
+use flockmq_runtime::net::names;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::{debug, error, warn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, warn};
 
 use self::keys::{Parsed, RING_KEYS};
 use self::transport::{Rejection, RejectionCounters, SealedSocket, SealedTransport};
 use self::tunnel::Tunnel;
 use self::validate::Inspector;
 use super::forgotten::Floor;
-use crate::cluster::keyring::Keys;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::table::Digest;
-use crate::log_position::LogPosition;
-use crate::metrics::Metrics;
-use crate::net::mesh::UdpSocket;
-use crate::net::names;
-use crate::tasks::Tasks;
+use crate::keyring::Keys;
+use crate::node_id::NodeId;
+use crate::routing::table::Digest;
 
 /// Deltas kept in the gossip ring (`d0`..`d3`).
 pub const RECENT_MAX: usize = 4;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use super::seal::{Header, Refused};
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Senders whose counters are remembered; the longest silent one is forgotten first.
 const SENDERS_MAX: usize = 1_024;
@@ -119,10 +119,10 @@ mod tests {
     use std::collections::HashSet;
     use std::time::Duration;
 
+    use flockmq_runtime::net::clock;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::net::clock;
 
     fn header(sender: u128, incarnation: u64, boot: u8, counter: u64) -> Header {
         Header { sender: NodeId::new(sender), incarnation, boot: [boot; 16], counter, index: 0, count: 1 }

@@ -26,8 +26,8 @@ use chacha20poly1305::{Tag, XChaCha20Poly1305, XNonce};
 
 use super::fragments::Partials;
 use super::replay_window::{Replays, WINDOW};
-use crate::cluster::keyring::{Key, Keys};
-use crate::cluster::node_id::NodeId;
+use crate::keyring::{Key, Keys};
+use crate::node_id::NodeId;
 
 const MAGIC: [u8; 3] = *b"FLK";
 const VERSION: u8 = 1;
@@ -264,10 +264,10 @@ impl Opener {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_runtime::net::clock;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::net::clock;
 
     const SENDER_ID: NodeId = NodeId::new(0xa);
     const RECEIVER_ID: NodeId = NodeId::new(0xb);

@@ -6,24 +6,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::net::names;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
-use tracing::warn;
 
 use super::{Advertised, Member, Membership, RECENT_BYTES_MAX, RECENT_MAX};
-use crate::cluster::access::driver::AccessDriver;
-use crate::cluster::context::Context;
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::{Peer, PeerState};
-use crate::cluster::membership::seeds::{self, Seeds, is_at};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::driver::RetainedDriver;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::routing::table::Tail;
-use crate::log_position::LogPosition;
-use crate::net::names;
+use crate::access::driver::AccessDriver;
+use crate::context::Context;
+use crate::frame::ControlFrame;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::{Peer, PeerState};
+use crate::membership::seeds::{self, Seeds, is_at};
+use crate::node_id::NodeId;
+use crate::retained::driver::RetainedDriver;
+use crate::routing::driver::RoutingDriver;
+use crate::routing::frame::RouteFrame;
+use crate::routing::table::Tail;
 
 /// Maximum time that resolving seed names may delay a round.
 const RESOLVE_MAX: Duration = Duration::from_millis(200);
@@ -31,7 +31,7 @@ const RESOLVE_MAX: Duration = Duration::from_millis(200);
 const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;
 
 /// The task that runs the rounds.
-pub(in crate::cluster) struct Rounds {
+pub(crate) struct Rounds {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     routing: Arc<RoutingDriver>,
@@ -49,7 +49,7 @@ pub(in crate::cluster) struct Rounds {
 
 impl Rounds {
     #[expect(clippy::too_many_arguments, reason = "a round calls each of these features")]
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
@@ -82,30 +82,30 @@ impl Rounds {
         }
     }
 
-    pub(in crate::cluster) fn set_http(&self, address: String) {
+    pub(crate) fn set_http(&self, address: String) {
         *self.http.lock() = Some(address);
     }
 
     /// `host:port` that peers dial.
-    pub(in crate::cluster) fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         let [_, advertised] = &self.own_addresses;
         advertised
     }
 
     /// Whether this node has caught up with its seeds, their routes, retained messages, users and rules.
-    pub(in crate::cluster) fn is_caught_up(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.membership.is_ready(self.seeds_are_known(), |grace_is_over| {
             self.retained.has_retained(grace_is_over) && self.access.is_caught_up(grace_is_over)
         })
     }
 
     /// Empty until it is set.
-    pub(in crate::cluster) fn http(&self) -> String {
+    pub(crate) fn http(&self) -> String {
         self.http.lock().clone().unwrap_or_default()
     }
 
     /// The nodes at the seeds, among this node and its linked peers.
-    pub(in crate::cluster) fn seed_nodes(&self) -> Seeds {
+    pub(crate) fn seed_nodes(&self) -> Seeds {
         let mut nodes: Vec<_> =
             self.own_addresses.iter().map(|own| (self.context.me(), own.clone())).collect();
         self.membership.with_peers(|peers| {
@@ -120,11 +120,7 @@ impl Rounds {
     }
 
     /// Runs until the cluster stops.
-    pub(in crate::cluster) async fn run(
-        &self,
-        on_round: impl Fn(&[Member]),
-        adoptions: impl Fn() -> Option<Vec<u8>>,
-    ) {
+    pub(crate) async fn run(&self, on_round: impl Fn(&[Member]), adoptions: impl Fn() -> Option<Vec<u8>>) {
         let mut rounds = interval(self.context.settings.gossip_interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
+use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::net::clock;
+
 use super::seal::Sealer;
 use super::*;
-use crate::cluster::keyring::Key;
-use crate::metrics::ReasonLabel;
-use crate::net::clock;
+use crate::keyring::Key;
 
 const INTERVAL: Duration = Duration::from_millis(30);
 /// Timeout for an expected event, long enough for the slowest machine.
@@ -24,7 +25,10 @@ impl Node {
     }
 
     fn rejected(&self, reason: &'static str) -> u64 {
-        self.metrics.cluster_rejected.get_or_create(&ReasonLabel { reason }).get()
+        crate::ClusterMetrics::new(&self.metrics)
+            .cluster_rejected
+            .get_or_create(&ReasonLabel { reason })
+            .get()
     }
 
     async fn ids(&self) -> Vec<u128> {

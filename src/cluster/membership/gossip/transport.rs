@@ -9,19 +9,20 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
+use flockmq_runtime::metrics::{Metrics, ReasonLabel};
+use flockmq_runtime::net::clock;
+use flockmq_runtime::net::mesh::UdpSocket;
+use flockmq_runtime::{debug, warn};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;
-use tracing::{debug, warn};
 
 use super::seal::{DATAGRAM_BYTES_MAX, Opened, Opener, Refused, Sealer};
 use super::tunnel::Tunnel;
 use super::validate::Inspector;
-use crate::cluster::keyring::Keys;
-use crate::cluster::node_id::NodeId;
-use crate::metrics::{Metrics, ReasonLabel};
-use crate::net::clock;
-use crate::net::mesh::UdpSocket;
+use crate::counters::ClusterMetrics;
+use crate::keyring::Keys;
+use crate::node_id::NodeId;
 
 /// At most one log line of a kind in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -86,8 +87,8 @@ pub(super) struct RejectionCounters {
 
 impl RejectionCounters {
     pub(super) fn new(metrics: &Metrics) -> Self {
-        let counters =
-            REASONS.map(|reason| metrics.cluster_rejected.get_or_create(&ReasonLabel { reason }).clone());
+        let rejected = ClusterMetrics::new(metrics).cluster_rejected;
+        let counters = REASONS.map(|reason| rejected.get_or_create(&ReasonLabel { reason }).clone());
         Self { counters, gates: Mutex::default() }
     }
 

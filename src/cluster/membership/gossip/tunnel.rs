@@ -11,14 +11,14 @@ const DATAGRAMS_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub struct Tunnel {
     /// Datagrams to send, each with its destination.
-    pub(in crate::cluster) outgoing: DatagramQueue,
+    pub(crate) outgoing: DatagramQueue,
     /// Datagrams from authenticated peers, each with its source.
-    pub(in crate::cluster) incoming: DatagramQueue,
+    pub(crate) incoming: DatagramQueue,
 }
 
 /// A bounded queue with one reader.
 #[derive(Debug)]
-pub(in crate::cluster) struct DatagramQueue {
+pub(crate) struct DatagramQueue {
     sender: mpsc::Sender<(SocketAddr, Vec<u8>)>,
     receiver: Mutex<mpsc::Receiver<(SocketAddr, Vec<u8>)>>,
 }
@@ -32,12 +32,12 @@ impl Default for DatagramQueue {
 
 impl DatagramQueue {
     /// Appends a datagram. A full queue drops it, as UDP would.
-    pub(in crate::cluster) fn push(&self, address: SocketAddr, datagram: Vec<u8>) {
+    pub(crate) fn push(&self, address: SocketAddr, datagram: Vec<u8>) {
         _ = self.sender.try_send((address, datagram));
     }
 
     /// Waits for the next datagram. Cancel safe.
-    pub(in crate::cluster) async fn pop(&self) -> (SocketAddr, Vec<u8>) {
+    pub(crate) async fn pop(&self) -> (SocketAddr, Vec<u8>) {
         let next = self.receiver.lock().await.recv().await;
         next.unwrap_or_else(|| unreachable!("the queue holds a sender"))
     }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 /// Processes (node, incarnation, address) that gossip may know at the same time.
 pub(super) const NODES_MAX: usize = 512;
@@ -348,16 +348,16 @@ pub(super) fn node_id(text: &str) -> Option<NodeId> {
 #[cfg(test)]
 pub(super) mod tests {
     use chitchat::{ChitchatMessage, Deserializable};
+    use flockmq_runtime::net::clock;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::net::clock;
 
     const ME: u128 = 1;
     const PEER: u128 = 2;
     const SYN: u8 = 0;
-    pub(in crate::cluster) const SYN_ACK: u8 = 1;
-    pub(in crate::cluster) const ACK: u8 = 2;
+    pub(crate) const SYN_ACK: u8 = 1;
+    pub(crate) const ACK: u8 = 2;
     const OWN_VERSION: u64 = 5;
 
     fn inspector() -> Inspector {
@@ -378,7 +378,7 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::cluster) fn gossip_message(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+    pub(crate) fn gossip_message(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
         let mut bytes = vec![0x53, 0xb0, 0, kind];
         parts.iter().for_each(|part| bytes.extend_from_slice(part));
         bytes
@@ -399,7 +399,7 @@ pub(super) mod tests {
         numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
     }
 
-    pub(in crate::cluster) fn digest(ids: &[u128]) -> Vec<u8> {
+    pub(crate) fn digest(ids: &[u128]) -> Vec<u8> {
         let mut bytes = (ids.len() as u16).to_le_bytes().to_vec();
         for &id in ids {
             bytes.extend(process(id, 1));
@@ -412,19 +412,19 @@ pub(super) mod tests {
         digest(&[PEER])
     }
 
-    pub(in crate::cluster) fn node(id: u128) -> Vec<u8> {
+    pub(crate) fn node(id: u128) -> Vec<u8> {
         [vec![0], process(id, 1), numbers(&[0, 0])].concat()
     }
 
-    pub(in crate::cluster) fn key_value(key: &str, value: &str, version: u64) -> Vec<u8> {
+    pub(crate) fn key_value(key: &str, value: &str, version: u64) -> Vec<u8> {
         [vec![1], text(key), text(value), numbers(&[version]), vec![0]].concat()
     }
 
-    pub(in crate::cluster) fn set_max_version(version: u64) -> Vec<u8> {
+    pub(crate) fn set_max_version(version: u64) -> Vec<u8> {
         [vec![2], numbers(&[version])].concat()
     }
 
-    pub(in crate::cluster) fn delta(ops: &[Vec<u8>]) -> Vec<u8> {
+    pub(crate) fn delta(ops: &[Vec<u8>]) -> Vec<u8> {
         let bytes = ops.concat();
         [vec![2], (bytes.len() as u16).to_le_bytes().to_vec(), bytes, vec![0]].concat()
     }

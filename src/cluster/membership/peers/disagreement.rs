@@ -10,7 +10,7 @@ const LIMIT_FACTOR: u32 = 4;
 
 /// The channel that fails although the peer is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cluster) enum Disagreement {
+pub(crate) enum Disagreement {
     /// The link works, but no gossip heartbeat arrives.
     NoGossip,
     /// The peer shows signs of life, but no link can be established.
@@ -18,12 +18,11 @@ pub(in crate::cluster) enum Disagreement {
 }
 
 /// Both kinds, for metrics.
-pub(in crate::cluster) const DISAGREEMENTS: [Disagreement; 2] =
-    [Disagreement::NoGossip, Disagreement::NoLink];
+pub(crate) const DISAGREEMENTS: [Disagreement; 2] = [Disagreement::NoGossip, Disagreement::NoLink];
 
 impl Disagreement {
     /// The metric label.
-    pub(in crate::cluster) fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::NoGossip => "no_gossip",
             Self::NoLink => "no_link",
@@ -31,7 +30,7 @@ impl Disagreement {
     }
 
     /// The problem and its remedy, for logs and status output.
-    pub(in crate::cluster) fn advice(self) -> &'static str {
+    pub(crate) fn advice(self) -> &'static str {
         match self {
             Self::NoGossip => {
                 "its link works and no gossip comes from it: let UDP through between the cluster ports, both ways"
@@ -92,7 +91,7 @@ impl Peers {
     }
 
     /// Number of peers with this kind of disagreement.
-    pub(in crate::cluster) fn disagreeing(&self, kind: Disagreement) -> usize {
+    pub(crate) fn disagreeing(&self, kind: Disagreement) -> usize {
         self.peers.values().filter(|peer| peer.disagreement == Some(kind)).count()
     }
 }

@@ -9,21 +9,21 @@ mod peer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+
 use self::disagreement::Witnesses;
+pub(crate) use self::disagreement::{DISAGREEMENTS, Disagreement};
 use self::peer::Lived;
+pub(crate) use self::peer::Peer;
 use super::forgotten::{Floor, Forgotten};
 use super::gossip::Member;
 use super::past::EarlierLife;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::table::Digest;
-use crate::log_position::LogPosition;
-use crate::seeded_bugs::{self, Bug};
-
-pub(in crate::cluster) use self::disagreement::{DISAGREEMENTS, Disagreement};
-pub(in crate::cluster) use self::peer::Peer;
+use crate::node_id::NodeId;
+use crate::routing::table::Digest;
 
 /// Maximum number of tracked peers; further ones are refused.
-pub(in crate::cluster) const PEERS_MAX: usize = 1_024;
+pub(crate) const PEERS_MAX: usize = 1_024;
 
 /// Number of delayed heartbeats that gossip may still deliver after a process has ended.
 const ECHOES_MAX: u64 = 10;
@@ -46,7 +46,7 @@ pub enum PeerState {
 }
 
 /// All states in the order of their listing.
-pub(in crate::cluster) const PEER_STATES: [PeerState; 5] =
+pub(crate) const PEER_STATES: [PeerState; 5] =
     [PeerState::Joining, PeerState::Live, PeerState::Suspect, PeerState::Down, PeerState::Left];
 
 impl PeerState {
@@ -71,7 +71,7 @@ impl PeerState {
 
 /// A change in the peer table that the rest of the cluster module must act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum PeerEvent {
+pub(crate) enum PeerEvent {
     /// The peer is wanted at this address: dial it there.
     Dial { peer: NodeId, address: String },
     /// The peer is new or has a higher incarnation than before.
@@ -103,7 +103,7 @@ pub(in crate::cluster) enum PeerEvent {
 }
 
 /// All peers of this node.
-pub(in crate::cluster) struct Peers {
+pub(crate) struct Peers {
     me: NodeId,
     dead_after: Duration,
     /// Time for which a peer that is gone stays in the table; `None` means forever.
@@ -126,7 +126,7 @@ pub(in crate::cluster) struct Peers {
 }
 
 impl Peers {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         me: NodeId,
         dead_after: Duration,
         autoclean: Option<Duration>,
@@ -148,21 +148,16 @@ impl Peers {
         }
     }
 
-    pub(in crate::cluster) fn get(&self, peer: NodeId) -> Option<&Peer> {
+    pub(crate) fn get(&self, peer: NodeId) -> Option<&Peer> {
         self.peers.get(&peer)
     }
 
-    pub(in crate::cluster) fn iter(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
         self.peers.iter().map(|(id, peer)| (*id, peer))
     }
 
     /// Applies the gossip member list once per round. A node's incarnations must be in ascending order.
-    pub(in crate::cluster) fn on_members(
-        &mut self,
-        now: Instant,
-        members: &[&Member],
-        events: &mut Vec<PeerEvent>,
-    ) {
+    pub(crate) fn on_members(&mut self, now: Instant, members: &[&Member], events: &mut Vec<PeerEvent>) {
         for (at, &member) in members.iter().enumerate() {
             let is_other_life = |other: Option<&&Member>| other.is_some_and(|other| other.id == member.id);
             let (has_earlier, has_later) =
@@ -193,7 +188,7 @@ impl Peers {
     }
 
     /// Whether the member is the incarnation that the table has for its node.
-    pub(in crate::cluster) fn is_life_of(&self, member: &Member) -> bool {
+    pub(crate) fn is_life_of(&self, member: &Member) -> bool {
         self.peers.get(&member.id).is_some_and(|peer| peer.incarnation == member.incarnation)
     }
 
@@ -245,7 +240,7 @@ impl Peers {
 
     /// Adds a node known only from its replicated routes, which gossip may have dropped long ago. Without a
     /// sign of life it soon becomes down, as on the other nodes.
-    pub(in crate::cluster) fn on_owner(
+    pub(crate) fn on_owner(
         &mut self,
         now: Instant,
         id: NodeId,
@@ -261,7 +256,7 @@ impl Peers {
     ///
     /// Returns false if the incarnation is older than the known one, is newer while the known one is still
     /// running, or is forgotten, or if the table is full.
-    pub(in crate::cluster) fn on_hello(
+    pub(crate) fn on_hello(
         &mut self,
         now: Instant,
         id: NodeId,
@@ -321,7 +316,7 @@ impl Peers {
     }
 
     /// Something arrived from the peer.
-    pub(in crate::cluster) fn on_sign(&mut self, now: Instant, id: NodeId, events: &mut Vec<PeerEvent>) {
+    pub(crate) fn on_sign(&mut self, now: Instant, id: NodeId, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.last_sign = now.max(peer.last_sign);
         peer.was_heard = true;
@@ -333,7 +328,7 @@ impl Peers {
     }
 
     /// Handles an established outgoing control link. `ours` is the current position of this node's route log.
-    pub(in crate::cluster) fn on_link_up(&mut self, id: NodeId, ours: LogPosition) {
+    pub(crate) fn on_link_up(&mut self, id: NodeId, ours: LogPosition) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         (peer.link_up, peer.has_ours, peer.have_theirs) = (true, false, false);
         (peer.ours_at_link_up, peer.acked) = (ours, LogPosition::NONE);
@@ -341,7 +336,7 @@ impl Peers {
     }
 
     /// The control link is gone or could not be made.
-    pub(in crate::cluster) fn on_link_down(&mut self, now: Instant, id: NodeId, error: String) {
+    pub(crate) fn on_link_down(&mut self, now: Instant, id: NodeId, error: String) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.link_up {
             peer.witnesses.link_lost_at = now;
@@ -351,21 +346,21 @@ impl Peers {
     }
 
     /// Records a failed dial. `is_nobody_there` means that no process listens at the peer's address.
-    pub(in crate::cluster) fn on_dialed(&mut self, id: NodeId, is_nobody_there: bool) {
+    pub(crate) fn on_dialed(&mut self, id: NodeId, is_nobody_there: bool) {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.is_nobody_there = is_nobody_there;
         }
     }
 
     /// The peers that are neither down nor have left.
-    pub(in crate::cluster) fn present(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn present(&self) -> impl Iterator<Item = NodeId> {
         self.iter().filter(|(_, peer)| !peer.state().is_gone()).map(|(id, _)| id)
     }
 
     /// The peers worth waiting for: those that are linked or lost their link less than `dead_after` ago.
     /// After that time a dead peer is down, and a peer that is still heard without a link has a lasting
     /// fault.
-    pub(in crate::cluster) fn expected_back(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn expected_back(&self, now: Instant) -> impl Iterator<Item = NodeId> {
         let is_expected = move |peer: &Peer| {
             let is_gone = peer.is_down || peer.has_left || peer.is_nobody_there;
             let away = now.saturating_duration_since(peer.witnesses.link_lost_at);
@@ -376,14 +371,14 @@ impl Peers {
 
     /// Whether a peer that shows signs of life has not yet acknowledged this position. It will catch up, by
     /// gossip if it has no link.
-    pub(in crate::cluster) fn has_laggards(&self, now: Instant, position: LogPosition) -> bool {
+    pub(crate) fn has_laggards(&self, now: Instant, position: LogPosition) -> bool {
         let is_heard = |peer: &Peer| now.saturating_duration_since(peer.last_sign) < HEARD_WITHIN;
         self.peers.values().any(|peer| peer.counts && peer.acked < position && is_heard(peer))
     }
 
     /// Records that the peer has acknowledged this node's routes up to `position`, on a link or by gossip.
     /// `ours` is the current log position.
-    pub(in crate::cluster) fn on_ack(
+    pub(crate) fn on_ack(
         &mut self,
         id: NodeId,
         position: LogPosition,
@@ -403,7 +398,7 @@ impl Peers {
     }
 
     /// The peer has this node's whole table, or is being sent it because it asked.
-    pub(in crate::cluster) fn on_told(&mut self, id: NodeId, events: &mut Vec<PeerEvent>) {
+    pub(crate) fn on_told(&mut self, id: NodeId, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if !peer.counts && !peer.is_down && !peer.has_left {
             peer.counts = true;
@@ -412,7 +407,7 @@ impl Peers {
     }
 
     /// Records the peer's digest of its own routes.
-    pub(in crate::cluster) fn on_claim(&mut self, id: NodeId, claim: Digest) {
+    pub(crate) fn on_claim(&mut self, id: NodeId, claim: Digest) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.claim.is_none_or(|known| known.position <= claim.position) {
             peer.claim = Some(claim);
@@ -420,12 +415,7 @@ impl Peers {
     }
 
     /// The peer's routes are applied here up to `position`.
-    pub(in crate::cluster) fn on_applied(
-        &mut self,
-        id: NodeId,
-        position: LogPosition,
-        events: &mut Vec<PeerEvent>,
-    ) {
+    pub(crate) fn on_applied(&mut self, id: NodeId, position: LogPosition, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let is_whole = peer.claim.is_some_and(|claim| {
             claim.position.incarnation == peer.incarnation && claim.position <= position
@@ -446,13 +436,7 @@ impl Peers {
     }
 
     /// Handles a goodbye from this incarnation of the peer.
-    pub(in crate::cluster) fn on_bye(
-        &mut self,
-        now: Instant,
-        id: NodeId,
-        incarnation: u64,
-        events: &mut Vec<PeerEvent>,
-    ) {
+    pub(crate) fn on_bye(&mut self, now: Instant, id: NodeId, incarnation: u64, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.incarnation == incarnation && !peer.has_left {
             (peer.has_left, peer.counts) = (true, false);
@@ -463,18 +447,18 @@ impl Peers {
 
     /// Sets the peers that will return with persistent sessions. A new node at such a peer's address does not
     /// replace it.
-    pub(in crate::cluster) fn set_returning(&mut self, returning: BTreeSet<NodeId>) {
+    pub(crate) fn set_returning(&mut self, returning: BTreeSet<NodeId>) {
         self.returning = returning;
     }
 
     /// The first moment at which a peer that stays silent is down.
-    pub(in crate::cluster) fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let present = self.peers.values().filter(|peer| !peer.state().is_gone());
         present.filter_map(|peer| peer.last_sign.checked_add(self.dead_after)).min()
     }
 
     /// Marks silent peers as down. Call once per gossip interval, and at [`Self::next_deadline`].
-    pub(in crate::cluster) fn on_tick(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
+    pub(crate) fn on_tick(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
         self.forgive_own_pause(now);
         for (id, peer) in &mut self.peers {
             let is_silent = now.saturating_duration_since(peer.last_sign) >= self.dead_after;
@@ -583,7 +567,7 @@ impl Peers {
     }
 
     /// The peer's last earlier incarnation that was in sync with this node.
-    pub(in crate::cluster) fn earlier_life(&self, id: NodeId) -> Option<EarlierLife> {
+    pub(crate) fn earlier_life(&self, id: NodeId) -> Option<EarlierLife> {
         let (peer, lived) = (self.peers.get(&id)?, self.lived.get(&id)?);
         let absence = peer.known_since.saturating_duration_since(lived.heard_at);
         let life = EarlierLife { incarnation: lived.incarnation, absence, is_given_up: lived.is_given_up };
@@ -591,7 +575,7 @@ impl Peers {
     }
 
     /// Records that an operator has forgotten a node. Returns true if the entry is new.
-    pub(in crate::cluster) fn forget(&mut self, floor: Floor, events: &mut Vec<PeerEvent>) -> bool {
+    pub(crate) fn forget(&mut self, floor: Floor, events: &mut Vec<PeerEvent>) -> bool {
         let (id, incarnation) = floor;
         if id == self.me || !self.forgotten.insert(floor) {
             return false;
@@ -606,44 +590,44 @@ impl Peers {
     }
 
     /// Removes all peers permanently, because the cluster has forgotten this incarnation.
-    pub(in crate::cluster) fn part(&mut self, events: &mut Vec<PeerEvent>) {
+    pub(crate) fn part(&mut self, events: &mut Vec<PeerEvent>) {
         self.is_over = true;
         let parted = std::mem::take(&mut self.peers);
         events.extend(parted.into_keys().map(|peer| PeerEvent::Parted { peer }));
     }
 
     /// The names used by more than one node, including this node's name `own`. Ignores peers that are gone.
-    pub(in crate::cluster) fn shared_names(&self, own: &str) -> BTreeSet<String> {
+    pub(crate) fn shared_names(&self, own: &str) -> BTreeSet<String> {
         let mut names = BTreeSet::from([own]);
         let here = self.peers.values().filter(|peer| !peer.state().is_gone() && !peer.name.is_empty());
         here.filter(|peer| !names.insert(&peer.name)).map(|peer| peer.name.clone()).collect()
     }
 
     /// The forgotten nodes.
-    pub(in crate::cluster) fn forgotten(&self) -> &Forgotten {
+    pub(crate) fn forgotten(&self) -> &Forgotten {
         &self.forgotten
     }
 
     /// Peers in a state.
-    pub(in crate::cluster) fn count(&self, state: PeerState) -> usize {
+    pub(crate) fn count(&self, state: PeerState) -> usize {
         self.peers.values().filter(|peer| peer.state() == state).count()
     }
 
     /// Whether there may be a partition: a peer is missing that did not say goodbye. From one side it cannot be told
     /// from a crash.
-    pub(in crate::cluster) fn is_partition_suspected(&self) -> bool {
+    pub(crate) fn is_partition_suspected(&self) -> bool {
         self.peers.values().any(Peer::is_missing)
     }
 
     /// Whether every peer that shows signs of life is in step with this node.
-    pub(in crate::cluster) fn all_synced(&self) -> bool {
+    pub(crate) fn all_synced(&self) -> bool {
         self.peers
             .values()
             .all(|peer| matches!(peer.state(), PeerState::Live | PeerState::Down | PeerState::Left))
     }
 
     /// Whether no peer's routes are still awaited.
-    pub(in crate::cluster) fn none_awaited(&self, now: Instant) -> bool {
+    pub(crate) fn none_awaited(&self, now: Instant) -> bool {
         !self.peers.values().any(|peer| peer.is_awaited(now))
     }
 }

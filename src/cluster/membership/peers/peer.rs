@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+
 use super::disagreement::{Disagreement, Witnesses};
 use super::{HEARD_WITHIN, PeerState};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::table::Digest;
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
+use crate::routing::table::Digest;
 
 /// Time that a starting node waits for the routes of a running peer without a link. Only gossip can deliver
 /// them in that case.
@@ -43,37 +44,37 @@ pub(super) struct Lived {
 
 /// One peer.
 #[derive(Clone, Debug)]
-pub(in crate::cluster) struct Peer {
-    pub(in crate::cluster) incarnation: u64,
-    pub(in crate::cluster) name: String,
+pub(crate) struct Peer {
+    pub(crate) incarnation: u64,
+    pub(crate) name: String,
     /// `host:port`; empty until gossip tells it.
-    pub(in crate::cluster) address: String,
+    pub(crate) address: String,
     /// `host:port` of its HTTP interface; empty until gossip tells it.
-    pub(in crate::cluster) http: String,
+    pub(crate) http: String,
     /// The peer's address for MQTT clients, if advertised.
-    pub(in crate::cluster) clients: Option<String>,
+    pub(crate) clients: Option<String>,
     /// The peer is draining and accepts no more clients or sessions.
-    pub(in crate::cluster) draining: bool,
+    pub(crate) draining: bool,
     /// The last time that anything showed it alive.
-    pub(in crate::cluster) last_sign: Instant,
+    pub(crate) last_sign: Instant,
     /// The time at which this incarnation became known.
     pub(super) known_since: Instant,
     /// Whether this incarnation has shown a sign of life. Stale gossip does not count.
     pub(super) was_heard: bool,
     /// Whether the control link that this node dialed is up.
-    pub(in crate::cluster) link_up: bool,
+    pub(crate) link_up: bool,
     /// Why the last attempt to link failed.
-    pub(in crate::cluster) link_error: Option<String>,
+    pub(crate) link_error: Option<String>,
     /// Whether the last dial found no process listening at the peer's address.
     pub(super) is_nobody_there: bool,
     /// The peer's digest of its own routes.
-    pub(in crate::cluster) claim: Option<Digest>,
+    pub(crate) claim: Option<Digest>,
     /// The peer's reported positions in other nodes' route logs.
-    pub(in crate::cluster) have: BTreeMap<NodeId, LogPosition>,
+    pub(crate) have: BTreeMap<NodeId, LogPosition>,
     /// The peer's hash of its own route log position and those of its present peers.
-    pub(in crate::cluster) summary: Option<u64>,
+    pub(crate) summary: Option<u64>,
     /// The position in this node's route log that the peer has acknowledged.
-    pub(in crate::cluster) acked: LogPosition,
+    pub(crate) acked: LogPosition,
     pub(super) heartbeat: u64,
     /// The position of this node's route log when the current link came up.
     pub(super) ours_at_link_up: LogPosition,
@@ -93,7 +94,7 @@ pub(in crate::cluster) struct Peer {
     pub(super) gone_since: Option<Instant>,
     pub(super) witnesses: Witnesses,
     /// A lasting disagreement between gossip and the link, if any.
-    pub(in crate::cluster) disagreement: Option<Disagreement>,
+    pub(crate) disagreement: Option<Disagreement>,
     /// The state at the last tick, and since when.
     pub(super) seen_state: (PeerState, Instant),
     pub(super) twin: Option<Twin>,
@@ -135,7 +136,7 @@ impl Peer {
         }
     }
 
-    pub(in crate::cluster) fn state(&self) -> PeerState {
+    pub(crate) fn state(&self) -> PeerState {
         let is_live = self.link_up && self.has_ours && self.have_theirs;
         match () {
             () if self.has_left => PeerState::Left,
@@ -147,13 +148,13 @@ impl Peer {
     }
 
     /// Time in the current state, accurate to a gossip round.
-    pub(in crate::cluster) fn time_in_state(&self, now: Instant) -> Duration {
+    pub(crate) fn time_in_state(&self, now: Instant) -> Duration {
         let (state, since) = self.seen_state;
         if state == self.state() { now.saturating_duration_since(since) } else { Duration::ZERO }
     }
 
     /// Whether it may be on the other side of a partition: silent, or without a link. A crash looks the same.
-    pub(in crate::cluster) fn is_missing(&self) -> bool {
+    pub(crate) fn is_missing(&self) -> bool {
         matches!(self.state(), PeerState::Suspect | PeerState::Down)
     }
 
@@ -204,7 +205,7 @@ impl Peer {
     }
 
     /// The address of another process with this peer's identity, if there has been one for a while; perhaps empty.
-    pub(in crate::cluster) fn twin_address(&self, now: Instant) -> Option<&str> {
+    pub(crate) fn twin_address(&self, now: Instant) -> Option<&str> {
         let twin = self.twin.as_ref()?;
         let is_sure = TWIN_SURE <= twin.heard_at.saturating_duration_since(twin.since);
         let is_there = now.saturating_duration_since(twin.heard_at) < TWIN_HEARD_WITHIN;

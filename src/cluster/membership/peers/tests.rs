@@ -1,6 +1,7 @@
+use flockmq_runtime::net::clock::now;
+
 use super::*;
-use crate::cluster::membership::gossip::Advertised;
-use crate::net::clock::now;
+use crate::membership::gossip::Advertised;
 
 const DEAD_AFTER: Duration = Duration::from_millis(2_500);
 const AUTOCLEAN: Duration = Duration::from_secs(60);

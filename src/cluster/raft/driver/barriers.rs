@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
 use super::member::Member;
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
+use crate::node_id::NodeId;
 
 /// Most SUBACKs that wait. Further subscriptions fail at once.
 const WAITING_MAX: usize = 1 << 17;

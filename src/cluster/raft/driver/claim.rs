@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::debug;
+use flockmq_runtime::net::clock::now;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout_at};
-use tracing::debug;
 
 use super::TICK;
 use super::member::Member;
-use crate::cluster::raft::claims::{Grant, Predecessor};
-use crate::cluster::raft::command::Ownership;
-use crate::cluster::raft::frame::{Answer, Question, Whereabouts};
-use crate::cluster::raft::proposals::Ticket;
-use crate::cluster::raft::replica::Replica;
-use crate::cluster::stamp::Stamp;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
-use crate::session::ClientId;
+use crate::raft::claims::{Grant, Predecessor};
+use crate::raft::command::Ownership;
+use crate::raft::frame::{Answer, Question, Whereabouts};
+use crate::raft::proposals::Ticket;
+use crate::raft::replica::Replica;
+use crate::stamp::Stamp;
 
 /// Most predecessors that are asked in turn. The watermark settles longer chains, and circles.
 const HOPS_MAX: u8 = 8;

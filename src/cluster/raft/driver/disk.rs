@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use flockmq_runtime::tasks::Tasks;
 use parking_lot::Mutex;
-
-use crate::tasks::Tasks;
 
 /// The name of the directory within a data directory.
 const DIRECTORY: &str = "raft";

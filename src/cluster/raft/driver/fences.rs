@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
 use super::member::Member;
 use super::peers::Reply;
-use crate::cluster::raft::command::ClientKey;
-use crate::cluster::raft::frame::{Answer, Whereabouts};
-use crate::net::clock::now;
+use crate::raft::command::ClientKey;
+use crate::raft::frame::{Answer, Whereabouts};
 
 /// Most questions that wait for this node's log, or for its own claims.
 const WAITING_MAX: usize = 1 << 14;

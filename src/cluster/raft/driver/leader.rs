@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::info;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use tracing::info;
 
 use super::TICK;
 use super::engine::{Leader, Progress};
 use super::member::Member;
 use super::peers::Reply;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::command::{Batch, Decision, Proposal, RaftId};
-use crate::cluster::raft::founding::Standing;
-use crate::cluster::raft::frame::{Answer, Question};
-use crate::cluster::raft::leases::{LeaseRequest, Leases};
-use crate::cluster::raft::log;
-use crate::cluster::raft::roles::{Candidate, Change, next_change};
-use crate::cluster::raft::table::{Head, Mode};
-use crate::cluster::settings::RaftSettings;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::node_id::NodeId;
+use crate::raft::command::{Batch, Decision, Proposal, RaftId};
+use crate::raft::founding::Standing;
+use crate::raft::frame::{Answer, Question};
+use crate::raft::leases::{LeaseRequest, Leases};
+use crate::raft::log;
+use crate::raft::roles::{Candidate, Change, next_change};
+use crate::raft::table::{Head, Mode};
+use crate::settings::RaftSettings;
 
 /// Most entries that wait for a quorum, so that the log of a leader that is cut off stops growing.
 const BACKLOG_MAX: u64 = 8;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::net::clock::since_boot;
+use flockmq_runtime::net::clock::since_boot;
 
 /// The lease, and whether one is needed.
 #[derive(Debug)]

@@ -5,25 +5,25 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{error, info, warn};
 use tokio::time::sleep;
-use tracing::{error, info, warn};
 
 use super::disk::{RaftDisk, RaftFile};
 use super::engine::Stored;
 use super::member::Member;
 use super::upkeep::Upkeep;
 use super::{Order, RaftDriver, Seeds, TICK};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::command::GroupId;
-use crate::cluster::raft::compression::decompress;
-use crate::cluster::raft::founding::{Standing, Step, next_step};
-use crate::cluster::raft::frame::RaftFrame;
-use crate::cluster::raft::journal::{Damaged, Identity, Journal, decode_snapshot};
-use crate::cluster::raft::log;
-use crate::cluster::raft::roles::voter_count;
-use crate::cluster::raft::table::{Mode, Table};
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::node_id::NodeId;
+use crate::raft::command::GroupId;
+use crate::raft::compression::decompress;
+use crate::raft::founding::{Standing, Step, next_step};
+use crate::raft::frame::RaftFrame;
+use crate::raft::journal::{Damaged, Identity, Journal, decode_snapshot};
+use crate::raft::log;
+use crate::raft::roles::voter_count;
+use crate::raft::table::{Mode, Table};
 
 /// Pause before a log that has failed is opened again.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);
@@ -119,11 +119,11 @@ impl<'a> Lifecycle<'a> {
     async fn follow_lease(&mut self) {
         let (context, lease) = (&self.driver.parts.context, &self.driver.parts.lease);
         let has_lease = lease.is_valid();
-        context.metrics.raft.has_lease.set(i64::from(has_lease));
+        context.raft_counters.has_lease.set(i64::from(has_lease));
         match (std::mem::replace(&mut self.had_lease, has_lease), has_lease) {
             (false, true) => info!("this node has a Raft lease"),
             (true, false) if lease.is_needed() && !self.driver.state.lock().is_leaving => {
-                context.metrics.raft.leases_lost.inc();
+                context.raft_counters.leases_lost.inc();
                 warn!("this node has lost its Raft lease: clients and subscriptions are refused");
             }
             _ => {}

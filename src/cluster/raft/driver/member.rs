@@ -4,6 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::net::clock::{now, since_boot};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
@@ -16,17 +19,14 @@ use super::leader::Leadership;
 use super::peers::Reply;
 use super::replicated::Replicated;
 use super::{Parts, TICK};
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::command::ClientKey;
-use crate::cluster::raft::frame::{Answer, Question, RaftFrame, Request};
-use crate::cluster::raft::journal::Identity;
-use crate::cluster::raft::leases::LeaseRequest;
-use crate::cluster::raft::proposals::Proposals;
-use crate::cluster::raft::replica::Replica;
-use crate::log_position::LogPosition;
-use crate::net::clock::{now, since_boot};
-use crate::session::ClientId;
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
+use crate::raft::command::ClientKey;
+use crate::raft::frame::{Answer, Question, RaftFrame, Request};
+use crate::raft::journal::Identity;
+use crate::raft::leases::LeaseRequest;
+use crate::raft::proposals::Proposals;
+use crate::raft::replica::Replica;
 
 /// Most requests of the protocol that wait for this member's disk.
 const REQUESTS_MAX: usize = 64;

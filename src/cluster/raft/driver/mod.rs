@@ -19,9 +19,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use tracing::warn;
 
 pub use self::barriers::Spread;
 pub use self::claim::{RaftClaim, Unavailable};
@@ -35,21 +38,18 @@ use super::command::{Command, GroupId, RaftId};
 use super::founding::Standing;
 use super::frame::{Answer, RaftFrame};
 use super::table::Mode;
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::frame::feature_bits::FEATURE_RAFT;
-use crate::cluster::frame::{ControlFrame as _, FrameError, Kinds};
-use crate::cluster::inbound::Presence;
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::seeds::Seeds;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::settings::{Isolated, RaftSettings};
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
-use crate::session::ClientId;
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::frame::feature_bits::FEATURE_RAFT;
+use crate::frame::{ControlFrame as _, FrameError, Kinds};
+use crate::inbound::Presence;
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::membership::driver::MembershipDriver;
+use crate::membership::seeds::Seeds;
+use crate::node_id::NodeId;
+use crate::routing::driver::RoutingDriver;
+use crate::settings::{Isolated, RaftSettings};
 
 /// Interval of the periodic work, and pause before a question is repeated.
 const TICK: Duration = Duration::from_millis(50);
@@ -125,7 +125,7 @@ pub struct RaftDriver {
 }
 
 impl RaftDriver {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
@@ -142,7 +142,7 @@ impl RaftDriver {
         Arc::new(Self { parts, member: ArcSwapOption::empty(), state: Mutex::default() })
     }
 
-    /// Gives the node a place for its log, which lets it vote. Call before [`crate::cluster::Cluster::start`].
+    /// Gives the node a place for its log, which lets it vote. Call before [`crate::Cluster::start`].
     pub fn set_disk(&self, disk: Arc<dyn RaftDisk>) {
         self.parts.disk.get_or_init(|| disk);
     }
@@ -178,12 +178,12 @@ impl RaftDriver {
     }
 
     /// Runs until the cluster stops.
-    pub(in crate::cluster) async fn run(&self, seeds: impl Fn() -> Seeds) {
+    pub(crate) async fn run(&self, seeds: impl Fn() -> Seeds) {
         Lifecycle::new(self).run(seeds).await;
     }
 
     /// Notes that a session has begun, arrived, left or ended.
-    pub(in crate::cluster) fn on_session(&self, client: &ClientId) {
+    pub(crate) fn on_session(&self, client: &ClientId) {
         if let Some(member) = &*self.member.load() {
             let key = member.key(client);
             member.replicated.replica.lock().on_session(key, client);
@@ -191,7 +191,7 @@ impl RaftDriver {
     }
 
     /// Notes that a peer will not return with its sessions.
-    pub(in crate::cluster) fn on_peer_ended(&self, peer: NodeId) {
+    pub(crate) fn on_peer_ended(&self, peer: NodeId) {
         let is_known = |it: &Arc<Member>| it.replicated.with_head(|head| head.nodes.contains_key(&peer));
         if self.member.load().as_ref().is_some_and(is_known) {
             self.parts.ended.lock().insert(peer);
@@ -200,7 +200,7 @@ impl RaftDriver {
 
     /// Applies for the adoption of an incarnation, and returns whether this node may begin. A process that `has_ended`
     /// cannot serve any more, so its adoption needs no quorum.
-    pub(in crate::cluster) fn may_adopt(&self, node: NodeId, life: u64, has_ended: bool) -> bool {
+    pub(crate) fn may_adopt(&self, node: NodeId, life: u64, has_ended: bool) -> bool {
         let (lease, me) = (&self.parts.lease, self.parts.context.me());
         let Some(member) = self.member.load_full().filter(|_| lease.is_valid()) else {
             return has_ended || !lease.is_needed();
@@ -215,7 +215,7 @@ impl RaftDriver {
     }
 
     /// Notes that this node has the sessions of an incarnation, so that nobody waits for its return.
-    pub(in crate::cluster) fn on_adopted(&self, node: NodeId, life: u64) {
+    pub(crate) fn on_adopted(&self, node: NodeId, life: u64) {
         if let Some(member) = &*self.member.load() {
             member.replicated.propose(Command::Adopted { node, life });
         }
@@ -226,7 +226,7 @@ impl RaftDriver {
     ///
     /// False after the lease has ended: no client gets an acknowledgement then, and a voter that returns may be waiting
     /// for an adoption here.
-    pub(in crate::cluster) fn needs_standbys(&self) -> bool {
+    pub(crate) fn needs_standbys(&self) -> bool {
         let (settings, lease) = (&self.parts.context.settings, &self.parts.lease);
         let age_max = (settings.forward_timeout * 3 / 4).max(2 * settings.raft.heartbeat_interval);
         settings.raft.isolated == Isolated::Close
@@ -237,7 +237,7 @@ impl RaftDriver {
     }
 
     /// Gives up the lease and the leadership, so that nobody waits for either to run out. The clients must be closed.
-    pub(in crate::cluster) async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         self.state.lock().is_leaving = true;
         let Some(member) = self.member.load_full().filter(|_| self.parts.lease.is_valid()) else { return };
         member.replicated.propose(Command::Leave);

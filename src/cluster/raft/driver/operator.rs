@@ -9,11 +9,11 @@ use utoipa::ToSchema;
 use super::member::Member;
 use super::upkeep::unlinked;
 use super::{Order, RaftDriver, TICK};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::command::{Command, GroupId};
-use crate::cluster::raft::frame::Question;
-use crate::cluster::raft::roles::is_wanted;
-use crate::cluster::raft::table::{Mode, NodeRecord, NodeState};
+use crate::node_id::NodeId;
+use crate::raft::command::{Command, GroupId};
+use crate::raft::frame::Question;
+use crate::raft::roles::is_wanted;
+use crate::raft::table::{Mode, NodeRecord, NodeState};
 
 /// The group as one node sees it.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

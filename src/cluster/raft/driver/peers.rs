@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::cluster::context::Context;
-use crate::cluster::frame::feature_bits::FEATURE_RAFT;
-use crate::cluster::link::Link;
-use crate::cluster::node_id::{NodeId, first_number};
-use crate::cluster::raft::command::{GroupId, RaftId};
-use crate::cluster::raft::founding::Standing;
-use crate::cluster::raft::frame::{Answer, Question, RaftFrame};
-use crate::net::clock::now;
+use crate::context::Context;
+use crate::frame::feature_bits::FEATURE_RAFT;
+use crate::link::Link;
+use crate::node_id::{NodeId, first_number};
+use crate::raft::command::{GroupId, RaftId};
+use crate::raft::founding::Standing;
+use crate::raft::frame::{Answer, Question, RaftFrame};
 
 /// The way back for the answer to one question.
 pub(super) type Reply = Box<dyn FnOnce(Answer) + Send>;

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::engine::StateMachine;
 use super::lease::Lease;
-use crate::cluster::raft::claims::Grant;
-use crate::cluster::raft::command::{Command, Proposal};
-use crate::cluster::raft::proposals::Ticket;
-use crate::cluster::raft::replica::{Outcomes, Replica};
-use crate::cluster::raft::table::{Head, Table};
-use crate::net::clock::now;
+use crate::raft::claims::Grant;
+use crate::raft::command::{Command, Proposal};
+use crate::raft::proposals::Ticket;
+use crate::raft::replica::{Outcomes, Replica};
+use crate::raft::table::{Head, Table};
 
 pub(super) struct Replicated {
     /// Never held during a call of the broker.

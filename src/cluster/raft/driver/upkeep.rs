@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use tracing::{info, warn};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{info, warn};
 
 use super::engine::Leader;
 use super::member::Member;
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::command::Command;
-use crate::cluster::raft::founding::Standing;
-use crate::cluster::raft::table::{Mode, NodeRecord, NodeState};
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
+use crate::raft::command::Command;
+use crate::raft::founding::Standing;
+use crate::raft::table::{Mode, NodeRecord, NodeState};
 
 /// A snapshot is due when the log has grown by this much, and by the size of the table.
 const SNAPSHOT_BYTES_MIN: u64 = 4 << 20;
@@ -85,7 +85,7 @@ impl Upkeep {
     }
 
     fn report(&mut self, member: &Member) {
-        let (metrics, leader) = (&member.parts.context.metrics.raft, member.engine.leader());
+        let (metrics, leader) = (&member.parts.context.raft_counters, member.engine.leader());
         let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let replica = member.replicated.replica.lock();
         let head = &replica.table.head;

@@ -1,12 +1,12 @@
 //! The log and the snapshot on disk.
 
 use super::{commit, join, key, node};
-use crate::cluster::raft::command::{Command, GroupId};
-use crate::cluster::raft::compression::{compress, decompress};
-use crate::cluster::raft::journal::{Damaged, Identity, Journal, Record, decode_snapshot, encode_snapshot};
-use crate::cluster::raft::log::{Entry, Payload, Position, SnapshotHead, Vote};
-use crate::cluster::raft::table::Table;
-use crate::cluster::settings::Compression;
+use crate::raft::command::{Command, GroupId};
+use crate::raft::compression::{compress, decompress};
+use crate::raft::journal::{Damaged, Identity, Journal, Record, decode_snapshot, encode_snapshot};
+use crate::raft::log::{Entry, Payload, Position, SnapshotHead, Vote};
+use crate::raft::table::Table;
+use crate::settings::Compression;
 
 /// A file, and its length and contents after each record.
 fn file() -> (Vec<u8>, Vec<(usize, Journal)>) {

@@ -3,11 +3,11 @@
 use proptest::prelude::*;
 
 use super::{key, node};
-use crate::cluster::frame::ControlFrame as _;
-use crate::cluster::raft::command::{Batch, Command, GroupId};
-use crate::cluster::raft::founding::Standing;
-use crate::cluster::raft::frame::{Answer, Question, RaftFrame, Request};
-use crate::cluster::raft::log::{Entry, Payload, Position, Vote};
+use crate::frame::ControlFrame as _;
+use crate::raft::command::{Batch, Command, GroupId};
+use crate::raft::founding::Standing;
+use crate::raft::frame::{Answer, Question, RaftFrame, Request};
+use crate::raft::log::{Entry, Payload, Position, Vote};
 
 #[test]
 fn raft_frames_have_their_golden_bytes() {

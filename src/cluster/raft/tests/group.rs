@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use flockmq_runtime::net::clock;
+
 use super::{commit, join, node};
-use crate::cluster::raft::command::{Decision, GroupId};
-use crate::cluster::raft::founding::{Standing, Step, next_step};
-use crate::cluster::raft::leases::{LeaseRequest, Leases};
-use crate::cluster::raft::log::Member;
-use crate::cluster::raft::roles::{Candidate, Change, next_change, voter_count};
-use crate::cluster::raft::table::{NodeState, Table};
-use crate::net::clock;
+use crate::raft::command::{Decision, GroupId};
+use crate::raft::founding::{Standing, Step, next_step};
+use crate::raft::leases::{LeaseRequest, Leases};
+use crate::raft::log::Member;
+use crate::raft::roles::{Candidate, Change, next_change, voter_count};
+use crate::raft::table::{NodeState, Table};
 
 fn group(number: u8) -> Option<GroupId> {
     Some(GroupId([number; 16]))

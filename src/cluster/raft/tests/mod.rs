@@ -7,7 +7,7 @@ mod replicas;
 
 use super::command::{Batch, ClientKey, Command, Proposal};
 use super::table::Table;
-use crate::cluster::node_id::NodeId;
+use crate::node_id::NodeId;
 
 fn node(number: u8) -> NodeId {
     NodeId::new(number.into())

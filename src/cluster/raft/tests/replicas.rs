@@ -2,16 +2,16 @@
 
 use std::time::Instant;
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::net::clock;
 use proptest::prelude::*;
 
 use super::{commit, join, key, node};
-use crate::cluster::raft::claims::{Grant, Predecessor};
-use crate::cluster::raft::command::{Batch, Command, Decision, Proposal};
-use crate::cluster::raft::proposals::{Proposals, Ticket};
-use crate::cluster::raft::replica::{Outcomes, Replica};
-use crate::cluster::raft::table::{Mode, Table};
-use crate::net::clock;
-use crate::session::ClientId;
+use crate::raft::claims::{Grant, Predecessor};
+use crate::raft::command::{Batch, Command, Decision, Proposal};
+use crate::raft::proposals::{Proposals, Ticket};
+use crate::raft::replica::{Outcomes, Replica};
+use crate::raft::table::{Mode, Table};
 
 fn claim(client: u8, is_persistent: bool) -> Command {
     Command::Claim { client: key(client), stamp: 0, is_persistent }

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::message::{Body, Qos, Reading, StoredMessage, Wanted};
+use flockmq_runtime::net::clock::now;
+
 use super::RetainedDriver;
 use super::link::RetainedLink;
-use crate::cluster::forwarding::queue::Claim;
-use crate::cluster::frame::FrameError;
-use crate::cluster::frame::publish::Publish;
-use crate::cluster::link::Link;
-use crate::cluster::retained::frame::{Retain, encode_retain_done};
-use crate::cluster::retained::{Answer, Missing, RetainedStore};
-use crate::message::{Body, Qos, Reading, StoredMessage, Wanted};
-use crate::net::clock::now;
+use crate::forwarding::queue::Claim;
+use crate::frame::FrameError;
+use crate::frame::publish::Publish;
+use crate::link::Link;
+use crate::retained::frame::{Retain, encode_retain_done};
+use crate::retained::{Answer, Missing, RetainedStore};
 
 /// Bytes of an answer that are encoded before the link writes.
 const ANSWER_TURN_BYTES: usize = 64 * 1_024;
@@ -21,13 +22,13 @@ const LOOK_COST: usize = ANSWER_TURN_BYTES / 4;
 
 impl RetainedDriver {
     /// Begins to send an answer, in place of the one that is under way.
-    pub(in crate::cluster) fn start_answer(&self, link: &Link, answer: Answer) {
+    pub(crate) fn start_answer(&self, link: &Link, answer: Answer) {
         link.state::<RetainedLink>().start_answer(answer);
         link.queue.wake();
     }
 
     /// Whether all of the answer to the peer's last question for repair is in its queue.
-    pub(in crate::cluster) fn has_answered(&self, link: &Link) -> bool {
+    pub(crate) fn has_answered(&self, link: &Link) -> bool {
         link.state::<RetainedLink>().with_answer(|answer| answer.is_none())
     }
 

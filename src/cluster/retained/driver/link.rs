@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::cluster::retained::frame::PrivateFetch;
-use crate::cluster::retained::{Answer, Ask, FetchAnswer};
+use crate::retained::frame::PrivateFetch;
+use crate::retained::{Answer, Ask, FetchAnswer};
 
 /// Maximum number of pending fetches of retained messages. A peer normally has fewer in flight; beyond the
 /// limit the oldest are dropped.

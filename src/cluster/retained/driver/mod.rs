@@ -10,21 +10,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::topic::TopicFilter;
+use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{debug, info, warn};
 use parking_lot::Mutex;
-use tracing::{debug, info, warn};
 
 use self::link::RetainedLink;
 use super::frame::{FINGERPRINTS_MAX, PrivateFetch, PrivateSubscribe, RetainedDigest};
 use super::{Ask, BUCKETS, Hashes, Repair, RetainedStore};
-use crate::cluster::context::Context;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::{NodeId, first_number};
-use crate::cluster::stamp::Stamp;
-use crate::metrics::ReasonLabel;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
-use crate::topic::TopicFilter;
+use crate::context::Context;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::node_id::{NodeId, first_number};
+use crate::stamp::Stamp;
 
 /// Maximum number of local entries that one repair request covers. Each is a fingerprint in the frame.
 const ASK_ENTRIES_MAX: usize = 16_384;
@@ -53,7 +53,7 @@ pub struct RetainedDriver {
 }
 
 impl RetainedDriver {
-    pub(in crate::cluster) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
         let first = first_number(context.identity.incarnation);
         Arc::new(Self {
             context: Arc::clone(context),
@@ -152,7 +152,7 @@ impl RetainedDriver {
         let ask = self.repair.lock().next(now, &ours, |bucket| lens[usize::from(bucket)]);
         let Some(ask) = ask else { return };
         debug!(peer = %ask.peer.short(), buckets = ask.buckets.len(), "retained messages differ");
-        self.context.metrics.cluster_repairs.get_or_create(&ReasonLabel { reason: "retained" }).inc();
+        self.context.counters.cluster_repairs.get_or_create(&ReasonLabel { reason: "retained" }).inc();
         if let Some(link) = self.context.links.get(ask.peer) {
             link.state::<RetainedLink>().ask(ask);
             link.wake_control();
@@ -200,7 +200,7 @@ impl RetainedDriver {
     }
 
     /// There is no link to the peer.
-    pub(in crate::cluster) fn on_link_gone(&self, peer: NodeId) {
+    pub(crate) fn on_link_gone(&self, peer: NodeId) {
         self.repair.lock().on_gone(peer);
         if let Some(link) = self.context.links.get(peer) {
             link.state::<RetainedLink>().take_ask();
@@ -237,7 +237,7 @@ impl RetainedDriver {
     }
 
     /// Operator advice if the peer's retained mode differs; otherwise empty.
-    pub(in crate::cluster) fn retained_mode_advice(&self, peer: NodeId) -> &'static str {
+    pub(crate) fn retained_mode_advice(&self, peer: NodeId) -> &'static str {
         match self.context.links.get(peer) {
             Some(link) if link.state::<RetainedLink>().differs_in_retained() => RETAINED_MODE_ADVICE,
             Some(_) | None => "",
@@ -245,7 +245,7 @@ impl RetainedDriver {
     }
 
     /// Handles a new incarnation of the peer.
-    pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId) {
+    pub(crate) fn on_peer_restarted(&self, peer: NodeId) {
         self.repair.lock().on_gone(peer);
         if let Some(link) = self.context.links.get(peer) {
             link.state::<RetainedLink>().with_answer(|answer| *answer = None);
@@ -257,7 +257,7 @@ impl RetainedDriver {
     }
 
     /// Times out repair requests, sends the next one, and collects the tombstones of one bucket.
-    pub(in crate::cluster) fn on_round(&self, now: Instant) {
+    pub(crate) fn on_round(&self, now: Instant) {
         let Some(store) = self.store() else { return };
         self.repair.lock().on_timeout(now);
         self.ask_for_retained(now);
@@ -267,12 +267,12 @@ impl RetainedDriver {
         let bucket = (round % BUCKETS as u64) as u8;
         store.note(&mut |replica| {
             replica.collect(now, bucket, &peers);
-            self.context.metrics.retained_tombstones.set(replica.tombstones() as i64);
+            self.context.counters.retained_tombstones.set(replica.tombstones() as i64);
         });
     }
 
     /// Whether this node has the retained messages of one node that is ready, or has waited long enough for them.
-    pub(in crate::cluster) fn has_retained(&self, grace_is_over: bool) -> bool {
+    pub(crate) fn has_retained(&self, grace_is_over: bool) -> bool {
         if self.context.is_join_over() || self.store().is_none() || self.context.settings.retained_fetch {
             return true;
         }
@@ -289,7 +289,7 @@ impl RetainedDriver {
     }
 
     /// Whether the peer's latest retained digest matched this node's.
-    pub(in crate::cluster) fn retained_agrees(&self, peer: NodeId) -> Option<bool> {
+    pub(crate) fn retained_agrees(&self, peer: NodeId) -> Option<bool> {
         self.repair.lock().agrees(peer)
     }
 }

@@ -2,18 +2,19 @@
 
 use std::time::Instant;
 
+use flockmq_runtime::net::clock::now;
+
 use super::link::RetainedLink;
 use super::{RetainedDriver, is_fetch};
-use crate::cluster::feature::{ControlWriter, Feature};
-use crate::cluster::frame::feature_bits::FEATURE_FETCH;
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::intake::Intake;
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::frame::{KINDS, Retain, RetainMoved, RetainedData, RetainedFrame};
-use crate::cluster::retained::{Answer, Arrival, FetchAnswer};
-use crate::net::clock::now;
+use crate::feature::{ControlWriter, Feature};
+use crate::frame::feature_bits::FEATURE_FETCH;
+use crate::frame::{ControlFrame, Kinds};
+use crate::intake::Intake;
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::node_id::NodeId;
+use crate::retained::frame::{KINDS, Retain, RetainMoved, RetainedData, RetainedFrame};
+use crate::retained::{Answer, Arrival, FetchAnswer};
 
 /// The digest of retained messages is sent once per this many pings, starting with the first.
 const PINGS_PER_DIGEST: u64 = 4;

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::topic::TopicName;
+use flockmq_runtime::net::clock;
 use proptest::prelude::*;
 
 use super::map::{Map, retained};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::replica::{DEAD_AGE_MAX, SETTLE};
-use crate::cluster::retained::{BUCKETS, News, Replica, bucket_of};
-use crate::cluster::stamp::Stamp;
-use crate::net::clock;
-use crate::topic::TopicName;
+use crate::node_id::NodeId;
+use crate::retained::replica::{DEAD_AGE_MAX, SETTLE};
+use crate::retained::{BUCKETS, News, Replica, bucket_of};
+use crate::stamp::Stamp;
 
 const ME: NodeId = NodeId::new(9);
 

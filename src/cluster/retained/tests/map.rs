@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::{Lookup, News, Replica};
-use crate::cluster::stamp::Stamp;
-use crate::message::{Message, Publication, Qos, StoredMessage, Tag};
-use crate::topic::{TopicFilter, TopicName, TopicRef};
+use flockmq_mqtt::message::{Message, Publication, Qos, StoredMessage, Tag};
+use flockmq_mqtt::topic::{TopicFilter, TopicName, TopicRef};
+
+use crate::node_id::NodeId;
+use crate::retained::{Lookup, News, Replica};
+use crate::stamp::Stamp;
 
 /// Replica and messages, kept together.
 pub(crate) struct Map {

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use flockmq_runtime::net::clock;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::map::{Map, retained};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::{Answer, Hashes, Repair};
-use crate::cluster::stamp::{Stamp, StampClock};
-use crate::net::clock;
+use crate::node_id::NodeId;
+use crate::retained::{Answer, Hashes, Repair};
+use crate::stamp::{Stamp, StampClock};
 
 const TOPICS: usize = 12;
 const NODES: usize = 4;

@@ -3,27 +3,27 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use tracing::error;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::error;
+use flockmq_runtime::metrics::{KindLabel, PeerLabel, ReasonLabel, StateLabel};
+use flockmq_runtime::net::clock::now;
 
 use super::RoutingDriver;
 use super::stream::{Pull, RouteLink};
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::link::Link;
-use crate::cluster::membership::gossip::Member;
-use crate::cluster::membership::peers::{DISAGREEMENTS, PEER_STATES, PeerState};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::routing::summary::{agrees, positions, summary};
-use crate::cluster::routing::sync::Action;
-use crate::cluster::routing::table::Delta;
-use crate::log_position::LogPosition;
-use crate::metrics::{KindLabel, PeerLabel, ReasonLabel, StateLabel};
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::frame::ControlFrame;
+use crate::link::Link;
+use crate::membership::gossip::Member;
+use crate::membership::peers::{DISAGREEMENTS, PEER_STATES, PeerState};
+use crate::node_id::NodeId;
+use crate::routing::frame::RouteFrame;
+use crate::routing::summary::{agrees, positions, summary};
+use crate::routing::sync::Action;
+use crate::routing::table::Delta;
 
 impl RoutingDriver {
     /// Takes what the members of one gossip round say of routes.
-    pub(in crate::cluster) fn on_round(&self, now: Instant, members: &[&Member]) {
+    pub(crate) fn on_round(&self, now: Instant, members: &[&Member]) {
         for member in members {
             self.take_gossiped_routes(member);
         }
@@ -32,28 +32,28 @@ impl RoutingDriver {
     }
 
     /// Routes can be pulled from this peer.
-    pub(in crate::cluster) fn on_peer_linked(&self, peer: NodeId) {
+    pub(crate) fn on_peer_linked(&self, peer: NodeId) {
         self.sync.lock().on_link(now(), peer, true);
     }
 
     /// Routes cannot be pulled from this peer at present.
-    pub(in crate::cluster) fn on_peer_unlinked(&self, peer: NodeId) {
+    pub(crate) fn on_peer_unlinked(&self, peer: NodeId) {
         self.sync.lock().on_link(now(), peer, false);
         self.sync_changed.notify_one();
     }
 
     /// The link to this peer is removed.
-    pub(in crate::cluster) fn on_link_gone(&self, peer: NodeId) {
+    pub(crate) fn on_link_gone(&self, peer: NodeId) {
         self.sync.lock().on_gone(now(), peer);
     }
 
     /// Drops the parts of tables that have waited for the link's next connection during `looks_max` calls.
-    pub(in crate::cluster) fn age_tables(&self, link: &Link, looks_max: u32) {
+    pub(crate) fn age_tables(&self, link: &Link, looks_max: u32) {
         link.state::<RouteLink>().age_tables(looks_max);
     }
 
     /// Runs anti-entropy, which pulls changes that pushes missed, until the cluster stops.
-    pub(in crate::cluster) async fn run_sync(&self) {
+    pub(crate) async fn run_sync(&self) {
         loop {
             let deadline = self.sync.lock().deadline();
             let sleep = async {
@@ -79,7 +79,7 @@ impl RoutingDriver {
         }
         for Action::Pull { from, owner, since } in actions {
             let kind = if since.is_some() { "pull" } else { "digest" };
-            self.context.metrics.cluster_repairs.get_or_create(&ReasonLabel { reason: kind }).inc();
+            self.context.counters.cluster_repairs.get_or_create(&ReasonLabel { reason: kind }).inc();
             if since.is_none() {
                 error!(owner = %owner.short(), "routes differ from their owner's at the same position");
                 self.routes.write().mark_diverged(owner);
@@ -106,7 +106,7 @@ impl RoutingDriver {
     }
 
     /// The hash of this node's positions in the route logs of all present nodes: see [`summary`].
-    pub(in crate::cluster) fn summary(&self) -> u64 {
+    pub(crate) fn summary(&self) -> u64 {
         let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
         let routes = self.routes.read();
         summary(&positions(self.context.me(), routes.own_position(), peers.into_iter(), &routes))
@@ -164,22 +164,22 @@ impl RoutingDriver {
         }
     }
 
-    pub(in crate::cluster) fn update_metrics(&self) {
-        let metrics = &self.context.metrics;
+    pub(crate) fn update_metrics(&self) {
+        let (metrics, counters) = (&self.context.metrics, &self.context.counters);
         let mut standings = Vec::new();
         self.membership.with_peers(|peers| {
             let sync = self.sync.lock();
             let routes = self.routes.read();
             for peer_state in PEER_STATES {
                 let label = StateLabel { state: peer_state.as_str() };
-                metrics.cluster_peers.get_or_create(&label).set(peers.count(peer_state) as i64);
+                counters.cluster_peers.get_or_create(&label).set(peers.count(peer_state) as i64);
             }
             for kind in DISAGREEMENTS {
                 let label = KindLabel { kind: kind.as_str() };
                 let peers = peers.disagreeing(kind);
-                metrics.cluster_disagreements.get_or_create(&label).set(peers as i64);
+                counters.cluster_disagreements.get_or_create(&label).set(peers as i64);
             }
-            metrics.cluster_partition_suspected.set(peers.is_partition_suspected().into());
+            counters.cluster_partition_suspected.set(peers.is_partition_suspected().into());
             for (id, peer) in peers.iter() {
                 // A peer that has left has no lag, since its routes are removed on purpose.
                 let has_left = peer.state() == PeerState::Left;
@@ -192,23 +192,23 @@ impl RoutingDriver {
         let mut shown = BTreeSet::new();
         for (peer, lag, agrees) in standings {
             let label = PeerLabel { peer: peer.short() };
-            metrics.cluster_route_lag.get_or_create(&label).set(i64::try_from(lag).unwrap_or(i64::MAX));
-            metrics.cluster_route_digest_agrees.get_or_create(&label).set(agrees.into());
+            counters.cluster_route_lag.get_or_create(&label).set(i64::try_from(lag).unwrap_or(i64::MAX));
+            counters.cluster_route_digest_agrees.get_or_create(&label).set(agrees.into());
             shown.insert(label.peer);
         }
         let shown_before = std::mem::replace(&mut *self.shown_lags.lock(), shown.clone());
         for peer in shown_before.difference(&shown).cloned() {
             let label = PeerLabel { peer };
-            metrics.cluster_route_lag.remove(&label);
-            metrics.cluster_route_digest_agrees.remove(&label);
-            metrics.cluster_spool_messages.remove(&label);
-            metrics.cluster_spool_bytes.remove(&label);
+            counters.cluster_route_lag.remove(&label);
+            counters.cluster_route_digest_agrees.remove(&label);
+            counters.cluster_spool_messages.remove(&label);
+            counters.cluster_spool_bytes.remove(&label);
         }
     }
 
     /// The sizes of transient state, for leak tests.
     #[cfg(test)]
-    pub(in crate::cluster) fn held(&self) -> Held {
+    pub(crate) fn held(&self) -> Held {
         let links = self.context.links.all();
         let heard: usize =
             self.membership.with_peers(|peers| peers.iter().map(|(_, peer)| peer.have.len()).sum());
@@ -226,10 +226,10 @@ impl RoutingDriver {
 /// See [`RoutingDriver::held`].
 #[cfg(test)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Held {
-    pub(in crate::cluster) routes: crate::cluster::routing::table::Held,
+pub(crate) struct Held {
+    pub(crate) routes: crate::routing::table::Held,
     /// Positions of owners' logs that peers were heard to have.
-    pub(in crate::cluster) positions: usize,
-    pub(in crate::cluster) barriers: usize,
-    pub(in crate::cluster) pulls: usize,
+    pub(crate) positions: usize,
+    pub(crate) barriers: usize,
+    pub(crate) pulls: usize,
 }

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::Qos;
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+use flockmq_runtime::info;
 use smallvec::SmallVec;
-use tracing::info;
 
 use super::RoutingDriver;
-use crate::cluster::forwarding::spool_store::SpoolStore;
-use crate::cluster::link::Link;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::offline_interest::OfflineInterest;
-use crate::cluster::routing::table::{Change, Delta, Holders, RouteKey, Scanned, Shared, Snapshot};
-use crate::cluster::shared::RemoteGroup;
-use crate::log_position::LogPosition;
-use crate::message::Qos;
-use crate::topic::{SubscriptionFilter, TopicRef};
+use crate::forwarding::spool_store::SpoolStore;
+use crate::link::Link;
+use crate::node_id::NodeId;
+use crate::routing::offline_interest::OfflineInterest;
+use crate::routing::table::{Change, Delta, Holders, RouteKey, Scanned, Shared, Snapshot};
+use crate::shared::RemoteGroup;
 
 impl RoutingDriver {
     /// The subscriptions of persistent sessions at peers that have left.
-    pub(in crate::cluster) fn offline_interest(&self) -> arc_swap::Guard<Arc<OfflineInterest>> {
+    pub(crate) fn offline_interest(&self) -> arc_swap::Guard<Arc<OfflineInterest>> {
         self.offline.load()
     }
 
@@ -76,7 +76,7 @@ impl RoutingDriver {
 
     /// Records the offline interest of a peer that has left, so messages are spooled until its persistent
     /// sessions return.
-    pub(in crate::cluster) fn keep_offline_interest(&self, peer: NodeId) {
+    pub(crate) fn keep_offline_interest(&self, peer: NodeId) {
         if !self.context.links.get_or_create(peer).keeps_sessions() {
             self.forget_wanted(peer, LogPosition::MAX);
             return;
@@ -93,7 +93,7 @@ impl RoutingDriver {
     }
 
     /// Removes a peer's offline interest, because its routes are back or it is no longer expected.
-    pub(in crate::cluster) fn drop_offline_interest(&self, peer: NodeId) {
+    pub(crate) fn drop_offline_interest(&self, peer: NodeId) {
         if self.offline.load().contains(peer) {
             self.offline.rcu(|offline| {
                 let mut offline = OfflineInterest::clone(offline);
@@ -127,7 +127,7 @@ impl RoutingDriver {
         spool_store.note_wanted(snapshot.owner, snapshot.position, wanted.collect());
     }
 
-    pub(in crate::cluster) fn forget_wanted(&self, peer: NodeId, before: LogPosition) {
+    pub(crate) fn forget_wanted(&self, peer: NodeId, before: LogPosition) {
         if let Some(spool_store) = self.context.spool_store() {
             spool_store.forget_wanted(peer, before);
         }
@@ -140,7 +140,7 @@ impl RoutingDriver {
     }
 
     /// Restores the offline interest that an earlier incarnation persisted. Call before
-    /// [`crate::cluster::Cluster::start`].
+    /// [`crate::Cluster::start`].
     ///
     /// The list is valid until the peers advertise their routes again.
     pub fn recover_wanted(&self, wanted: BTreeMap<NodeId, Vec<SubscriptionFilter>>) {
@@ -150,7 +150,7 @@ impl RoutingDriver {
     }
 
     /// Peers whose persistent sessions come back with them, as far as this node knows.
-    pub(in crate::cluster) fn returning(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn returning(&self) -> BTreeSet<NodeId> {
         let mut returning: BTreeSet<NodeId> = self.offline.load().ids().collect();
         returning.extend(self.context.links.peers_where(Link::keeps_sessions));
         // An unmet peer that has routes counts too: other nodes would have dropped the routes if it were not
@@ -162,7 +162,7 @@ impl RoutingDriver {
     }
 
     /// Gives up on offline peers that have not been met within the autoclean period since startup.
-    pub(in crate::cluster) fn give_up_offline_peers(&self, give_up: impl Fn(NodeId)) {
+    pub(crate) fn give_up_offline_peers(&self, give_up: impl Fn(NodeId)) {
         let Some(autoclean) =
             self.context.settings.autoclean.filter(|autoclean| *autoclean <= self.context.age())
         else {

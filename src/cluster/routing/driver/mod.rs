@@ -4,12 +4,15 @@
 mod anti_entropy;
 mod interest;
 mod outgoing;
-pub(in crate::cluster) mod stream;
+pub(crate) mod stream;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::net::clock::now;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{Notify, oneshot};
 
@@ -18,15 +21,12 @@ use super::offline_interest::OfflineInterest;
 use super::suback_barrier::{Done, Reach};
 use super::sync::{self, AntiEntropy};
 use super::table::{Applied, Delta, Digest, RouteKey, Routes, Snapshot};
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::frame::Kinds;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::settings::SubackMode;
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::frame::Kinds;
+use crate::membership::driver::MembershipDriver;
+use crate::node_id::NodeId;
+use crate::settings::SubackMode;
 
 /// Number of routes loaded per slice, which takes less than a millisecond.
 const LOAD_SLICE: usize = 1_024;
@@ -49,7 +49,7 @@ pub struct RoutingDriver {
 }
 
 impl RoutingDriver {
-    pub(in crate::cluster) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
         let me = context.me();
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
@@ -69,7 +69,7 @@ impl RoutingDriver {
     }
 
     /// The route table, locked for reading.
-    pub(in crate::cluster) fn table(&self) -> RwLockReadGuard<'_, Routes> {
+    pub(crate) fn table(&self) -> RwLockReadGuard<'_, Routes> {
         self.routes.read()
     }
 
@@ -93,7 +93,7 @@ impl RoutingDriver {
         self.own_digest().position
     }
 
-    pub(in crate::cluster) fn own_digest(&self) -> Digest {
+    pub(crate) fn own_digest(&self) -> Digest {
         let routes = self.routes.read();
         let nothing = Digest { position: routes.own_position(), count: 0, hash: 0 };
         routes.digest(self.context.me()).unwrap_or(nothing)
@@ -110,24 +110,24 @@ impl RoutingDriver {
     }
 
     /// The peer has this node's routes up to `position`.
-    pub(in crate::cluster) fn on_route_ack(&self, peer: NodeId, position: LogPosition) {
+    pub(crate) fn on_route_ack(&self, peer: NodeId, position: LogPosition) {
         let ours = self.routes.read().own_position();
         self.membership.on_acked(peer, position, ours);
     }
 
     /// Handles a peer's restart with a new incarnation.
-    pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId, incarnation: u64) {
+    pub(crate) fn on_peer_restarted(&self, peer: NodeId, incarnation: u64) {
         self.routes.write().on_incarnation(peer, incarnation);
         self.set_live(peer, true);
     }
 
     /// Drops the routes of a node's lives up to `floor`.
-    pub(in crate::cluster) fn forget_lives(&self, peer: NodeId, floor: u64) {
+    pub(crate) fn forget_lives(&self, peer: NodeId, floor: u64) {
         self.change_routes(peer, |routes| routes.forget_lives(peer, floor));
     }
 
     /// Masks or unmasks a peer's routes, and keeps the table of links by index right.
-    pub(in crate::cluster) fn set_live(&self, peer: NodeId, live: bool) {
+    pub(crate) fn set_live(&self, peer: NodeId, live: bool) {
         let index = {
             let mut routes = self.routes.write();
             if !(live && seeded_bugs::has(Bug::MaskKept) && routes.index(peer).is_some()) {
@@ -141,7 +141,7 @@ impl RoutingDriver {
     }
 
     /// Drops a peer's routes. They return only with its next incarnation or when it is seen alive again.
-    pub(in crate::cluster) fn drop_routes(&self, peer: NodeId) {
+    pub(crate) fn drop_routes(&self, peer: NodeId) {
         self.change_routes(peer, |routes| {
             // Another node may get the index next, at once if there were no routes.
             if let Some(index) = routes.index(peer) {
@@ -157,7 +157,7 @@ impl RoutingDriver {
     }
 
     /// Handles the peer's digest of its own routes.
-    pub(in crate::cluster) fn on_claim(&self, peer: NodeId, claim: Digest) {
+    pub(crate) fn on_claim(&self, peer: NodeId, claim: Digest) {
         let have = self.routes.read().position(peer);
         self.membership.change_peers(|peers, events| {
             peers.on_claim(peer, claim);
@@ -196,7 +196,7 @@ impl RoutingDriver {
 
     /// Applies an owner's snapshot in slices, so the table is never locked for long. Loading must not be
     /// cancelled, so it runs in its own task.
-    pub(in crate::cluster) async fn on_snapshot(&self, snapshot: Snapshot) {
+    pub(crate) async fn on_snapshot(&self, snapshot: Snapshot) {
         let Some(this) = self.this.upgrade() else { return };
         let (done, ended) = oneshot::channel();
         self.context.tasks.spawn("mesh-load", async move {
@@ -252,7 +252,7 @@ impl RoutingDriver {
     }
 
     /// Removes orphaned routes one slice at a time until the cluster stops.
-    pub(in crate::cluster) async fn run_sweeps(&self) {
+    pub(crate) async fn run_sweeps(&self) {
         loop {
             tokio::select! {
                 () = self.sweep_wanted.notified() => {}

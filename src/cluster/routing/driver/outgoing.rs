@@ -1,12 +1,13 @@
 //! An outgoing route snapshot, collected and sent one slice at a time.
 
+use flockmq_mqtt::log_position::LogPosition;
+
 use super::RoutingDriver;
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::link::LinkError;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::snapshot::SnapshotFrames;
-use crate::cluster::routing::table::{Scan, Scanned};
-use crate::log_position::LogPosition;
+use crate::frame::ControlFrame;
+use crate::link::LinkError;
+use crate::node_id::NodeId;
+use crate::routing::snapshot::SnapshotFrames;
+use crate::routing::table::{Scan, Scanned};
 
 /// The state of an outgoing snapshot.
 pub(super) enum Outgoing {

@@ -4,18 +4,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use flockmq_mqtt::log_position::LogPosition;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::RoutingDriver;
 use super::outgoing::{Outgoing, Step};
-use crate::cluster::frame::{ControlFrame, FrameError};
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::routing::snapshot::{Assembly, SnapshotFrames, SnapshotResume};
-use crate::cluster::routing::table::{Digest, Snapshot, Tail};
-use crate::log_position::LogPosition;
+use crate::frame::{ControlFrame, FrameError};
+use crate::link::{Link, LinkError};
+use crate::node_id::NodeId;
+use crate::routing::frame::RouteFrame;
+use crate::routing::snapshot::{Assembly, SnapshotFrames, SnapshotResume};
+use crate::routing::table::{Digest, Snapshot, Tail};
 
 /// Maximum number of changes in one delta.
 const CHANGES_MAX: usize = 4_096;
@@ -87,7 +87,7 @@ impl RouteLink {
 
 /// The dialer's progress in pushing its routes to the peer. The log stays in the route table, so a slow link
 /// costs no memory. A peer that falls behind the start of the log gets a snapshot.
-pub(in crate::cluster) struct Push<'a> {
+pub(crate) struct Push<'a> {
     link: &'a Link,
     position: LogPosition,
     snapshot: Option<Outgoing>,
@@ -96,7 +96,7 @@ pub(in crate::cluster) struct Push<'a> {
 impl<'a> Push<'a> {
     /// Resumes from the peer's position if it is in this node's log, or else from the peer's partial
     /// snapshot.
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         routing: &RoutingDriver,
         link: &'a Link,
         have: Option<Digest>,
@@ -123,17 +123,17 @@ impl<'a> Push<'a> {
     }
 
     /// The position up to which the peer has, or was sent, this node's log.
-    pub(in crate::cluster) fn position(&self) -> LogPosition {
+    pub(crate) fn position(&self) -> LogPosition {
         self.position
     }
 
     /// Whether a snapshot is under way, so that there is more to do even when nothing was appended.
-    pub(in crate::cluster) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.snapshot.is_some()
     }
 
     /// Appends the pulls that wait for this link.
-    pub(in crate::cluster) fn encode_pulls(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+    pub(crate) fn encode_pulls(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         for Pull { owner, since } in self.link.state::<RouteLink>().take_pulls() {
             RouteFrame::Pull { owner, since }.encode(out)?;
         }
@@ -149,7 +149,7 @@ impl<'a> Push<'a> {
 
     /// Appends the next frames. Appends nothing if the peer is up to date or a snapshot is still being
     /// collected.
-    pub(in crate::cluster) fn encode_next(
+    pub(crate) fn encode_next(
         &mut self,
         routing: &RoutingDriver,
         out: &mut Vec<u8>,
@@ -185,7 +185,7 @@ impl Drop for Push<'_> {
 }
 
 /// Takes a frame that the peer answers on a connection that this node dialed. Returns a snapshot when its last frame has come.
-pub(in crate::cluster) fn on_route_answer(
+pub(crate) fn on_route_answer(
     routing: &RoutingDriver,
     link: &Link,
     assembly: &mut Option<Assembly>,
@@ -205,14 +205,14 @@ pub(in crate::cluster) fn on_route_answer(
 
 /// The pending answers of an accepted control connection.
 #[derive(Default)]
-pub(in crate::cluster) struct RouteRequests {
+pub(crate) struct RouteRequests {
     /// Acknowledge even when the position is the one that was acknowledged before.
     repeat_ack: bool,
     pulls: VecDeque<Pull>,
 }
 
 /// The reading half of a connection that the peer dialed.
-pub(in crate::cluster) struct RouteReceiver<'a> {
+pub(crate) struct RouteReceiver<'a> {
     routing: &'a RoutingDriver,
     link: &'a Link,
     requests: &'a Mutex<RouteRequests>,
@@ -220,7 +220,7 @@ pub(in crate::cluster) struct RouteReceiver<'a> {
 }
 
 impl<'a> RouteReceiver<'a> {
-    pub(in crate::cluster) async fn new(
+    pub(crate) async fn new(
         routing: &'a RoutingDriver,
         link: &'a Link,
         requests: &'a Mutex<RouteRequests>,
@@ -231,10 +231,7 @@ impl<'a> RouteReceiver<'a> {
     }
 
     /// Takes the dialer's digest. Returns what this node has of the dialer's routes, and of a snapshot that was cut off.
-    pub(in crate::cluster) fn on_greeting(
-        &mut self,
-        own: Digest,
-    ) -> (Option<Digest>, Option<SnapshotResume>) {
+    pub(crate) fn on_greeting(&mut self, own: Digest) -> (Option<Digest>, Option<SnapshotResume>) {
         self.routing.on_claim(self.link.peer, own);
         let have = self.routing.routes.read().digest(self.link.peer);
         // Drop the partial snapshot if the routes have arrived by another path.
@@ -244,7 +241,7 @@ impl<'a> RouteReceiver<'a> {
     }
 
     /// Takes a frame of the dialer. A snapshot that is returned is to be loaded, and [`Self::repeat_ack`] called then.
-    pub(in crate::cluster) fn on_frame(&mut self, frame: RouteFrame) -> Result<Option<Snapshot>, LinkError> {
+    pub(crate) fn on_frame(&mut self, frame: RouteFrame) -> Result<Option<Snapshot>, LinkError> {
         match frame {
             RouteFrame::Delta(delta) if delta.owner == self.link.peer => {
                 *self.partial = None; // The dialer will not resume the snapshot.
@@ -267,13 +264,13 @@ impl<'a> RouteReceiver<'a> {
     }
 
     /// Has the dialer's routes acknowledged, even at the same position as before.
-    pub(in crate::cluster) fn repeat_ack(&self) {
+    pub(crate) fn repeat_ack(&self) {
         self.requests.lock().repeat_ack = true;
     }
 }
 
 /// The writing half of a connection that the peer dialed.
-pub(in crate::cluster) struct RouteResponder<'a> {
+pub(crate) struct RouteResponder<'a> {
     routing: &'a RoutingDriver,
     link: &'a Link,
     requests: &'a Mutex<RouteRequests>,
@@ -283,13 +280,13 @@ pub(in crate::cluster) struct RouteResponder<'a> {
 
 impl<'a> RouteResponder<'a> {
     /// Answers what `receiver` takes. The greeting has acknowledged `acked`.
-    pub(in crate::cluster) fn new(receiver: &RouteReceiver<'a>, acked: LogPosition) -> Self {
+    pub(crate) fn new(receiver: &RouteReceiver<'a>, acked: LogPosition) -> Self {
         let RouteReceiver { routing, link, requests, .. } = *receiver;
         Self { routing, link, requests, acked, snapshot: None }
     }
 
     /// Appends an acknowledgement if one is due, and the next part of the answer to a pull.
-    pub(in crate::cluster) fn encode_next(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
+    pub(crate) fn encode_next(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
         let Self { routing, link, .. } = *self;
         let (repeat_ack, pull) = {
             let mut requests = self.requests.lock();
@@ -322,12 +319,12 @@ impl<'a> RouteResponder<'a> {
     }
 
     /// Whether a snapshot is under way, so that there is more to do even when nothing was appended.
-    pub(in crate::cluster) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.snapshot.is_some()
     }
 
     /// Waits until more of the peer's routes have been applied.
-    pub(in crate::cluster) async fn woken(&self) {
+    pub(crate) async fn woken(&self) {
         self.link.state::<RouteLink>().answer_wake.notified().await;
     }
 }

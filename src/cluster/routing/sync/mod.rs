@@ -14,9 +14,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+
 use super::table::{Digest, Routes};
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
 
 /// The timing of anti-entropy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,7 +211,7 @@ impl AntiEntropy {
 
     /// Number of stored entries, for leak tests.
     #[cfg(test)]
-    pub(in crate::cluster) fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.lags.len() + self.peers.values().map(|peer| peer.have.len() + 1).sum::<usize>()
     }
 

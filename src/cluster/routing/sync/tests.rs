@@ -1,9 +1,10 @@
 //! Tests of the decisions, one table and one clock at a time.
 
+use flockmq_mqtt::topic::TopicFilter;
+use flockmq_runtime::net::clock;
+
 use super::*;
-use crate::cluster::routing::table::{Applied, Change, Delta, RouteKey, Snapshot};
-use crate::net::clock;
-use crate::topic::TopicFilter;
+use crate::routing::table::{Applied, Change, Delta, RouteKey, Snapshot};
 
 const ME: NodeId = NodeId::new(1);
 const OWNER: NodeId = NodeId::new(2);

@@ -7,18 +7,15 @@
 use std::convert::Infallible;
 
 use crdts::{CmRDT, CvRDT, Dot, DotRange, VClock};
+use flockmq_mqtt::log_position::LogPosition;
 
 use super::position::Writer;
 use super::{Delta, Routes};
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
 
-impl LogPosition {
-    /// The newest change at this position, as a dot of that incarnation of `node`.
-    #[must_use]
-    pub fn dot(self, node: NodeId) -> Dot<Writer> {
-        Dot::new(Writer { node, incarnation: self.incarnation }, self.seq)
-    }
+/// The newest change at a position in the log of `node`, as a dot of that incarnation.
+pub(crate) fn dot(position: LogPosition, node: NodeId) -> Dot<Writer> {
+    Dot::new(Writer { node, incarnation: position.incarnation }, position.seq)
 }
 
 impl Routes {
@@ -27,7 +24,7 @@ impl Routes {
     pub fn clock(&self) -> VClock<Writer> {
         let mut clock = VClock::new();
         for (owner, digest) in self.digests() {
-            clock.apply(digest.position.dot(owner));
+            clock.apply(dot(digest.position, owner));
         }
         clock
     }

@@ -1,10 +1,11 @@
 //! Route keys (filter, share group and class), and the changes, deltas and snapshots built from them.
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::topic::{ShareName, TopicFilter};
+
 use super::position::Digest;
-use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
-use crate::topic::{ShareName, TopicFilter};
+use crate::hash::{FNV_OFFSET, fnv, mix};
+use crate::node_id::NodeId;
 
 /// One element of the replicated set. Together with its owner it is a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

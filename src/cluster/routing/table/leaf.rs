@@ -1,8 +1,9 @@
 //! The matching index's value for one Topic Filter: its *witnesses*, the nodes that have a route for it.
 //! Takes 16 bytes for most filters.
 
+use flockmq_mqtt::topic::ShareName;
+
 use super::nodes::{NODES_MAX, NodeIdx};
-use crate::topic::ShareName;
 
 const DURABLE: u16 = 1 << 15;
 const _: () = assert!(NODES_MAX <= DURABLE as usize);

@@ -3,13 +3,14 @@
 //! A snapshot is loaded under a separate node index that lookups ignore, then replaces the owner's old routes
 //! atomically. The old routes are swept out afterwards.
 
+use flockmq_mqtt::topic::Walk;
+
 use super::key::{Change, RouteKey};
 use super::nodes::{NODES_MAX, NodeIdx};
 use super::owner::Owner;
 use super::position::Digest;
 use super::{Applied, Routes};
-use crate::cluster::node_id::NodeId;
-use crate::topic::Walk;
+use crate::node_id::NodeId;
 
 /// A snapshot being loaded, not yet visible to lookups. Must be passed to [`Routes::finish_load`].
 #[derive(Debug)]

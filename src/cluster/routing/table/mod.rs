@@ -24,26 +24,25 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::topic::{FilterIndex, ShareName, SubscriptionFilter, TopicFilter, TopicRef, Walk};
 use smallvec::SmallVec;
 
-use self::leaf::Leaf;
-use self::load::Sweep;
-use self::owner::Owner;
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
-use crate::seeded_bugs::{self, Bug};
-use crate::topic::{FilterIndex, ShareName, SubscriptionFilter, TopicFilter, TopicRef, Walk};
-
 pub use self::key::{Change, Delta, RouteKey, Snapshot, add_hashes};
+use self::leaf::Leaf;
 pub use self::leaf::RouteInfo;
 pub use self::load::Load;
+use self::load::Sweep;
 pub use self::log::LOG_BYTES_MAX;
 pub use self::nodes::{NODES_MAX, NodeIdx, NodeSet};
+use self::owner::Owner;
 pub use self::owner::{DELTA_BYTES_MAX, Tail};
 pub use self::position::{Digest, Writer};
 pub use self::scan::{Scan, Scanned};
 #[cfg(test)]
-pub(in crate::cluster) use self::tests::Held;
+pub(crate) use self::tests::Held;
+use crate::node_id::NodeId;
 
 /// Maximum number of forgotten owners whose last incarnation is remembered. The oldest incarnation is evicted
 /// first.

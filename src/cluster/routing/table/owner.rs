@@ -1,10 +1,11 @@
 //! Per-owner metadata of the route table. The routes themselves are in the matching index.
 
+use flockmq_mqtt::log_position::LogPosition;
+
 use super::key::{Change, Delta, RouteKey};
 use super::log::Log;
 use super::position::Digest;
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use crate::node_id::NodeId;
 
 /// Maximum encoded size of the routes in one delta or snapshot chunk. A single route may exceed it.
 pub const DELTA_BYTES_MAX: usize = 256 * 1_024;

@@ -1,7 +1,8 @@
 //! Positions in an owner's route log, and the digests that verify a replica.
 
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
+use flockmq_mqtt::log_position::LogPosition;
+
+use crate::node_id::NodeId;
 
 /// A summary of one owner's routes, small enough for gossip. Correct replicas at the same position have equal
 /// digests; a difference reveals a bug.

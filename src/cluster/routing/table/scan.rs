@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::topic::Walk;
+
 use super::Routes;
 use super::key::{Change, RouteKey, Snapshot};
 use super::nodes::NodeIdx;
 use super::position::Digest;
-use crate::cluster::node_id::NodeId;
-use crate::log_position::LogPosition;
-use crate::topic::Walk;
+use crate::node_id::NodeId;
 
 /// Number of restarts allowed when more changes arrive during a scan than the log keeps. The next attempt
 /// runs without pausing.

@@ -7,31 +7,33 @@ mod redispatch;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::message::{
+    DeliveryOutcome, Keep, Message, MessageId, Publication, Qos, Receipt, Room, Step, Tag,
+};
+use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Place};
+use flockmq_runtime::net::clock;
+use flockmq_runtime::net::clock::{now, unix_ms};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tracing::debug;
 
 use self::receipts::{receipts_of, renew_receipts};
 use super::frame::{GroupStates, Order, SETTLED_MAX, STATES_MAX, SettledOrders, SharedData, SharedFrame};
 use super::{GroupSnapshot, GroupState, Lost, RemoteGroup, SharedDeliveries, SharedDelivery, States};
-use crate::cluster::context::Context;
-use crate::cluster::feature::{ControlWriter, Feature};
-use crate::cluster::forwarding::driver::ForwardingDriver;
-use crate::cluster::forwarding::driver::forward::Touched;
-use crate::cluster::forwarding::queue::Claim;
-use crate::cluster::forwarding::queue::spool::Purpose;
-use crate::cluster::frame::publish::Publish;
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::intake::Intake;
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::node_id::{NodeId, first_number};
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::message::{DeliveryOutcome, Keep, Message, MessageId, Publication, Qos, Receipt, Room, Step, Tag};
-use crate::metrics::{Account, Arrival, Departure, DropReason, Place};
-use crate::net::clock;
-use crate::net::clock::{now, unix_ms};
-use crate::topic::SubscriptionFilter;
+use crate::context::Context;
+use crate::feature::{ControlWriter, Feature};
+use crate::forwarding::driver::ForwardingDriver;
+use crate::forwarding::driver::forward::Touched;
+use crate::forwarding::queue::Claim;
+use crate::forwarding::queue::spool::Purpose;
+use crate::frame::publish::Publish;
+use crate::frame::{ControlFrame, Kinds};
+use crate::intake::Intake;
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::node_id::{NodeId, first_number};
+use crate::routing::driver::RoutingDriver;
 
 /// Interval for sampling the load of local members. Peers' views may be stale for this long.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -59,7 +61,7 @@ pub struct SharedDriver {
 }
 
 impl SharedDriver {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         routing: &Arc<RoutingDriver>,
         forwarding: &Arc<ForwardingDriver>,
@@ -104,7 +106,7 @@ impl SharedDriver {
     }
 
     /// Dispatches a shared delivery to another node. The delivery returns through
-    /// [`crate::cluster::Members::dispatch_again`] if no member's availability there reaches `least`, or if
+    /// [`crate::Members::dispatch_again`] if no member's availability there reaches `least`, or if
     /// the node fails before completing it.
     ///
     /// # Errors
@@ -147,7 +149,7 @@ impl SharedDriver {
         drop(deliveries);
         self.groups.lock().on_given(&group, to);
         self.context.metrics.messages_forwarded.inc();
-        self.context.metrics.group_orders.inc();
+        self.context.counters.group_orders.inc();
         touched.note(to, tag, Step::Forwarded);
         touched.touch(&link);
         // Acknowledge once the peer has received the frame; from then on the message survives the loss of
@@ -222,13 +224,13 @@ impl SharedDriver {
 
     /// Handles the loss or restart of a peer: redispatches the deliveries that its members had not
     /// acknowledged.
-    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId) {
+    pub(crate) fn on_peer_gone(&self, peer: NodeId) {
         self.groups.lock().on_gone(peer);
         self.take_back_deliveries(peer);
     }
 
     /// Handles a peer's restart with a new incarnation.
-    pub(in crate::cluster) fn on_peer_restarted(&self, peer: NodeId) {
+    pub(crate) fn on_peer_restarted(&self, peer: NodeId) {
         self.on_peer_gone(peer);
         renew_receipts(&self.context.links.get_or_create(peer));
     }
@@ -261,7 +263,7 @@ impl SharedDriver {
                 }
             }
         }
-        self.context.metrics.group_orders_refused.inc_by(refused);
+        self.context.counters.group_orders_refused.inc_by(refused);
         self.count_lost(peer, lost);
         if 0 < refused || 0 < lost.returned {
             self.deliveries_returned.notify_one();
@@ -287,7 +289,7 @@ impl SharedDriver {
             let Lost { returned, given_up } = lost;
             debug!(peer = %peer.short(), returned, given_up, "messages of shared subscriptions are redispatched");
         }
-        self.context.metrics.group_orders_lost.inc_by(lost.returned as u64);
+        self.context.counters.group_orders_lost.inc_by(lost.returned as u64);
         self.context.metrics.dropped(DropReason::PeerDown).inc_by(lost.given_up as u64);
     }
 
@@ -343,7 +345,7 @@ impl SharedDriver {
     }
 
     /// Samples the load of local members periodically until the cluster stops.
-    pub(in crate::cluster) async fn run_groups(&self) {
+    pub(crate) async fn run_groups(&self) {
         let mut looks: u32 = 0;
         let mut told = 0;
         let mut pause = LOOK_PAUSE;
@@ -379,7 +381,7 @@ impl SharedDriver {
             let deliveries = self.deliveries.lock();
             (deliveries.nodes().collect(), deliveries.len())
         };
-        self.context.metrics.group_orders_open.set(open as i64);
+        self.context.counters.group_orders_open.set(open as i64);
         for node in nodes {
             let is_live = self.routing.table().is_live(node);
             if !is_live {
@@ -389,7 +391,7 @@ impl SharedDriver {
     }
 
     /// Redispatches returned deliveries until the cluster stops.
-    pub(in crate::cluster) async fn run_returned_deliveries(&self) {
+    pub(crate) async fn run_returned_deliveries(&self) {
         loop {
             tokio::select! {
                 () = self.deliveries_returned.notified() => {}

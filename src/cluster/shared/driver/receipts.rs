@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::message::{DeliveryOutcome, Settle};
 use parking_lot::Mutex;
 
-use crate::cluster::link::Link;
-use crate::message::{DeliveryOutcome, Settle};
+use crate::link::Link;
 
 /// The receipts for the current incarnation of a link's peer.
 #[derive(Default)]

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_mqtt::message::Room;
+use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::net::clock::now;
+
 use super::SharedDriver;
-use crate::cluster::forwarding::peer_queue::PeerQueue;
-use crate::cluster::inbound::{Members, Takers};
-use crate::cluster::node_id::NodeId;
-use crate::message::Room;
-use crate::net::clock::now;
-use crate::topic::SubscriptionFilter;
+use crate::forwarding::peer_queue::PeerQueue;
+use crate::inbound::{Members, Takers};
+use crate::node_id::NodeId;
 
 /// Number of messages per group redispatched at a time. Member load is reported only every 50 ms, so a larger
 /// batch could overload the members.

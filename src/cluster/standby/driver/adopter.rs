@@ -5,34 +5,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session_log::{Contents, Replica, Spooled};
+use flockmq_runtime::net::clock::{now, unix_ms};
+use flockmq_runtime::{error, info, warn};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use tracing::{error, info, warn};
 
 use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
 use super::replicas::{Life, Replicas};
 use super::spreader::Spreader;
-use crate::cluster::context::Context;
-use crate::cluster::frame::feature_bits::FEATURE_DISK;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::driver::RaftDriver;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::standby::StandbyHost;
-use crate::cluster::standby::board::Adopted;
-use crate::cluster::standby::frame::{Answer, Question, Redirect};
-use crate::cluster::standby::origins::Origins;
-use crate::cluster::takeover::driver::TakeoverDriver;
-use crate::log_position::LogPosition;
-use crate::net::clock::{now, unix_ms};
-use crate::seeded_bugs::{self, Bug};
-use crate::session::ClientId;
-use crate::session_log::{Contents, Replica, Spooled};
+use crate::context::Context;
+use crate::frame::feature_bits::FEATURE_DISK;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
+use crate::raft::driver::RaftDriver;
+use crate::routing::driver::RoutingDriver;
+use crate::stamp::Stamp;
+use crate::standby::StandbyHost;
+use crate::standby::board::Adopted;
+use crate::standby::frame::{Answer, Question, Redirect};
+use crate::standby::origins::Origins;
+use crate::takeover::driver::TakeoverDriver;
 
 /// Sessions that are installed before other tasks get their turn.
 const SESSIONS_PER_TURN: usize = 256;
@@ -172,8 +172,8 @@ impl Adopter {
         }
         self.change(owner.0, |adoption| adoption.is_done = true);
         self.raft.iter().for_each(|raft| raft.on_adopted(owner.0, owner.1));
-        self.context.metrics.copies.adoptions.inc();
-        self.context.metrics.copies.adopted_sessions.inc_by(sessions as u64);
+        self.context.copies_counters.adoptions.inc();
+        self.context.copies_counters.adopted_sessions.inc_by(sessions as u64);
         info!(owner = %owner.0.short(), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
         let sessions = self.stand_in(host, owner, position, began, || redirect(true)).await;
         if !sessions.is_empty() {

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout_at};
-use tracing::warn;
 
 use super::questions::Questions;
-use crate::cluster::context::Context;
-use crate::cluster::link::Link;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::standby::frame::{Answer, FEATURE_STANDBY, Question};
-use crate::cluster::takeover::driver::TakeoverDriver;
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
+use crate::context::Context;
+use crate::link::Link;
+use crate::membership::driver::MembershipDriver;
+use crate::node_id::NodeId;
+use crate::standby::frame::{Answer, FEATURE_STANDBY, Question};
+use crate::takeover::driver::TakeoverDriver;
 
 /// Pause between two questions, and between two looks at the merges.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -14,8 +14,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session_log::{Entry, Replica};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 use tokio::sync::Notify;
-use tracing::warn;
 
 use self::adopter::Adopter;
 use self::comeback::Comeback;
@@ -28,26 +32,22 @@ use self::sender::LogSender;
 use self::tails::Tails;
 use super::CopiesStatus;
 use super::frame::{Answer, FEATURE_STANDBY, Progress, Question, StandbyFrame};
-use crate::cluster::context::{Context, come_true};
-use crate::cluster::feature::{ControlWriter, Feature};
-use crate::cluster::forwarding::driver::ForwardingDriver;
-use crate::cluster::forwarding::queue::spool::SpooledMessage;
-use crate::cluster::frame::feature_bits::{FEATURE_COPIED, FEATURE_DISK};
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::gossip::{Member, Membership};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::driver::RaftDriver;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::driver::TakeoverDriver;
-use crate::cluster::wills::driver::WillDriver;
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
-use crate::session::ClientId;
-use crate::session_log::{Entry, Replica};
+use crate::context::{Context, come_true};
+use crate::feature::{ControlWriter, Feature};
+use crate::forwarding::driver::ForwardingDriver;
+use crate::forwarding::queue::spool::SpooledMessage;
+use crate::frame::feature_bits::{FEATURE_COPIED, FEATURE_DISK};
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::membership::driver::MembershipDriver;
+use crate::membership::gossip::{Member, Membership};
+use crate::node_id::NodeId;
+use crate::raft::driver::RaftDriver;
+use crate::routing::driver::RoutingDriver;
+use crate::stamp::Stamp;
+use crate::takeover::driver::TakeoverDriver;
+use crate::wills::driver::WillDriver;
 
 const TICK: Duration = Duration::from_millis(20);
 /// Pauses between the questions for a session that is on its way: the first, and the longest.
@@ -84,7 +84,7 @@ pub struct StandbyDriver {
 
 impl StandbyDriver {
     #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         gossip: Arc<dyn Membership>,
         membership: &Arc<MembershipDriver>,
@@ -145,7 +145,7 @@ impl StandbyDriver {
     }
 
     /// Runs until the cluster stops.
-    pub(in crate::cluster) async fn run(&self) {
+    pub(crate) async fn run(&self) {
         if let Some(log) = self.context.standby_host().and_then(|host| host.log()) {
             self.sender.start(log);
         }
@@ -169,19 +169,19 @@ impl StandbyDriver {
         self.context.stop.run_until_cancelled(async { tokio::join!(ticks, self.sender.run_fills()) }).await;
     }
 
-    /// Restores the record of adopted nodes. Call before [`crate::cluster::Cluster::start`].
+    /// Restores the record of adopted nodes. Call before [`crate::Cluster::start`].
     pub fn recover(&self, adoptions: &[u8]) {
         self.records.recover(adoptions);
     }
 
     /// Finds out whether a replica of this node with at least this position has been adopted. Call before
-    /// [`crate::cluster::Cluster::start`].
+    /// [`crate::Cluster::start`].
     pub async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
         self.records.await_verdict(covered_from).await
     }
 
     /// Tells the standbys not to adopt this node's incarnations up to this one; 0 for none. Call before
-    /// [`crate::cluster::Cluster::start`].
+    /// [`crate::Cluster::start`].
     pub async fn settle(&self, life: u64) {
         self.records.settle(life).await;
     }
@@ -198,7 +198,7 @@ impl StandbyDriver {
     }
 
     /// Does what [`Self::stay_for_adoption`] has asked for.
-    pub(in crate::cluster) async fn await_own_adoption(&self) {
+    pub(crate) async fn await_own_adoption(&self) {
         if self.stays_for_adoption.load(Ordering::Relaxed) {
             let standbys: Vec<NodeId> = self.sender.status().standbys.iter().map(|it| it.id).collect();
             self.records.await_own_adoption(&standbys).await;
@@ -368,12 +368,12 @@ impl StandbyDriver {
         if self.sender.is_short() { SHORT_ADVICE } else { "" }
     }
 
-    pub(in crate::cluster) fn on_round(&self, members: &[Member]) {
+    pub(crate) fn on_round(&self, members: &[Member]) {
         self.records.on_members(members);
     }
 
     /// The record of adoptions for gossip.
-    pub(in crate::cluster) fn advertised(&self) -> Option<Vec<u8>> {
+    pub(crate) fn advertised(&self) -> Option<Vec<u8>> {
         let full = self.replicas.owners().into_iter().filter_map(|(owner, through)| through.map(|_| owner));
         let mut pending: Vec<_> = full.chain(self.adopter.running()).collect();
         pending.retain(|(owner, _)| self.context.links.get(*owner).is_none_or(|link| link.has(FEATURE_DISK)));
@@ -381,12 +381,12 @@ impl StandbyDriver {
     }
 
     /// Handles a peer that was down and shows signs of life.
-    pub(in crate::cluster) fn on_peer_back(&self, peer: NodeId) {
+    pub(crate) fn on_peer_back(&self, peer: NodeId) {
         self.relay.on_returned(peer);
     }
 
     /// Prepares this node's end: waits until its owners have other standbys and its own have everything.
-    pub(in crate::cluster) async fn retire(&self) {
+    pub(crate) async fn retire(&self) {
         if !self.is_used() && self.context.settings.copies == 1 {
             return;
         }
@@ -409,7 +409,7 @@ impl StandbyDriver {
     }
 
     /// Gives the standbys the last entries. From now on nothing is acknowledged without them.
-    pub(in crate::cluster) async fn hand_over(&self) {
+    pub(crate) async fn hand_over(&self) {
         if self.context.settings.copies == 1 {
             return;
         }

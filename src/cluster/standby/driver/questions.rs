@@ -6,17 +6,17 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::cluster::context::Context;
-use crate::cluster::frame::{ControlFrame, DATA_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, get};
-use crate::cluster::link::Link;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::Peer;
-use crate::cluster::node_id::{NodeId, first_number};
-use crate::cluster::standby::frame::{Answer, Assembly, Piece, Question, StandbyFrame};
-use crate::net::clock::now;
+use crate::context::Context;
+use crate::frame::{ControlFrame, DATA_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, get};
+use crate::link::Link;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::Peer;
+use crate::node_id::{NodeId, first_number};
+use crate::standby::frame::{Answer, Assembly, Piece, Question, StandbyFrame};
 
 /// Most questions, and most answers, that wait for one connection.
 const WAITING_MAX: usize = 1 << 16;

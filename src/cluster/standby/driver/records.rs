@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
-use tracing::warn;
 
 use super::replicas::Life;
-use crate::cluster::context::Context;
-use crate::cluster::membership::gossip::{Advertised, Member, Membership};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::standby::board::{Adopted, Board};
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
+use crate::context::Context;
+use crate::membership::gossip::{Advertised, Member, Membership};
+use crate::node_id::NodeId;
+use crate::standby::board::{Adopted, Board};
 
 /// Longest time for which a starting node waits for its standby to finish the adoption.
 const ADOPTION_MAX: Duration = Duration::from_secs(30);

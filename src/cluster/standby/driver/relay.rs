@@ -6,28 +6,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::session_log::{self, Entry, Spooled};
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
-use tracing::warn;
 
 use super::questions::{Questions, Reply};
 use super::replicas::Life;
 use super::spooled_entry;
-use crate::cluster::context::Context;
-use crate::cluster::forwarding::driver::ForwardingDriver;
-use crate::cluster::frame::feature_bits::FEATURE_DISK;
-use crate::cluster::link::Link;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::{Peer, PeerState};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::Arrival;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::standby::frame::{Answer, Question, Redirect};
-use crate::log_position::LogPosition;
-use crate::message::MessageId;
-use crate::metrics::DropReason;
-use crate::net::clock::now;
-use crate::session_log::{self, Entry, Spooled};
+use crate::context::Context;
+use crate::forwarding::driver::ForwardingDriver;
+use crate::frame::feature_bits::FEATURE_DISK;
+use crate::link::Link;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::{Peer, PeerState};
+use crate::node_id::NodeId;
+use crate::retained::Arrival;
+use crate::routing::driver::RoutingDriver;
+use crate::stamp::Stamp;
+use crate::standby::frame::{Answer, Question, Redirect};
 
 /// Bytes of messages in one question, beside its last message.
 const BATCH_BYTES: usize = 1 << 20;

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session_log::Replica;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
-use tracing::warn;
 
-use crate::cluster::context::Context;
-use crate::cluster::frame::FrameError;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::standby::frame::{Assembly, Piece, Progress};
-use crate::net::clock::now;
-use crate::session::ClientId;
-use crate::session_log::Replica;
+use crate::context::Context;
+use crate::frame::FrameError;
+use crate::node_id::NodeId;
+use crate::standby::frame::{Assembly, Piece, Progress};
 
 /// A node and its incarnation.
 pub(super) type Life = (NodeId, u64);
@@ -70,7 +70,7 @@ impl Replicas {
         let bytes_max = self.context.settings.copy_bytes_max;
         if bytes_max < others + held.bytes() {
             warn!(owner = %owner.0.short(), bytes_max, "the replica of a node is dropped: raise sessions.max_copy_bytes");
-            self.context.metrics.copies.refused.inc();
+            self.context.copies_counters.refused.inc();
             _dropped = Some(held.refuse());
         }
         Ok(held.through == number || held.is_refused)
@@ -124,7 +124,7 @@ impl Replicas {
     }
 
     pub(super) fn update_metrics(&self) {
-        let (all, metrics) = (self.held.lock(), &self.context.metrics.copies);
+        let (all, metrics) = (self.held.lock(), &self.context.copies_counters);
         metrics.held_sessions.set(all.values().map(|held| held.replica.sessions()).sum::<usize>() as i64);
         metrics.held_bytes.set(all.values().map(Held::bytes).sum::<usize>() as i64);
     }

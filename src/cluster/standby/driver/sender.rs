@@ -6,23 +6,23 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session_log::{self, Entry, Log};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tracing::{info, warn};
 
 use super::{TICK, spooled_entry};
-use crate::cluster::context::Context;
-use crate::cluster::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
-use crate::cluster::link::Link;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::standby::frame::{FEATURE_STANDBY, Progress};
-use crate::cluster::standby::streams::{CopiesStatus, Patience, Settled, Streams};
-use crate::cluster::standby::{FillStep, Filler};
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
-use crate::session_log::{self, Entry, Log};
+use crate::context::Context;
+use crate::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
+use crate::link::Link;
+use crate::membership::driver::MembershipDriver;
+use crate::node_id::NodeId;
+use crate::standby::frame::{FEATURE_STANDBY, Progress};
+use crate::standby::streams::{CopiesStatus, Patience, Settled, Streams};
+use crate::standby::{FillStep, Filler};
 
 /// Bytes that a fill restates before clients get their turn.
 const FILL_STEP_BYTES: usize = 256 << 10;
@@ -99,7 +99,7 @@ impl LogSender {
         let batching = self.batching.lock();
         let Some((number, entries)) = log.take_batch() else { return };
         let bytes = Bytes::from(session_log::encode(&entries, now()));
-        self.context.metrics.copies.log_bytes.inc_by(bytes.len() as u64);
+        self.context.copies_counters.log_bytes.inc_by(bytes.len() as u64);
         self.streams.lock().push(number, &bytes);
         drop(batching);
         self.drive(|_| ());
@@ -160,7 +160,7 @@ impl LogSender {
     /// Updates the metrics, and logs a lasting lack of copies and its end.
     fn report(&self, now: Instant) {
         let CopiesStatus { wanted, present, standbys, .. } = self.status();
-        let metrics = &self.context.metrics.copies;
+        let metrics = &self.context.copies_counters;
         metrics.wanted.set(wanted as i64);
         metrics.present.set(present as i64);
         metrics.lag_bytes.set(standbys.iter().map(|it| it.lag_bytes).max().unwrap_or_default() as i64);

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::info;
 use tokio::time::sleep;
-use tracing::info;
 
 use super::questions::Questions;
-use crate::cluster::context::Context;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::standby::frame::{Answer, Question};
-use crate::cluster::takeover::driver::TakeoverDriver;
-use crate::session::ClientId;
+use crate::context::Context;
+use crate::membership::driver::MembershipDriver;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::standby::frame::{Answer, Question};
+use crate::takeover::driver::TakeoverDriver;
 
 /// Most sessions that are offered at once.
 const BATCH_MAX: usize = 256;

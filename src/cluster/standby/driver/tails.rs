@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_runtime::net::clock::now;
+
 use super::questions::{Questions, Reply};
-use crate::cluster::context::Context;
-use crate::cluster::forwarding::driver::ForwardingDriver;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::standby::frame::{Answer, Question, Tail};
-use crate::cluster::takeover::driver::TakeoverDriver;
-use crate::net::clock::now;
-use crate::session::{ClientId, Snapshot};
+use crate::context::Context;
+use crate::forwarding::driver::ForwardingDriver;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::standby::frame::{Answer, Question, Tail};
+use crate::takeover::driver::TakeoverDriver;
 
 /// Most bytes of messages that are sent of one tail. The rest follows as late messages.
 const TAIL_BYTES_MAX: usize = 8 << 20;

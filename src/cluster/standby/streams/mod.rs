@@ -9,8 +9,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::frame::{Piece, Progress, StandbyFrame};
-use crate::cluster::hash::ring_position;
-use crate::cluster::node_id::NodeId;
+use crate::hash::ring_position;
+use crate::node_id::NodeId;
 
 /// Time for which a node is not asked again after it had no memory for the replica.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);

@@ -1,5 +1,6 @@
+use flockmq_runtime::net::clock::now;
+
 use super::*;
-use crate::net::clock::now;
 
 const LIFE: u64 = 7;
 const PATIENCE: Patience = Patience { silent_ticks: 3, lost_ticks: 6, bytes_max: 100 };

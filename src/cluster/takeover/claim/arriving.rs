@@ -2,22 +2,23 @@
 
 use std::time::Instant;
 
+use flockmq_mqtt::session::Snapshot;
+
 use super::{Arrival, Claim, Phase, Stage};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::frame::SessionFrame;
-use crate::cluster::takeover::{Action, Failure, SESSION_BYTES_MAX, Takeover};
-use crate::session::Snapshot;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::takeover::frame::SessionFrame;
+use crate::takeover::{Action, Failure, SESSION_BYTES_MAX, Takeover};
 
 impl Takeover {
     /// Lets the session go on waiting here for the messages that it was waiting for at its old node.
-    pub(in crate::cluster::takeover) fn on_lacking(&mut self, from: NodeId, request: u64) {
+    pub(in crate::takeover) fn on_lacking(&mut self, from: NodeId, request: u64) {
         if let Some(claim) = self.claims.get_mut(&request) {
             claim.lacks_tail |= claim.arrivals.contains_key(&from);
         }
     }
 
-    pub(in crate::cluster::takeover) fn on_begin(
+    pub(in crate::takeover) fn on_begin(
         &mut self,
         now: Instant,
         from: NodeId,
@@ -50,7 +51,7 @@ impl Takeover {
         }
     }
 
-    pub(in crate::cluster::takeover) fn on_piece(
+    pub(in crate::takeover) fn on_piece(
         &mut self,
         now: Instant,
         from: NodeId,
@@ -72,7 +73,7 @@ impl Takeover {
         }
     }
 
-    pub(in crate::cluster::takeover) fn on_end(
+    pub(in crate::takeover) fn on_end(
         &mut self,
         now: Instant,
         from: NodeId,

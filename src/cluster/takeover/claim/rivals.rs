@@ -1,9 +1,10 @@
 //! Concurrent claims for the same Client Identifier.
 
+use flockmq_mqtt::session::ClientId;
+
 use super::{Claim, Phase};
-use crate::cluster::takeover::frame::{Applicant, SessionFrame};
-use crate::cluster::takeover::{Action, MoveId, Takeover, TakeoverRequest};
-use crate::session::ClientId;
+use crate::takeover::frame::{Applicant, SessionFrame};
+use crate::takeover::{Action, MoveId, Takeover, TakeoverRequest};
 
 impl Takeover {
     /// The pending claim that a client of this user joins. An authenticated user's claim stays separate from
@@ -43,10 +44,7 @@ impl Takeover {
 
     /// Defers the claim of a peer whose older session has just been merged here, until the peer has been told to
     /// withdraw it. The peer would otherwise continue that copy, and send again what the client has got from here.
-    pub(in crate::cluster::takeover) fn defer_behind_merge(
-        &mut self,
-        takeover_request: &TakeoverRequest,
-    ) -> bool {
+    pub(in crate::takeover) fn defer_behind_merge(&mut self, takeover_request: &TakeoverRequest) -> bool {
         let (client, peer) = (&takeover_request.client, takeover_request.id.to);
         if takeover_request.joins || !self.fetching.contains(&(client.clone(), peer)) {
             return false;
@@ -65,7 +63,7 @@ impl Takeover {
 
     /// Handles a peer's request for a session that this node is claiming. Returns true if the request was
     /// answered or deferred.
-    pub(in crate::cluster::takeover) fn meet_claim(
+    pub(in crate::takeover) fn meet_claim(
         &mut self,
         takeover_request: &TakeoverRequest,
         out: &mut Vec<Action>,

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::debug;
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::{DropReason, ReasonLabel};
+use flockmq_runtime::net::clock::now;
 
 use super::TakeoverDriver;
-use crate::cluster::routing::suback_barrier::Reach;
-use crate::cluster::takeover::frame::SessionFrame;
-use crate::cluster::takeover::late_messages::flush_marker::Terms;
-use crate::cluster::takeover::sessions::{LAST_PACKETS_WAIT_MAX, NotInstalled};
-use crate::cluster::takeover::{Action, Claimed, Failure, Older, Takeover, TakeoverReply, TakeoverRequest};
-use crate::log_position::LogPosition;
-use crate::metrics::{DropReason, ReasonLabel};
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
+use crate::routing::suback_barrier::Reach;
+use crate::takeover::frame::SessionFrame;
+use crate::takeover::late_messages::flush_marker::Terms;
+use crate::takeover::sessions::{LAST_PACKETS_WAIT_MAX, NotInstalled};
+use crate::takeover::{Action, Claimed, Failure, Older, Takeover, TakeoverReply, TakeoverRequest};
 
 /// Maximum wait for a live peer to acknowledge a moved session's routes before the old node withdraws its
 /// own.
@@ -162,7 +162,7 @@ impl TakeoverDriver {
                     *self.unanswered_at.lock() = Some(now());
                 }
                 let label = ReasonLabel { reason: failure.as_str() };
-                self.context.metrics.takeovers_failed.get_or_create(&label).inc();
+                self.context.counters.takeovers_failed.get_or_create(&label).inc();
             }
         }
     }

@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_runtime::net::clock::now;
+
 use super::TakeoverDriver;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::frame::{FEATURE_LACKING, SessionFrame};
-use crate::cluster::takeover::late_messages::driver::STRAGGLERS_MAX;
-use crate::cluster::takeover::late_messages::flush_marker::Terms;
-use crate::cluster::takeover::{Action, Failure, MoveId, Older};
-use crate::log_position::LogPosition;
-use crate::net::clock::now;
-use crate::session::{ClientId, Snapshot};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::takeover::frame::{FEATURE_LACKING, SessionFrame};
+use crate::takeover::late_messages::driver::STRAGGLERS_MAX;
+use crate::takeover::late_messages::flush_marker::Terms;
+use crate::takeover::{Action, Failure, MoveId, Older};
 
 impl TakeoverDriver {
     /// Completes a move on the old node: withdraws the session's routes, waits for in-flight messages, then
@@ -89,12 +90,12 @@ impl TakeoverDriver {
 
     /// Stops collecting stragglers from a peer whose adopter has passed on its spools. The notes of moved sessions take
     /// over, so the sessions can leave this node's disk.
-    pub(in crate::cluster) fn on_peer_adopted(&self, peer: NodeId) {
+    pub(crate) fn on_peer_adopted(&self, peer: NodeId) {
         self.late_messages.on_peer_gone(peer, true);
     }
 
     /// Copies of the messages that sessions on this peer may lack, each with its session's client and epoch.
-    pub(in crate::cluster) fn unconfirmed_tails(&self, peer: NodeId) -> Vec<(ClientId, Stamp, Snapshot)> {
+    pub(crate) fn unconfirmed_tails(&self, peer: NodeId) -> Vec<(ClientId, Stamp, Snapshot)> {
         self.takeover.lock().unconfirmed_tails(peer)
     }
 

@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::debug;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tracing::debug;
 
 use super::frame::SessionFrame;
 use super::late_messages::driver::LateMessageDriver;
@@ -19,20 +21,18 @@ use super::session_registry::Start;
 use super::session_registry::driver::RegistryDriver;
 use super::sessions::Claimant;
 use super::{Claimed, Demand, OLD_MIN, Search, Takeover, Ticket};
-use crate::cluster::context::Context;
-use crate::cluster::feature::{ControlWriter, Feature};
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::session_sender::Missing;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::wills::driver::WillDriver;
-use crate::net::clock::now;
-use crate::session::ClientId;
+use crate::context::Context;
+use crate::feature::{ControlWriter, Feature};
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::session_sender::Missing;
+use crate::link::{Link, LinkError};
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
+use crate::routing::driver::RoutingDriver;
+use crate::stamp::Stamp;
+use crate::wills::driver::WillDriver;
 
 /// For this long after a claim has timed out, a session may have been started without a peer's answer.
 const UNANSWERED_MAX: Duration = Duration::from_secs(10);
@@ -58,7 +58,7 @@ pub struct TakeoverDriver {
 }
 
 impl TakeoverDriver {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
@@ -158,7 +158,7 @@ impl TakeoverDriver {
     }
 
     /// Like [`Self::announce_session`], for many sessions with their epochs.
-    pub(in crate::cluster) fn announce_sessions(&self, sessions: &[(ClientId, Stamp)]) {
+    pub(crate) fn announce_sessions(&self, sessions: &[(ClientId, Stamp)]) {
         for link in self.context.links.all() {
             link.session_sender.send_list(SessionFrame::held(sessions.to_vec()));
             link.wake_control();
@@ -191,23 +191,23 @@ impl TakeoverDriver {
     }
 
     /// Whether sessions are being fetched to be merged, or because a peer has offered them.
-    pub(in crate::cluster) fn is_fetching_sessions(&self) -> bool {
+    pub(crate) fn is_fetching_sessions(&self) -> bool {
         self.takeover.lock().has_fetches()
     }
 
     /// Lets no fetch start until [`Self::resume_fetches`].
-    pub(in crate::cluster) fn pause_fetches(&self) {
+    pub(crate) fn pause_fetches(&self) {
         self.takeover.lock().pause_fetches();
     }
 
     /// Ends one [`Self::pause_fetches`].
-    pub(in crate::cluster) fn resume_fetches(&self) {
+    pub(crate) fn resume_fetches(&self) {
         self.drive(|takeover, out| takeover.resume_fetches(now(), out));
     }
 
     /// Starts leaving: peers are told, and no further sessions are handed over. If a session is being
     /// transferred, does nothing and returns false unless `force` is set.
-    pub(in crate::cluster) fn start_leaving(&self, force: bool) -> bool {
+    pub(crate) fn start_leaving(&self, force: bool) -> bool {
         {
             // Session requests check the flag under the same lock.
             let takeover = self.takeover.lock();
@@ -221,24 +221,24 @@ impl TakeoverDriver {
     }
 
     /// Handles a peer that is down or, if `is_over`, has left or restarted and so lost its takeover state.
-    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
+    pub(crate) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
         self.late_messages.on_peer_gone(peer, is_over);
         self.session_registry.on_peer_gone(peer);
         self.drive(|takeover, out| takeover.on_gone(now(), peer, is_over, out));
     }
 
     /// The session registry names peers to ask for a claim.
-    pub(in crate::cluster) fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool) {
+    pub(crate) fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool) {
         self.drive(|takeover, out| takeover.on_located(now(), request, peers, is_done, out));
     }
 
     /// Notes that the process runs, so that a pause of it is noticed.
-    pub(in crate::cluster) fn beat(&self) {
+    pub(crate) fn beat(&self) {
         self.pulse.lock().beat(now());
     }
 
     /// Ends the claims and departures whose time is up.
-    pub(in crate::cluster) fn on_tick(&self) {
+    pub(crate) fn on_tick(&self) {
         if !self.takeover.lock().is_idle() {
             self.drive(|takeover, out| takeover.on_timeout(now(), out));
         }
@@ -289,7 +289,7 @@ impl TakeoverDriver {
     }
 
     /// Records that the client waiting for a claim has sent more packets or has disconnected.
-    pub(in crate::cluster) fn note_claimant(&self, ticket: Ticket, claimant: Claimant) {
+    pub(crate) fn note_claimant(&self, ticket: Ticket, claimant: Claimant) {
         let left = self.left(claimant);
         self.takeover.lock().note_claimant(now(), ticket, claimant.has_said_more, left);
     }
@@ -309,7 +309,7 @@ impl TakeoverDriver {
         self.drive(|takeover, out| takeover.finish(now(), ticket, out));
     }
 
-    pub(in crate::cluster) fn on_frame(&self, from: NodeId, frame: SessionFrame) {
+    pub(crate) fn on_frame(&self, from: NodeId, frame: SessionFrame) {
         match frame {
             SessionFrame::Fence { number } => self.answer_flush_marker(from, number),
             SessionFrame::Fenced { number, numbering, through } => {
@@ -468,7 +468,7 @@ struct SessionWriter<'a> {
 impl ControlWriter for SessionWriter<'_> {
     fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
         let frames = self.link.session_sender.encode_next(now(), out)?;
-        self.driver.context.metrics.session_frames.inc_by(frames);
+        self.driver.context.counters.session_frames.inc_by(frames);
         self.driver.read_missing(self.link);
         Ok(())
     }

@@ -4,26 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::Snapshot;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
 use super::flush_marker::{Done, FlushMarkers, Taken, Terms};
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::membership::driver::MembershipDriver;
-use crate::cluster::membership::peers::PeerState;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::driver::RoutingDriver;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::MoveId;
-use crate::cluster::takeover::frame::SessionFrame;
-use crate::net::clock::now;
-use crate::session::Snapshot;
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
+use crate::routing::driver::RoutingDriver;
+use crate::stamp::Stamp;
+use crate::takeover::MoveId;
+use crate::takeover::frame::SessionFrame;
 
 /// Maximum time to collect late messages for a moved session from peers without a link.
-pub(in crate::cluster) const STRAGGLERS_MAX: Duration = Duration::from_secs(60);
+pub(crate) const STRAGGLERS_MAX: Duration = Duration::from_secs(60);
 
 /// Finds out when peers have no more messages on their way to this node.
-pub(in crate::cluster) struct LateMessageDriver {
+pub(crate) struct LateMessageDriver {
     /// For the callbacks and tasks that this driver starts.
     this: Weak<Self>,
     context: Arc<Context>,
@@ -38,7 +38,7 @@ pub(in crate::cluster) struct LateMessageDriver {
 }
 
 impl LateMessageDriver {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
@@ -54,24 +54,19 @@ impl LateMessageDriver {
         })
     }
 
-    pub(in crate::cluster) fn raise_flush_marker(&self, terms: Terms, done: Done) {
+    pub(crate) fn raise_flush_marker(&self, terms: Terms, done: Done) {
         self.raise_flush_marker_for(self.answering_peers(), terms, done);
     }
 
     /// The peers that answer flush markers.
-    pub(in crate::cluster) fn answering_peers(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn answering_peers(&self) -> BTreeSet<NodeId> {
         let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
         let answers =
             |peer: &NodeId| self.context.links.get(*peer).is_none_or(|link| link.may_move_sessions());
         peers.into_iter().filter(answers).collect()
     }
 
-    pub(in crate::cluster) fn raise_flush_marker_for(
-        &self,
-        peers: BTreeSet<NodeId>,
-        terms: Terms,
-        done: Done,
-    ) {
+    pub(crate) fn raise_flush_marker_for(&self, peers: BTreeSet<NodeId>, terms: Terms, done: Done) {
         let refused = self.flush_markers.lock().raise(peers, terms, done);
         if let Some(done) = refused {
             done(false);
@@ -83,18 +78,18 @@ impl LateMessageDriver {
     }
 
     /// A peer answers a flush marker with the last frame that it had for this node.
-    pub(in crate::cluster) fn on_answer(&self, from: NodeId, number: u64, through: Taken) {
+    pub(crate) fn on_answer(&self, from: NodeId, number: u64, through: Taken) {
         self.flush_markers.lock().on_answer(from, number, through);
         self.look_at_flush_markers();
     }
 
     /// Asks a peer again, since a flush marker or its answer may have been lost with a connection.
-    pub(in crate::cluster) fn ask_again(&self, peer: NodeId) {
+    pub(crate) fn ask_again(&self, peer: NodeId) {
         self.flush_markers.lock().ask_again(peer);
     }
 
     /// Handles a peer that is down, or whose incarnation `is_over`.
-    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
+    pub(crate) fn on_peer_gone(&self, peer: NodeId, is_over: bool) {
         if is_over {
             self.ended_at.lock().insert(peer, now());
             self.flush_markers.lock().on_gone(peer);
@@ -104,26 +99,21 @@ impl LateMessageDriver {
     }
 
     /// Sends the flush markers that can be sent, and ends those that are answered or overdue.
-    pub(in crate::cluster) fn on_tick(&self, looks_at_all: bool) {
+    pub(crate) fn on_tick(&self, looks_at_all: bool) {
         self.ask_for_flush_markers(looks_at_all);
         self.take_up_flush_markers(looks_at_all);
     }
 
-    pub(in crate::cluster) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.flush_markers.lock().is_empty()
     }
 
-    pub(in crate::cluster) fn take_collected(&self, id: MoveId) -> Snapshot {
+    pub(crate) fn take_collected(&self, id: MoveId) -> Snapshot {
         let collected = self.context.with_sessions(|sessions| sessions.take_collected(id));
         collected.unwrap_or_else(|| Snapshot::of_queue([]))
     }
 
-    pub(in crate::cluster) fn end_collecting(
-        &self,
-        id: MoveId,
-        epoch: Stamp,
-        mut missing: BTreeSet<NodeId>,
-    ) -> Snapshot {
+    pub(crate) fn end_collecting(&self, id: MoveId, epoch: Stamp, mut missing: BTreeSet<NodeId>) -> Snapshot {
         missing.append(&mut self.missing());
         let collected = self.context.with_sessions(|sessions| sessions.end_collecting(id, epoch, missing));
         collected.unwrap_or_else(|| Snapshot::of_queue([]))
@@ -131,7 +121,7 @@ impl LateMessageDriver {
 
     /// Peers that are gone or restarting, and may have spooled messages for this node. Suspect peers are excluded: they
     /// still forward to the other nodes.
-    pub(in crate::cluster) fn missing(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn missing(&self) -> BTreeSet<NodeId> {
         let mut missing: BTreeSet<NodeId> = self.routing.offline_interest().ids().collect();
         let ended: Vec<NodeId> = self.ended_at.lock().keys().copied().collect();
         self.membership.with_peers(|peers| {
@@ -144,7 +134,7 @@ impl LateMessageDriver {
 
     /// Sends a flush marker to each missing peer that has returned, to learn when its spooled messages have
     /// all arrived.
-    pub(in crate::cluster) fn hear_out(&self) {
+    pub(crate) fn hear_out(&self) {
         self.ended_at.lock().retain(|_, at| now() < *at + STRAGGLERS_MAX);
         for peer in self.context.with_sessions(|sessions| sessions.missing()).unwrap_or_default() {
             let is_known = self.membership.with_peers(|peers| peers.get(peer).is_some())

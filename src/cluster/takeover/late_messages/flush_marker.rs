@@ -8,21 +8,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use crate::cluster::node_id::{NodeId, first_number};
-use crate::log_position::LogPosition;
+use flockmq_mqtt::log_position::LogPosition;
+
+use crate::node_id::{NodeId, first_number};
 
 /// Callback for a flush marker that completes or times out. The argument is `true` if everything has arrived.
-pub(in crate::cluster) type Done = Box<dyn FnOnce(bool) + Send>;
+pub(crate) type Done = Box<dyn FnOnce(bool) + Send>;
 
 /// Maximum number of pending patient markers, which also wait for unreachable peers.
 const PATIENT_MAX: usize = 1 << 14;
 
 /// The receive position on a peer's data stream: the numbering, and the number of the last publish.
-pub(in crate::cluster) type Taken = (u64, u64);
+pub(crate) type Taken = (u64, u64);
 
 /// All pending flush markers.
 #[derive(Default)]
-pub(in crate::cluster) struct FlushMarkers {
+pub(crate) struct FlushMarkers {
     serial: u64,
     /// Ordinary markers, checked whenever data arrives.
     waiting: BTreeMap<u64, FlushMarker>,
@@ -45,31 +46,26 @@ struct FlushMarker {
 
 /// The completion conditions of a flush marker.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) struct Terms {
+pub(crate) struct Terms {
     /// A position in this node's route log. A peer that has applied it no longer forwards for the withdrawn
     /// routes.
-    pub(in crate::cluster) position: LogPosition,
+    pub(crate) position: LogPosition,
     /// Whether to wait also for peers that cannot be asked.
-    pub(in crate::cluster) is_patient: bool,
+    pub(crate) is_patient: bool,
     /// The time at which the marker times out.
-    pub(in crate::cluster) deadline: Instant,
+    pub(crate) deadline: Instant,
 }
 
 impl FlushMarkers {
     /// Creates an empty set. Marker numbers derive from the incarnation, so answers to an earlier incarnation
     /// match no marker.
-    pub(in crate::cluster) fn new(incarnation: u64) -> Self {
+    pub(crate) fn new(incarnation: u64) -> Self {
         Self { serial: first_number(incarnation), ..Self::default() }
     }
 
     /// Adds a flush marker for these peers. Returns `None` on success, or the callback if there are too many
     /// patient markers.
-    pub(in crate::cluster) fn raise(
-        &mut self,
-        peers: BTreeSet<NodeId>,
-        terms: Terms,
-        done: Done,
-    ) -> Option<Done> {
+    pub(crate) fn raise(&mut self, peers: BTreeSet<NodeId>, terms: Terms, done: Done) -> Option<Done> {
         let flush_markers = if terms.is_patient { &mut self.patient } else { &mut self.waiting };
         if terms.is_patient && PATIENT_MAX <= flush_markers.len() {
             return Some(done);
@@ -85,7 +81,7 @@ impl FlushMarkers {
     /// `linked` gives each linked peer's acknowledged position in this node's route log. Includes patient
     /// markers only if `looks_at_all`.
     #[must_use]
-    pub(in crate::cluster) fn ask(
+    pub(crate) fn ask(
         &mut self,
         looks_at_all: bool,
         linked: &BTreeMap<NodeId, LogPosition>,
@@ -109,7 +105,7 @@ impl FlushMarkers {
     }
 
     /// A peer's answer.
-    pub(in crate::cluster) fn on_answer(&mut self, peer: NodeId, number: u64, through: Taken) {
+    pub(crate) fn on_answer(&mut self, peer: NodeId, number: u64, through: Taken) {
         let flush_marker = self.waiting.get_mut(&number).or_else(|| self.patient.get_mut(&number));
         if let Some(flush_marker) = flush_marker
             && flush_marker.asked.remove(&peer)
@@ -118,17 +114,17 @@ impl FlushMarkers {
         }
     }
 
-    pub(in crate::cluster) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.patient.is_empty()
     }
 
     /// Whether any marker needs checking.
-    pub(in crate::cluster) fn has_any(&self, looks_at_all: bool) -> bool {
+    pub(crate) fn has_any(&self, looks_at_all: bool) -> bool {
         !self.waiting.is_empty() || (looks_at_all && !self.patient.is_empty())
     }
 
     /// Asks this peer again, since the request or its answer may have been lost with the link.
-    pub(in crate::cluster) fn ask_again(&mut self, peer: NodeId) {
+    pub(crate) fn ask_again(&mut self, peer: NodeId) {
         for flush_marker in self.all() {
             if flush_marker.asked.remove(&peer) {
                 flush_marker.unasked.insert(peer);
@@ -137,7 +133,7 @@ impl FlushMarkers {
     }
 
     /// Handles an unreachable peer. Only patient markers keep waiting for its outstanding publishes.
-    pub(in crate::cluster) fn on_down(&mut self, peer: NodeId) {
+    pub(crate) fn on_down(&mut self, peer: NodeId) {
         for flush_marker in self.all() {
             if flush_marker.asked.remove(&peer) || flush_marker.awaited.remove(&peer).is_some() {
                 flush_marker.unasked.insert(peer);
@@ -146,7 +142,7 @@ impl FlushMarkers {
     }
 
     /// Stops waiting for a peer whose incarnation has ended.
-    pub(in crate::cluster) fn on_gone(&mut self, peer: NodeId) {
+    pub(crate) fn on_gone(&mut self, peer: NodeId) {
         for flush_marker in self.all() {
             flush_marker.unasked.remove(&peer);
             flush_marker.asked.remove(&peer);
@@ -158,7 +154,7 @@ impl FlushMarkers {
     /// patient markers only if `looks_at_all`. A patient marker waits for every peer that cannot be asked;
     /// other markers wait only if the peer `is_expected` to be reachable soon.
     #[must_use]
-    pub(in crate::cluster) fn take_up(
+    pub(crate) fn take_up(
         &mut self,
         now: Instant,
         looks_at_all: bool,
@@ -199,10 +195,10 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use flockmq_runtime::net::clock;
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::net::clock;
 
     const POSITION: LogPosition = LogPosition::NONE;
 

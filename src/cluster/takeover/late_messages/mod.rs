@@ -4,18 +4,19 @@
 //! [`flush_marker`] detects when no more messages are in transit, and [`tails`] records which have followed a
 //! session. docs/internals/late-messages.md says which rule covers which time window.
 
-pub(in crate::cluster) mod driver;
-pub(in crate::cluster) mod flush_marker;
-pub(in crate::cluster) mod tails;
+pub(crate) mod driver;
+pub(crate) mod flush_marker;
+pub(crate) mod tails;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::session::{ClientId, Snapshot};
+
 use super::frame::Applicant;
 use super::{Action, Older, Takeover};
-use crate::cluster::stamp::Stamp;
-use crate::message::MessageId;
-use crate::session::{ClientId, Snapshot};
+use crate::stamp::Stamp;
 
 /// Interval for announcing late messages to the peers.
 const SEEK_PAUSE: Duration = Duration::from_secs(1);

@@ -4,20 +4,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use crate::cluster::node_id::NodeId;
-use crate::cluster::takeover::frame::SessionFrame;
-use crate::cluster::takeover::{Action, DEPARTURE_MAX, Takeover};
+use crate::node_id::NodeId;
+use crate::takeover::frame::SessionFrame;
+use crate::takeover::{Action, DEPARTURE_MAX, Takeover};
 
 /// Recently received tails by sender and request number, each with whether it is durable here.
 #[derive(Debug, Default)]
-pub(in crate::cluster::takeover) struct Tails {
+pub(in crate::takeover) struct Tails {
     taken: BTreeMap<(NodeId, u64), bool>,
     /// The entries in order of arrival, for expiry.
     order: VecDeque<(Instant, (NodeId, u64))>,
 }
 
 impl Tails {
-    pub(in crate::cluster::takeover) fn note(&mut self, now: Instant, from: NodeId, request: u64) {
+    pub(in crate::takeover) fn note(&mut self, now: Instant, from: NodeId, request: u64) {
         while let Some((_, old)) = self.order.pop_front_if(|(at, _)| *at + DEPARTURE_MAX <= now) {
             self.taken.remove(&old);
         }
@@ -25,7 +25,7 @@ impl Tails {
         self.order.push_back((now, (from, request)));
     }
 
-    pub(in crate::cluster::takeover) fn has(&self, from: NodeId, request: u64) -> bool {
+    pub(in crate::takeover) fn has(&self, from: NodeId, request: u64) -> bool {
         self.taken.contains_key(&(from, request))
     }
 }
@@ -46,12 +46,7 @@ impl Takeover {
     }
 
     /// Answers a repeated or unexpected tail.
-    pub(in crate::cluster::takeover) fn on_tail_again(
-        &mut self,
-        from: NodeId,
-        request: u64,
-        out: &mut Vec<Action>,
-    ) {
+    pub(in crate::takeover) fn on_tail_again(&mut self, from: NodeId, request: u64, out: &mut Vec<Action>) {
         match self.tails.taken.get(&(from, request)) {
             Some(true) => out.push(Action::Send { to: from, frame: SessionFrame::Closed { request } }),
             Some(false) => {} // The reply is sent once the tail is stored.

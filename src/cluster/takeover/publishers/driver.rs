@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Done, LinkProgress, Progress, Publishers};
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::link::Link;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::session_registry::driver::RegistryDriver;
-use crate::net::clock::now;
-use crate::seeded_bugs::{self, Bug};
-use crate::session::ClientId;
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::link::Link;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::takeover::session_registry::driver::RegistryDriver;
 
 /// Keeps a client's publishes in order when it reconnects at another node.
 pub struct PublishOrder {
@@ -35,10 +35,7 @@ pub struct PublishOrder {
 }
 
 impl PublishOrder {
-    pub(in crate::cluster) fn new(
-        context: &Arc<Context>,
-        session_registry: &Arc<RegistryDriver>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, session_registry: &Arc<RegistryDriver>) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             session_registry: Arc::clone(session_registry),
@@ -94,7 +91,7 @@ impl PublishOrder {
     }
 
     /// Calls `done` when all live peers have received what the client has published here; at once if they have.
-    pub(in crate::cluster) fn await_publishes(&self, client: ClientId, deadline: Instant, done: Done) {
+    pub(crate) fn await_publishes(&self, client: ClientId, deadline: Instant, done: Done) {
         if seeded_bugs::has(Bug::EarlyWelcome) {
             return done();
         }
@@ -103,7 +100,7 @@ impl PublishOrder {
     }
 
     /// Rechecks the waiters after an acknowledgement or a timer tick.
-    pub(in crate::cluster) fn look_at_awaited_publishes(&self) {
+    pub(crate) fn look_at_awaited_publishes(&self) {
         if self.is_awaited.load(Ordering::Acquire) {
             self.go_on_awaiting_publishes();
         }
@@ -119,7 +116,7 @@ impl PublishOrder {
 
     /// Makes a checkpoint if needed. Call periodically, so an idle client's takeover does not wait for other
     /// clients' messages.
-    pub(in crate::cluster) fn keep_checkpoints(&self) {
+    pub(crate) fn keep_checkpoints(&self) {
         let named = self.context.messages_named();
         if self.named.swap(named, Ordering::Relaxed) != named || !self.publishers.lock().is_empty() {
             self.make_checkpoint();
@@ -128,13 +125,13 @@ impl PublishOrder {
     }
 
     /// Whether all live peers have received what this checkpoint covers.
-    pub(in crate::cluster) fn has_reached(&self, checkpoint: u64) -> bool {
+    pub(crate) fn has_reached(&self, checkpoint: u64) -> bool {
         self.look_at_publishers();
         self.publishers.lock().has_reached(checkpoint)
     }
 
     /// Makes a checkpoint that covers everything queued on the links so far.
-    pub(in crate::cluster) fn make_checkpoint(&self) -> u64 {
+    pub(crate) fn make_checkpoint(&self) -> u64 {
         // Increment before reading the links, so any publish that this checkpoint misses sees the new number.
         let number = self.newest.fetch_add(1, Ordering::AcqRel) + 1;
         let links: Vec<_> = self.context.links.all();
@@ -161,7 +158,7 @@ impl PublishOrder {
     }
 
     /// Waits until [`Self::look_at_awaited_publishes`] is due.
-    pub(in crate::cluster) async fn changed(&self) {
+    pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 

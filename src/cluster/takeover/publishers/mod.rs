@@ -11,9 +11,10 @@ pub mod driver;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use flockmq_mqtt::session::ClientId;
+
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// Maximum number of disconnected clients that are tracked. The oldest are evicted first.
 const PARTED_MAX: usize = 1 << 16;
@@ -21,17 +22,17 @@ const PARTED_MAX: usize = 1 << 16;
 const CHECKPOINTS_MAX: usize = 64;
 
 /// Runs when all peers have received a client's publishes, or on timeout.
-pub(in crate::cluster) type Done = Box<dyn FnOnce() + Send>;
+pub(crate) type Done = Box<dyn FnOnce() + Send>;
 
 /// The progress of the publishes to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct LinkProgress {
+pub(crate) struct LinkProgress {
     /// Names the numbering of the link's publishes.
-    pub(in crate::cluster) numbering: u64,
+    pub(crate) numbering: u64,
     /// The number of the last entry in the peer's queue.
-    pub(in crate::cluster) last: u64,
+    pub(crate) last: u64,
     /// The peer has received every entry up to this number.
-    pub(in crate::cluster) received: u64,
+    pub(crate) received: u64,
 }
 
 /// Publishes to one peer that a checkpoint covers and that the peer has not received.
@@ -66,16 +67,16 @@ struct Waiting {
 
 /// The result of checking the links.
 #[derive(Default)]
-pub(in crate::cluster) struct Progress {
+pub(crate) struct Progress {
     /// Callbacks to run without a lock.
-    pub(in crate::cluster) done: Vec<Done>,
+    pub(crate) done: Vec<Done>,
     /// Sessions to remove from the session registry.
-    pub(in crate::cluster) ended: Vec<(ClientId, Stamp)>,
+    pub(crate) ended: Vec<(ClientId, Stamp)>,
 }
 
 /// The recently disconnected clients, and the waiters for their publishes.
 #[derive(Default)]
-pub(in crate::cluster) struct Publishers {
+pub(crate) struct Publishers {
     checkpoints: VecDeque<Checkpoint>,
     /// All peers have received what this checkpoint covers, and all before it.
     reached: u64,
@@ -102,18 +103,18 @@ impl Awaited {
 impl Publishers {
     /// Marks the start of a client's disconnection or session end. More may be published for it until
     /// [`Publishers::end`].
-    pub(in crate::cluster) fn begin(&mut self, client: &ClientId) {
+    pub(crate) fn begin(&mut self, client: &ClientId) {
         self.change(client, |known| known.publishing += 1);
     }
 
     /// Something was published for the client.
-    pub(in crate::cluster) fn note(&mut self, client: &ClientId, covered_by: u64) {
+    pub(crate) fn note(&mut self, client: &ClientId, covered_by: u64) {
         self.change(client, |known| known.covered_by = known.covered_by.max(covered_by));
     }
 
     /// Pairs with [`Publishers::begin`]. Checkpoint `covered_by` covers the client's own publishes; 0 means
     /// none. Returns sessions to remove from the session registry.
-    pub(in crate::cluster) fn end(&mut self, client: &ClientId, covered_by: u64) -> Vec<(ClientId, Stamp)> {
+    pub(crate) fn end(&mut self, client: &ClientId, covered_by: u64) -> Vec<(ClientId, Stamp)> {
         self.change(client, |known| {
             known.covered_by = known.covered_by.max(covered_by);
             known.publishing = known.publishing.saturating_sub(1);
@@ -141,7 +142,7 @@ impl Publishers {
 
     /// Handles the end of the client's session. Returns false if it can be unregistered immediately.
     /// Otherwise a later call returns it, so claims keep reaching this node until then.
-    pub(in crate::cluster) fn end_later(&mut self, client: &ClientId, epoch: Stamp) -> bool {
+    pub(crate) fn end_later(&mut self, client: &ClientId, epoch: Stamp) -> bool {
         let Some(known) = self.parted.get_mut(client) else { return false };
         known.ended = known.ended.max(Some(epoch));
         true
@@ -166,22 +167,22 @@ impl Publishers {
 
     /// Calls `done` from a later [`Publishers::look`], when all peers have received what the client has published here, or
     /// at the deadline.
-    pub(in crate::cluster) fn wait(&mut self, client: ClientId, deadline: Instant, done: Done) {
+    pub(crate) fn wait(&mut self, client: ClientId, deadline: Instant, done: Done) {
         self.waiting.push(Waiting { client, deadline, done });
     }
 
     /// Whether somebody waits.
-    pub(in crate::cluster) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// Whether there are neither tracked clients nor waiters.
-    pub(in crate::cluster) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.parted.is_empty() && self.waiting.is_empty()
     }
 
     /// Whether all peers have received what this checkpoint covers.
-    pub(in crate::cluster) fn has_reached(&self, number: u64) -> bool {
+    pub(crate) fn has_reached(&self, number: u64) -> bool {
         number <= self.reached
     }
 
@@ -193,7 +194,7 @@ impl Publishers {
     }
 
     /// Whether somebody waits for a publish that no checkpoint covers yet.
-    pub(in crate::cluster) fn needs_checkpoint(&self, newest: u64) -> bool {
+    pub(crate) fn needs_checkpoint(&self, newest: u64) -> bool {
         self.waiting.iter().any(|waiting| {
             let known = self.parted.get(&waiting.client);
             let covered_by = known.map_or(self.forgotten, |known| known.covered_by);
@@ -202,7 +203,7 @@ impl Publishers {
     }
 
     /// A new checkpoint. Its number was taken before the links were looked at.
-    pub(in crate::cluster) fn add_checkpoint(
+    pub(crate) fn add_checkpoint(
         &mut self,
         number: u64,
         links: impl IntoIterator<Item = (NodeId, LinkProgress)>,
@@ -222,17 +223,13 @@ impl Publishers {
     }
 
     /// Peers that have not received everything that some checkpoint covers.
-    pub(in crate::cluster) fn awaited_peers(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn awaited_peers(&self) -> BTreeSet<NodeId> {
         self.checkpoints.iter().flat_map(|checkpoint| checkpoint.awaited.keys()).copied().collect()
     }
 
     /// Advances the checkpoints. `links` has the progress of each of [`Publishers::awaited_peers`], or `None`
     /// for a peer without a link.
-    pub(in crate::cluster) fn look(
-        &mut self,
-        now: Instant,
-        links: &BTreeMap<NodeId, Option<LinkProgress>>,
-    ) -> Progress {
+    pub(crate) fn look(&mut self, now: Instant, links: &BTreeMap<NodeId, Option<LinkProgress>>) -> Progress {
         while let Some(first) = self.checkpoints.front_mut() {
             first.awaited.retain(|peer, awaited| links.get(peer).is_none_or(|link| !awaited.has_come(*link)));
             if !first.awaited.is_empty() {
@@ -256,8 +253,9 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::time::Duration;
 
+    use flockmq_runtime::net::clock;
+
     use super::*;
-    use crate::net::clock;
 
     fn client(name: &str) -> ClientId {
         ClientId::parse(name, 64).unwrap()

@@ -2,28 +2,28 @@
 
 use std::sync::{Arc, Weak};
 
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
 use super::frame::RegistryFrame;
 use super::{Action, Located, SessionRegistry, Start};
-use crate::cluster::context::Context;
-use crate::cluster::feature::Feature;
-use crate::cluster::frame::{ControlFrame, Kinds};
-use crate::cluster::link::handshake::Hello;
-use crate::cluster::link::{Link, LinkError};
-use crate::cluster::node_id::{NodeId, first_number};
-use crate::cluster::settings::Consistency;
-use crate::cluster::stamp::Stamp;
-use crate::metrics::ReasonLabel;
-use crate::net::clock::now;
-use crate::session::ClientId;
+use crate::context::Context;
+use crate::feature::Feature;
+use crate::frame::{ControlFrame, Kinds};
+use crate::link::handshake::Hello;
+use crate::link::{Link, LinkError};
+use crate::node_id::{NodeId, first_number};
+use crate::settings::Consistency;
+use crate::stamp::Stamp;
 
 /// `cluster.session_timeout` divided by this is the lookup timeout. The remaining time is for asking all
 /// nodes.
 const ANSWERS_PER_TIMEOUT: u32 = 4;
 
 /// Receives the registry's news for the features that are built on it. No lock is held during a call.
-pub(in crate::cluster) trait RegistryListener: Send + Sync {
+pub(crate) trait RegistryListener: Send + Sync {
     /// The node `from` claims the client's session under this epoch.
     fn on_claim_seen(&self, client: &ClientId, epoch: Stamp, from: NodeId);
 
@@ -43,7 +43,7 @@ pub struct RegistryDriver {
 }
 
 impl RegistryDriver {
-    pub(in crate::cluster) fn new(context: &Arc<Context>, listener: Weak<dyn RegistryListener>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, listener: Weak<dyn RegistryListener>) -> Arc<Self> {
         let settings = &context.settings;
         let registry = SessionRegistry::new(
             context.me(),
@@ -60,7 +60,7 @@ impl RegistryDriver {
         self.tell_changed(client);
     }
 
-    pub(in crate::cluster) fn forget_session_now(&self, client: &ClientId, epoch: Stamp) {
+    pub(crate) fn forget_session_now(&self, client: &ClientId, epoch: Stamp) {
         self.drive(|registry, out| registry.forget(client, epoch, out));
         self.tell_changed(client);
     }
@@ -74,7 +74,7 @@ impl RegistryDriver {
     }
 
     /// Begins to locate a session for a claim. The caller passes `out` to [`Self::perform_all`] once it holds no lock.
-    pub(in crate::cluster) fn locate(
+    pub(crate) fn locate(
         &self,
         request: u64,
         client: &ClientId,
@@ -85,18 +85,18 @@ impl RegistryDriver {
     }
 
     /// Voids the records of a peer that is down or whose incarnation has ended.
-    pub(in crate::cluster) fn on_peer_gone(&self, peer: NodeId) {
+    pub(crate) fn on_peer_gone(&self, peer: NodeId) {
         self.registry.lock().on_gone(peer);
     }
 
     /// A claim of this node is over.
-    pub(in crate::cluster) fn close_claim(&self, request: u64, client: &ClientId) {
+    pub(crate) fn close_claim(&self, request: u64, client: &ClientId) {
         let is_here = self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or(false);
         self.drive(|registry, out| registry.close(request, client, is_here, out));
     }
 
     /// Starts a due registration round, times out lookups and updates the metric.
-    pub(in crate::cluster) fn on_tick(&self) {
+    pub(crate) fn on_tick(&self) {
         let begun = self.registry.lock().begin_telling(now());
         if let Some(number) = begun {
             let sessions = self.context.with_sessions(|sessions| sessions.all()).unwrap_or_default();
@@ -104,7 +104,7 @@ impl RegistryDriver {
         }
         self.drive(|registry, out| registry.on_timeout(now(), out));
         let records = self.registry.lock().records();
-        self.context.metrics.directory_records.set(i64::try_from(records).unwrap_or(i64::MAX));
+        self.context.counters.directory_records.set(i64::try_from(records).unwrap_or(i64::MAX));
     }
 
     fn on_frame(&self, from: NodeId, frame: RegistryFrame) {
@@ -125,12 +125,12 @@ impl RegistryDriver {
         self.perform_all(actions);
     }
 
-    pub(in crate::cluster) fn perform_all(&self, actions: Vec<Action>) {
+    pub(crate) fn perform_all(&self, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Send { to, frame } => {
                     if matches!(frame, RegistryFrame::Where { .. }) {
-                        self.context.metrics.directory_asked.inc();
+                        self.context.counters.directory_asked.inc();
                     }
                     self.context.links.send_or_reconnect(to, frame);
                 }
@@ -152,7 +152,7 @@ impl RegistryDriver {
                 }
                 Action::Fallback(reason) => {
                     let label = ReasonLabel { reason: reason.as_str() };
-                    self.context.metrics.directory_fallbacks.get_or_create(&label).inc();
+                    self.context.counters.directory_fallbacks.get_or_create(&label).inc();
                 }
             }
         }

@@ -1,13 +1,12 @@
 //! Session registry frames: register sessions with a client's registry nodes, and look them up.
 
-use crate::cluster::frame::feature_bits::FEATURE_SESSIONS;
-use crate::cluster::frame::{
-    CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, append, client_id, get, write,
-};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::frame::in_chunks;
-use crate::session::ClientId;
+use flockmq_mqtt::session::ClientId;
+
+use crate::frame::feature_bits::FEATURE_SESSIONS;
+use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, append, client_id, get, write};
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::takeover::frame::in_chunks;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::control(VIEW..=KNOWN, "directory").needing(FEATURE_SESSIONS)];

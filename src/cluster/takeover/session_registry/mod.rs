@@ -22,14 +22,15 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::ClientId;
+
 use self::frame::RegistryFrame;
 use self::question::Question;
 use self::records::Heard;
-use crate::cluster::hash::{FNV_OFFSET, fnv, mix};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::rendezvous::first_nodes;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use crate::hash::{FNV_OFFSET, fnv, mix};
+use crate::node_id::NodeId;
+use crate::rendezvous::first_nodes;
+use crate::stamp::Stamp;
 
 /// Registry nodes per client.
 const REGISTRY_NODES: usize = 2;

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use flockmq_mqtt::session::ClientId;
+
 use super::frame::RegistryFrame;
 use super::{Action, Claimed, Fallback, Located, SessionRegistry, Start, Telling};
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// A pending lookup and the answers so far.
 #[derive(Debug)]

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_mqtt::session::ClientId;
+
 use super::RECORDS_MAX;
 use super::frame::RegistryFrame;
-use crate::cluster::stamp::Stamp;
-use crate::session::ClientId;
+use crate::stamp::Stamp;
 
 /// The registered sessions of one node.
 #[derive(Debug, Default)]

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::cluster::takeover::Claimed;
-use crate::cluster::takeover::tests::world::{World, client, node};
+use crate::takeover::Claimed;
+use crate::takeover::tests::world::{World, client, node};
 
 /// A cluster of this size that uses the registry, with a session on node 2.
 fn flock(nodes: u128) -> World {
@@ -138,7 +138,7 @@ fn session_registry_keeps_no_stale_records() {
 fn peer_without_support_disables_the_session_registry() {
     let mut registry = SessionRegistry::new(node(1), 2, Duration::from_secs(1), 0);
     let mut out = Vec::new();
-    let now = crate::net::clock::now();
+    let now = flockmq_runtime::net::clock::now();
     registry.on_open(now, node(2), true, &mut out);
     assert!(registry.is_used());
     registry.on_open(now, node(3), false, &mut out);

@@ -5,93 +5,94 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::frame::SessionFrame;
-use crate::cluster::takeover::session_registry::frame::RegistryFrame;
-use crate::cluster::takeover::session_registry::{Located, SessionRegistry};
-use crate::cluster::takeover::{
+use flockmq_mqtt::message::{Message, Publication, Qos, Tag};
+use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::net::clock;
+
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
+use crate::takeover::frame::SessionFrame;
+use crate::takeover::session_registry::frame::RegistryFrame;
+use crate::takeover::session_registry::{Located, SessionRegistry};
+use crate::takeover::{
     Action, Claimed, DEPARTURE_MAX, Failure, MoveId, Older, Search, Takeover, TakeoverReply, TakeoverRequest,
     Ticket, session_registry,
 };
-use crate::cluster::{Applicant, Demand};
-use crate::message::{Message, Publication, Qos, Tag};
-use crate::net::clock;
-use crate::session::{ClientId, Snapshot};
-use crate::topic::TopicRef;
+use crate::{Applicant, Demand};
 
-pub(in crate::cluster) const TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(in crate::cluster) fn node(id: u128) -> NodeId {
+pub(crate) fn node(id: u128) -> NodeId {
     NodeId::new(id)
 }
 
-pub(in crate::cluster) fn client() -> ClientId {
+pub(crate) fn client() -> ClientId {
     ClientId::parse("traveller", 64).unwrap()
 }
 
 /// A node's broker, reduced to one client's session: an epoch and messages.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cluster) struct Held {
-    pub(in crate::cluster) epoch: Option<Stamp>,
-    pub(in crate::cluster) messages: Vec<String>,
+pub(crate) struct Held {
+    pub(crate) epoch: Option<Stamp>,
+    pub(crate) messages: Vec<String>,
     /// The move in progress, and the number of messages when it began.
-    pub(in crate::cluster) leaving: Option<(MoveId, usize)>,
+    pub(crate) leaving: Option<(MoveId, usize)>,
     /// Whether this node considers the move cancelled.
-    pub(in crate::cluster) is_off: bool,
-    pub(in crate::cluster) is_connected: bool,
+    pub(crate) is_off: bool,
+    pub(crate) is_connected: bool,
     /// Whether the session began with a Clean Start.
-    pub(in crate::cluster) is_clean: bool,
+    pub(crate) is_clean: bool,
 }
 
 /// One node: its state machine, its session, and how its claims ended.
-pub(in crate::cluster) struct Site {
-    pub(in crate::cluster) takeover: Takeover,
-    pub(in crate::cluster) registry: SessionRegistry,
-    pub(in crate::cluster) fallbacks: Vec<session_registry::Fallback>,
-    pub(in crate::cluster) held: Option<Held>,
-    pub(in crate::cluster) told: Vec<Claimed>,
-    pub(in crate::cluster) tickets: Vec<Ticket>,
+pub(crate) struct Site {
+    pub(crate) takeover: Takeover,
+    pub(crate) registry: SessionRegistry,
+    pub(crate) fallbacks: Vec<session_registry::Fallback>,
+    pub(crate) held: Option<Held>,
+    pub(crate) told: Vec<Claimed>,
+    pub(crate) tickets: Vec<Ticket>,
     /// Whether the node's clients send packets right after their CONNECT.
-    pub(in crate::cluster) is_hasty: bool,
+    pub(crate) is_hasty: bool,
     /// Set on a node that is slow to install sessions, to the claims that wait for it.
-    pub(in crate::cluster) installing: Option<Vec<u64>>,
-    pub(in crate::cluster) failures: Vec<Failure>,
+    pub(crate) installing: Option<Vec<u64>>,
+    pub(crate) failures: Vec<Failure>,
     /// Messages that nobody wanted.
-    pub(in crate::cluster) given_up: Vec<String>,
+    pub(crate) given_up: Vec<String>,
 }
 
 /// A message in flight on a link.
-pub(in crate::cluster) enum Transfer {
+pub(crate) enum Transfer {
     Frame(SessionFrame),
     Registry(RegistryFrame),
     Session(MoveId, Option<Stamp>, Box<Snapshot>),
 }
 
-pub(in crate::cluster) struct World {
-    pub(in crate::cluster) now: Instant,
-    pub(in crate::cluster) sites: BTreeMap<NodeId, Site>,
-    pub(in crate::cluster) links: BTreeMap<(NodeId, NodeId), VecDeque<Transfer>>,
+pub(crate) struct World {
+    pub(crate) now: Instant,
+    pub(crate) sites: BTreeMap<NodeId, Site>,
+    pub(crate) links: BTreeMap<(NodeId, NodeId), VecDeque<Transfer>>,
     /// Links that hold back all messages.
-    pub(in crate::cluster) blocked: BTreeSet<(NodeId, NodeId)>,
-    pub(in crate::cluster) time: u64,
-    pub(in crate::cluster) steps: usize,
+    pub(crate) blocked: BTreeSet<(NodeId, NodeId)>,
+    pub(crate) time: u64,
+    pub(crate) steps: usize,
     nodes_min: usize,
     /// For each claim that uses the registry, the nodes that had the session when it began.
     searches: BTreeMap<(NodeId, u64), Vec<NodeId>>,
     /// Nodes that had the session throughout a lookup but were missing from its result.
-    pub(in crate::cluster) missed: Vec<NodeId>,
+    pub(crate) missed: Vec<NodeId>,
 }
 
 impl World {
     /// A cluster of this size without a session registry.
-    pub(in crate::cluster) fn new(nodes: u128) -> Self {
+    pub(crate) fn new(nodes: u128) -> Self {
         Self::with_registry(nodes, usize::MAX)
     }
 
     /// A cluster of this size that uses the registry from `nodes_min` nodes on, before any frame is
     /// exchanged.
-    pub(in crate::cluster) fn with_registry(nodes: u128, nodes_min: usize) -> Self {
+    pub(crate) fn with_registry(nodes: u128, nodes_min: usize) -> Self {
         let mut world = Self {
             now: clock::now(),
             sites: BTreeMap::new(),
@@ -108,7 +109,7 @@ impl World {
     }
 
     /// A node comes, and is linked to all.
-    pub(in crate::cluster) fn join(&mut self, id: u128) {
+    pub(crate) fn join(&mut self, id: u128) {
         let first_number = u64::try_from(self.steps).unwrap();
         let site = Site {
             takeover: Takeover::new(TIMEOUT, 1),
@@ -131,7 +132,7 @@ impl World {
     }
 
     /// Runs until the session registry is settled on all nodes.
-    pub(in crate::cluster) fn settled(mut self) -> Self {
+    pub(crate) fn settled(mut self) -> Self {
         self.pass(Duration::from_secs(1));
         self.run();
         assert!(self.sites.values().all(|site| site.registry.is_settled()));
@@ -140,7 +141,7 @@ impl World {
     }
 
     /// Time passes, and what is due is done.
-    pub(in crate::cluster) fn pass(&mut self, time: Duration) {
+    pub(crate) fn pass(&mut self, time: Duration) {
         self.now += time;
         for at in self.sites.keys().copied().collect::<Vec<_>>() {
             let now = self.now;
@@ -155,23 +156,23 @@ impl World {
         }
     }
 
-    pub(in crate::cluster) fn stamp(&mut self, at: u128) -> Stamp {
+    pub(crate) fn stamp(&mut self, at: u128) -> Stamp {
         self.time += 1;
         Stamp { time: self.time, node: node(at) }
     }
 
-    pub(in crate::cluster) fn site(&mut self, at: u128) -> &mut Site {
+    pub(crate) fn site(&mut self, at: u128) -> &mut Site {
         self.sites.get_mut(&node(at)).unwrap()
     }
 
     /// A session of two messages.
-    pub(in crate::cluster) fn hold(&mut self, at: u128) {
+    pub(crate) fn hold(&mut self, at: u128) {
         let epoch = Some(self.stamp(at));
         let messages = vec!["one".to_owned(), "two".to_owned()];
         self.site(at).held = Some(Held { epoch, messages, ..Held::default() });
     }
 
-    pub(in crate::cluster) fn connect(&mut self, at: u128, clean: bool) {
+    pub(crate) fn connect(&mut self, at: u128, clean: bool) {
         let epoch = self.stamp(at);
         let peers: Vec<NodeId> = self.sites.keys().copied().filter(|id| *id != node(at)).collect();
         let now = self.now;
@@ -251,7 +252,7 @@ impl World {
     }
 
     /// Resumes a local session without a claim. Returns false if the session is absent or being transferred.
-    pub(in crate::cluster) fn continues_here(&mut self, at: u128) -> bool {
+    pub(crate) fn continues_here(&mut self, at: u128) -> bool {
         let epoch = self.stamp(at);
         let held = self.site(at).held.as_mut().filter(|held| held.leaving.is_none() || held.is_off);
         let is_here = held.is_some();
@@ -260,13 +261,13 @@ impl World {
     }
 
     /// Whether this node has an unreleased claim.
-    pub(in crate::cluster) fn is_connecting(&mut self, at: u128) -> bool {
+    pub(crate) fn is_connecting(&mut self, at: u128) -> bool {
         self.site(at).takeover.connecting.contains_key(&client())
     }
 
     /// A cluster in which `owner` has the session and its client has connected to node 1, after `steps`
     /// steps.
-    pub(in crate::cluster) fn moving(nodes: u128, owner: u128, steps: usize) -> Self {
+    pub(crate) fn moving(nodes: u128, owner: u128, steps: usize) -> Self {
         let mut world = Self::new(nodes);
         world.hold(owner);
         world.connect(1, false);
@@ -276,11 +277,7 @@ impl World {
         world
     }
 
-    pub(in crate::cluster) fn act(
-        &mut self,
-        at: NodeId,
-        act: impl FnOnce(&mut Takeover, Instant, &mut Vec<Action>),
-    ) {
+    pub(crate) fn act(&mut self, at: NodeId, act: impl FnOnce(&mut Takeover, Instant, &mut Vec<Action>)) {
         let now = self.now;
         let mut out = Vec::new();
         if let Some(site) = self.sites.get_mut(&at) {
@@ -289,13 +286,13 @@ impl World {
         }
     }
 
-    pub(in crate::cluster) fn perform(&mut self, at: NodeId, actions: Vec<Action>) {
+    pub(crate) fn perform(&mut self, at: NodeId, actions: Vec<Action>) {
         for action in actions {
             self.perform_one(at, action);
         }
     }
 
-    pub(in crate::cluster) fn perform_one(&mut self, at: NodeId, action: Action) {
+    pub(crate) fn perform_one(&mut self, at: NodeId, action: Action) {
         let Some(site) = self.sites.get_mut(&at) else { return };
         match action {
             Action::Send { to, frame } => self.post(at, to, Transfer::Frame(frame)),
@@ -439,17 +436,17 @@ impl World {
         }
     }
 
-    pub(in crate::cluster) fn post(&mut self, from: NodeId, to: NodeId, transfer: Transfer) {
+    pub(crate) fn post(&mut self, from: NodeId, to: NodeId, transfer: Transfer) {
         self.links.entry((from, to)).or_default().push_back(transfer);
     }
 
     /// Delivers the next message of some link; false if none is left.
-    pub(in crate::cluster) fn step(&mut self) -> bool {
+    pub(crate) fn step(&mut self) -> bool {
         self.step_on(0)
     }
 
     /// Delivers the next message of the link selected by `choice`; false if none is left.
-    pub(in crate::cluster) fn step_on(&mut self, choice: usize) -> bool {
+    pub(crate) fn step_on(&mut self, choice: usize) -> bool {
         self.steps += 1;
         let is_busy = |(link, transfers): &(&(NodeId, NodeId), &VecDeque<Transfer>)| {
             !transfers.is_empty() && !self.blocked.contains(link)
@@ -497,7 +494,7 @@ impl World {
 
     /// Breaks the link before the end of its next session or tail transfer. Returns false if no transfer is
     /// next.
-    pub(in crate::cluster) fn break_within(&mut self, from: u128, to: u128) -> bool {
+    pub(crate) fn break_within(&mut self, from: u128, to: u128) -> bool {
         let transfers = self.links.remove(&(node(from), node(to)));
         let next = transfers.and_then(|mut transfers| transfers.pop_front());
         let Some(Transfer::Session(id, begin, snapshot)) = next else { return false };
@@ -505,12 +502,12 @@ impl World {
         true
     }
 
-    pub(in crate::cluster) fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         while self.step() {}
     }
 
     /// Advances time until all nodes are idle, in small steps at first so that timeouts fire in order.
-    pub(in crate::cluster) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         for time in [[TIMEOUT; 8], [DEPARTURE_MAX; 8]].concat() {
             self.run();
             self.pass(time);
@@ -522,7 +519,7 @@ impl World {
     }
 
     /// The node is gone, with all that it had.
-    pub(in crate::cluster) fn kill(&mut self, dead: u128) {
+    pub(crate) fn kill(&mut self, dead: u128) {
         self.sites.remove(&node(dead));
         self.links.retain(|(from, to), _| *from != node(dead) && *to != node(dead));
         for at in self.sites.keys().copied().collect::<Vec<_>>() {
@@ -533,7 +530,7 @@ impl World {
     }
 
     /// The connections between two nodes break, and are there again.
-    pub(in crate::cluster) fn flap(&mut self, one: u128, other: u128) {
+    pub(crate) fn flap(&mut self, one: u128, other: u128) {
         for (from, to) in [(one, other), (other, one)] {
             self.links.remove(&(node(from), node(to)));
         }
@@ -545,7 +542,7 @@ impl World {
     }
 
     /// Breaks and restores the link, after which both ends list their sessions.
-    pub(in crate::cluster) fn cut(&mut self, one: u128, other: u128) {
+    pub(crate) fn cut(&mut self, one: u128, other: u128) {
         self.flap(one, other);
         for (at, peer) in [(one, other), (other, one)] {
             let held = self.site(at).held.as_ref().filter(|held| held.leaving.is_none() || held.is_off);
@@ -557,7 +554,7 @@ impl World {
     }
 
     /// A message that reaches the session wherever it collects.
-    pub(in crate::cluster) fn publish(&mut self, text: &str) {
+    pub(crate) fn publish(&mut self, text: &str) {
         let holder = self
             .sites
             .values_mut()
@@ -567,7 +564,7 @@ impl World {
     }
 
     /// Each node that has a session, with the session's messages.
-    pub(in crate::cluster) fn holders(&self) -> Vec<(u128, Vec<&str>)> {
+    pub(crate) fn holders(&self) -> Vec<(u128, Vec<&str>)> {
         let held = self.sites.iter().filter_map(|(id, site)| Some((id, site.held.as_ref()?)));
         held.map(|(id, held)| (id.as_u128(), held.messages.iter().map(String::as_str).collect())).collect()
     }

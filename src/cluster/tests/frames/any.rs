@@ -1,19 +1,19 @@
 //! A frame of any feature, for the tests that concern all of them.
 
-use crate::cluster::access::frame::AccessFrame;
-use crate::cluster::admin::remote_query::frame::QueryFrame;
-use crate::cluster::bans::frame::BanFrame;
-use crate::cluster::forwarding::frame::ForwardData;
-use crate::cluster::frame::heartbeat::Heartbeat;
-use crate::cluster::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, DATA_FRAME_LEN_MAX, FrameError, open};
-use crate::cluster::membership::frame::MemberFrame;
-use crate::cluster::retained::frame::{RetainedData, RetainedFrame};
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::shared::frame::{SharedData, SharedFrame};
-use crate::cluster::standby::frame::StandbyFrame;
-use crate::cluster::takeover::frame::SessionFrame;
-use crate::cluster::takeover::session_registry::frame::RegistryFrame;
-use crate::cluster::wills::frame::WillFrame;
+use crate::access::frame::AccessFrame;
+use crate::admin::remote_query::frame::QueryFrame;
+use crate::bans::frame::BanFrame;
+use crate::forwarding::frame::ForwardData;
+use crate::frame::heartbeat::Heartbeat;
+use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, DATA_FRAME_LEN_MAX, FrameError, open};
+use crate::membership::frame::MemberFrame;
+use crate::retained::frame::{RetainedData, RetainedFrame};
+use crate::routing::frame::RouteFrame;
+use crate::shared::frame::{SharedData, SharedFrame};
+use crate::standby::frame::StandbyFrame;
+use crate::takeover::frame::SessionFrame;
+use crate::takeover::session_registry::frame::RegistryFrame;
+use crate::wills::frame::WillFrame;
 
 /// An enum of the frame types of one stream, and a function that reads whichever of them knows a frame's kind.
 macro_rules! any_frame {

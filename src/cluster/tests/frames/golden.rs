@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::cluster::forwarding::frame::{ForwardData, encode_data_ack};
-use crate::cluster::frame::{FRAME_VERSION, FrameError, LENGTH_LEN, heartbeat};
-use crate::cluster::retained::frame::{RetainedData, encode_retain_done};
-use crate::cluster::shared::frame::SharedData;
-use crate::cluster::tests::node::{Node, Setup};
+use crate::forwarding::frame::{ForwardData, encode_data_ack};
+use crate::frame::{FRAME_VERSION, FrameError, LENGTH_LEN, heartbeat};
+use crate::retained::frame::{RetainedData, encode_retain_done};
+use crate::shared::frame::SharedData;
+use crate::tests::node::{Node, Setup};
 
 /// The frames of version 1, the only one so far.
 const VERSION_1: &str = include_str!("../../frame/golden/version-1.txt");

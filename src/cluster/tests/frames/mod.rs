@@ -5,35 +5,33 @@ mod golden;
 
 use std::time::Duration;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{Publication, Qos, Tag};
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::{ShareName, TOPIC_BYTES_MAX, TopicFilter, TopicRef};
+use flockmq_runtime::net::clock;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use self::any::{Control, Data, decode_control, decode_data};
-use crate::cluster::forwarding::frame::{ForwardData, encode_data_ack};
-use crate::cluster::frame::heartbeat::Heartbeat;
-use crate::cluster::frame::publish::Publish;
-use crate::cluster::frame::{
-    CONTROL_FRAME_LEN_MAX, DATA_FRAME_LEN_MAX, FrameError, LENGTH_LEN, append, peek,
-};
-use crate::cluster::membership::frame::MemberFrame;
-use crate::cluster::membership::past::EarlierLife;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::retained::BUCKETS;
-use crate::cluster::retained::frame::{
+use crate::forwarding::frame::{ForwardData, encode_data_ack};
+use crate::frame::heartbeat::Heartbeat;
+use crate::frame::publish::Publish;
+use crate::frame::{CONTROL_FRAME_LEN_MAX, DATA_FRAME_LEN_MAX, FrameError, LENGTH_LEN, append, peek};
+use crate::membership::frame::MemberFrame;
+use crate::membership::past::EarlierLife;
+use crate::node_id::NodeId;
+use crate::retained::BUCKETS;
+use crate::retained::frame::{
     PrivateSubscribe, Retain, RetainedData, RetainedDigest, RetainedFrame, encode_retain_done,
 };
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::routing::snapshot::{
+use crate::routing::frame::RouteFrame;
+use crate::routing::snapshot::{
     Assembly, AssemblyError, SNAPSHOT_KEYS_MAX, SnapshotBegin, SnapshotChunk, SnapshotFrames, SnapshotResume,
 };
-use crate::cluster::routing::table::{Change, Delta, Digest, RouteKey, Snapshot};
-use crate::cluster::stamp::Stamp;
-use crate::cluster::takeover::frame::{Applicant, SessionFrame};
-use crate::log_position::LogPosition;
-use crate::message::{Publication, Qos, Tag};
-use crate::net::clock;
-use crate::session::ClientId;
-use crate::topic::{ShareName, TOPIC_BYTES_MAX, TopicFilter, TopicRef};
+use crate::routing::table::{Change, Delta, Digest, RouteKey, Snapshot};
+use crate::stamp::Stamp;
+use crate::takeover::frame::{Applicant, SessionFrame};
 
 const OWNER: NodeId = NodeId::new(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
 const OWNER_HEX: &str = "0123456789abcdef0123456789abcdef";

@@ -11,7 +11,7 @@ use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 use super::{Layer, Source, Violation, discard, take_held};
-use crate::server::settings::WebSocketSettings;
+use crate::settings::WebSocketSettings;
 
 /// The longest frame header, and the longest payload of a control frame.
 const HEADER_BYTES_MAX: usize = 14;

@@ -2,8 +2,8 @@
 
 use tungstenite::handshake::derive_accept_key;
 
-use crate::server::settings::WebSocketSettings;
-use crate::server::transport::{Violation, protocol_of};
+use crate::settings::WebSocketSettings;
+use crate::transport::{Violation, protocol_of};
 
 /// Size limits of a request. Browsers send all cookies of the host name.
 const REQUEST_BYTES_MAX: usize = 32 << 10;

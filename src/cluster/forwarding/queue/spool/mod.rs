@@ -8,15 +8,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::{Message, Qos, Step, Steps};
+use flockmq_mqtt::session_log::{self, Spooled};
+use flockmq_mqtt::topic::SubscriptionFilter;
+
 use super::{Claim, Full};
-use crate::cluster::forwarding::frame::{Entrust, EntrustShared};
-use crate::cluster::frame::publish::Publish;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::stamp::Stamp;
-use crate::log_position::LogPosition;
-use crate::message::{Message, Qos, Step, Steps};
-use crate::session_log::{self, Spooled};
-use crate::topic::SubscriptionFilter;
+use crate::forwarding::frame::{Entrust, EntrustShared};
+use crate::frame::publish::Publish;
+use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The action that the peer takes on a spooled message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,30 +127,30 @@ const RESERVED_BYTES_MAX: usize = 1 << 20;
 
 /// The messages that entered and left a spool since the last [`Spool::take_flow`], for the ledger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct SpoolFlow {
-    pub(in crate::cluster) published: usize,
-    pub(in crate::cluster) recovered: usize,
-    pub(in crate::cluster) stored: usize,
-    pub(in crate::cluster) returned: usize,
-    pub(in crate::cluster) dropped: usize,
+pub(crate) struct SpoolFlow {
+    pub(crate) published: usize,
+    pub(crate) recovered: usize,
+    pub(crate) stored: usize,
+    pub(crate) returned: usize,
+    pub(crate) dropped: usize,
 }
 
 /// The removals from the spool since they were last taken.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Gone {
+pub(crate) struct Gone {
     /// Number of messages whose Message Expiry Interval ended.
-    pub(in crate::cluster) expired: u64,
+    pub(crate) expired: u64,
     /// Number of messages that exceeded the spool's maximum age.
-    pub(in crate::cluster) too_old: u64,
+    pub(crate) too_old: u64,
     /// Number of messages that no frame can hold.
-    pub(in crate::cluster) too_large: u64,
+    pub(crate) too_large: u64,
     /// Positions of persisted messages that can be deleted from the disk.
-    pub(in crate::cluster) stored: Vec<LogPosition>,
+    pub(crate) stored: Vec<LogPosition>,
 }
 
 /// The spool for one peer.
 #[derive(Debug)]
-pub(in crate::cluster) struct Spool {
+pub(crate) struct Spool {
     incarnation: u64,
     bytes_max: usize,
     entries: VecDeque<Entry>,
@@ -167,7 +168,7 @@ pub(in crate::cluster) struct Spool {
     flow: SpoolFlow,
     gone: Gone,
     /// The removals that the black box does not have yet.
-    pub(in crate::cluster) steps: Steps,
+    pub(crate) steps: Steps,
 }
 
 #[derive(Debug)]
@@ -187,7 +188,7 @@ struct Entry {
 
 impl Spool {
     /// Creates an empty spool for this node's `incarnation`, limited to `bytes_max` bytes.
-    pub(in crate::cluster) fn new(incarnation: u64, bytes_max: usize) -> Self {
+    pub(crate) fn new(incarnation: u64, bytes_max: usize) -> Self {
         Self {
             incarnation,
             bytes_max,
@@ -242,28 +243,24 @@ impl Spool {
     }
 
     /// Whether any messages for shared subscriptions may be redispatched.
-    pub(in crate::cluster) fn has_shared(&self) -> bool {
+    pub(crate) fn has_shared(&self) -> bool {
         !self.shared.is_empty()
     }
 
     /// Number of messages for this shared subscription that may be redispatched.
-    pub(in crate::cluster) fn count_shared(&self, share: &SubscriptionFilter) -> usize {
+    pub(crate) fn count_shared(&self, share: &SubscriptionFilter) -> usize {
         self.shared.get(share).copied().unwrap_or_default()
     }
 
     /// The shared subscriptions with messages that may be redispatched.
-    pub(in crate::cluster) fn shared(&self) -> Vec<Arc<SubscriptionFilter>> {
+    pub(crate) fn shared(&self) -> Vec<Arc<SubscriptionFilter>> {
         self.shared.keys().map(Arc::clone).collect()
     }
 
     /// Reserves a shared subscription's first messages for redispatch while the peer is offline: at most
     /// `max` and 1 MiB, but at least one. Neither they nor later messages are sent until
     /// [`Spool::end_reservation`].
-    pub(in crate::cluster) fn reserve_shared(
-        &mut self,
-        share: &SubscriptionFilter,
-        max: usize,
-    ) -> Vec<SpooledMessage> {
+    pub(crate) fn reserve_shared(&mut self, share: &SubscriptionFilter, max: usize) -> Vec<SpooledMessage> {
         if self.is_open || !self.shared.contains_key(share) {
             return Vec::new();
         }
@@ -287,7 +284,7 @@ impl Spool {
 
     /// Ends the reservation and removes the reserved messages up to `through`, which were redispatched.
     /// Returns the number removed.
-    pub(in crate::cluster) fn end_reservation(&mut self, through: Option<LogPosition>) -> usize {
+    pub(crate) fn end_reservation(&mut self, through: Option<LogPosition>) -> usize {
         let before = self.entries.len();
         if let Some(through) = through {
             self.remove_all(|entry| {
@@ -316,7 +313,7 @@ impl Spool {
     }
 
     /// Handles a restart of the peer: all entries were published for its previous incarnation.
-    pub(in crate::cluster) fn on_restarted(&mut self) {
+    pub(crate) fn on_restarted(&mut self) {
         self.entries.iter_mut().for_each(|entry| entry.is_late = true);
     }
 
@@ -370,7 +367,7 @@ impl Spool {
     }
 
     /// Returns the unpersisted messages appended up to `since`, and marks them as persisted.
-    pub(in crate::cluster) fn store(&mut self, since: Instant) -> impl Iterator<Item = &SpooledMessage> {
+    pub(crate) fn store(&mut self, since: Instant) -> impl Iterator<Item = &SpooledMessage> {
         let from = self.stored;
         let fresh = self.entries.iter().skip(from).take_while(|entry| entry.since <= since);
         self.stored += fresh.count();
@@ -378,7 +375,7 @@ impl Spool {
     }
 
     /// The persisted messages behind a position: about `bytes_max`, and at least one.
-    pub(in crate::cluster) fn stored_after(
+    pub(crate) fn stored_after(
         &self,
         position: LogPosition,
         bytes_max: usize,
@@ -388,17 +385,17 @@ impl Spool {
     }
 
     /// The first messages that are not for shared subscriptions: about `bytes_max`, and at least one.
-    pub(in crate::cluster) fn unshared(&self, bytes_max: usize) -> impl Iterator<Item = &SpooledMessage> {
+    pub(crate) fn unshared(&self, bytes_max: usize) -> impl Iterator<Item = &SpooledMessage> {
         first_bytes(self.entries.iter().filter(|entry| entry.message.purpose.share().is_none()), bytes_max)
     }
 
     /// Whether any message is not for a shared subscription.
-    pub(in crate::cluster) fn has_unshared(&self) -> bool {
+    pub(crate) fn has_unshared(&self) -> bool {
         self.unshared(0).next().is_some()
     }
 
     /// Removes the messages of [`Spool::unshared`] up to this position, which the peer's adopter has stored.
-    pub(in crate::cluster) fn on_adopter_stored(&mut self, through: LogPosition) {
+    pub(crate) fn on_adopter_stored(&mut self, through: LogPosition) {
         let before = self.entries.len();
         self.remove_all(|Entry { message, .. }| {
             (message.position <= through && message.purpose.share().is_none()).then_some(Step::Adopted)
@@ -407,7 +404,7 @@ impl Spool {
     }
 
     /// Recomputes the age limits and expiry times of messages recovered from an earlier incarnation.
-    pub(in crate::cluster) fn plan_anew(
+    pub(crate) fn plan_anew(
         &mut self,
         plan: &dyn Fn(Instant) -> Instant,
         redate: &dyn Fn(&Arc<Message>) -> Arc<Message>,
@@ -420,7 +417,7 @@ impl Spool {
     }
 
     /// Drops what is too old or has expired.
-    pub(in crate::cluster) fn sweep(&mut self, now: Instant) {
+    pub(crate) fn sweep(&mut self, now: Instant) {
         let (mut expired, mut too_old) = (0, 0);
         self.remove_all(|entry| {
             let is_expired = entry.is_expired(now);
@@ -457,7 +454,7 @@ impl Spool {
     }
 
     /// Drops all messages and returns their number.
-    pub(in crate::cluster) fn clear(&mut self, reason: Step) -> u64 {
+    pub(crate) fn clear(&mut self, reason: Step) -> u64 {
         let dropped = self.entries.len() as u64;
         self.flow.dropped += self.entries.len();
         while !self.entries.is_empty() {
@@ -482,17 +479,17 @@ impl Spool {
     }
 
     /// Takes the flow of messages since the last call.
-    pub(in crate::cluster) fn take_flow(&mut self) -> SpoolFlow {
+    pub(crate) fn take_flow(&mut self) -> SpoolFlow {
         std::mem::take(&mut self.flow)
     }
 
     /// Takes the removals since the last call.
-    pub(in crate::cluster) fn take_gone(&mut self) -> Gone {
+    pub(crate) fn take_gone(&mut self) -> Gone {
         std::mem::take(&mut self.gone)
     }
 
     /// The number up to which all of this incarnation's messages have left the spool.
-    pub(in crate::cluster) fn gone_through(&self) -> u64 {
+    pub(crate) fn gone_through(&self) -> u64 {
         match self.entries.front().map(|entry| entry.message.position) {
             None => self.last,
             Some(position) if position.incarnation == self.incarnation => position.seq - 1,
@@ -501,7 +498,7 @@ impl Spool {
     }
 
     /// The number of the newest persisted message; 0 if it is not from this incarnation or there is none.
-    pub(in crate::cluster) fn stored_through(&self) -> u64 {
+    pub(crate) fn stored_through(&self) -> u64 {
         let newest = self.stored.checked_sub(1).map(|at| self.entries[at].message.position);
         newest.filter(|position| position.incarnation == self.incarnation).map_or(0, |position| position.seq)
     }
@@ -513,7 +510,7 @@ impl Spool {
     }
 
     /// Whether any message is persisted, as when the peer is slow or offline.
-    pub(in crate::cluster) fn has_stored(&self) -> bool {
+    pub(crate) fn has_stored(&self) -> bool {
         0 < self.stored
     }
 
@@ -523,12 +520,12 @@ impl Spool {
     }
 
     /// The number of messages and their size in bytes.
-    pub(in crate::cluster) fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         (self.entries.len(), self.bytes)
     }
 
     /// Whether the spool lacks room even for an empty message with a topic of this length.
-    pub(in crate::cluster) fn is_full_for(&self, topic_len: usize) -> bool {
+    pub(crate) fn is_full_for(&self, topic_len: usize) -> bool {
         let bytes = self.bytes + size_of::<SpooledMessage>() + size_of::<Message>() + topic_len;
         self.bytes_max < bytes && (self.bytes_max / 2 < self.bytes || self.bytes_max == 0)
     }
@@ -569,20 +566,20 @@ impl Entry {
 
 /// The receiver's position in another node's spool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Progress {
+pub(crate) struct Progress {
     taken: LogPosition,
 }
 
 impl Progress {
     /// Restores the persisted position.
-    pub(in crate::cluster) fn recovered(taken: LogPosition) -> Self {
+    pub(crate) fn recovered(taken: LogPosition) -> Self {
         Self { taken }
     }
 
     /// Whether to accept the message at `position`, whose predecessor in the sender's spool is `before`. Refuses
     /// a duplicate, and a message whose predecessor is missing; the sender then resends from an earlier
     /// position.
-    pub(in crate::cluster) fn take(&mut self, position: LogPosition, before: LogPosition) -> bool {
+    pub(crate) fn take(&mut self, position: LogPosition, before: LogPosition) -> bool {
         let is_next = self.taken < position && before <= self.taken;
         if is_next {
             self.taken = position;
@@ -590,7 +587,7 @@ impl Progress {
         is_next
     }
 
-    pub(in crate::cluster) fn taken(self) -> LogPosition {
+    pub(crate) fn taken(self) -> LogPosition {
         self.taken
     }
 }

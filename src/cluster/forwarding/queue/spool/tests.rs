@@ -2,23 +2,19 @@
 
 use std::time::Duration;
 
+use flockmq_mqtt::message::{Publication, Qos, Step, Tag};
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::net::clock;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::message::{Publication, Qos, Step, Tag};
-use crate::net::clock;
-use crate::topic::TopicRef;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const LIVE: Option<Claim> = Some(Claim::Rest);
 const OFFLINE: Option<Claim> = None;
 
-pub(in crate::cluster::forwarding) fn message(
-    now: Instant,
-    number: u64,
-    expiry: Option<Duration>,
-) -> SpooledMessage {
+pub(in crate::forwarding) fn message(now: Instant, number: u64, expiry: Option<Duration>) -> SpooledMessage {
     let publication = Publication {
         topic: TopicRef::parse("a").unwrap(),
         payload: b"",

@@ -3,8 +3,8 @@
 use openraft::{CommittedLeaderId, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership};
 
 use super::Types;
-use crate::cluster::raft::command::RaftId;
-use crate::cluster::raft::log::{Entry, Member, Payload, Position, Roster, SnapshotHead, Vote};
+use crate::raft::command::RaftId;
+use crate::raft::log::{Entry, Member, Payload, Position, Roster, SnapshotHead, Vote};
 
 impl From<LogId<RaftId>> for Position {
     fn from(LogId { leader_id, index }: LogId<RaftId>) -> Self {

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use super::Types;
 use super::state_machine::Snapshots;
-use crate::cluster::raft::command::{Proposal, RaftId};
-use crate::cluster::raft::driver::disk::{RaftDisk, RaftFile};
-use crate::cluster::raft::journal::{Journal, Record};
-use crate::cluster::raft::log::{Entry, Payload};
+use crate::raft::command::{Proposal, RaftId};
+use crate::raft::driver::disk::{RaftDisk, RaftFile};
+use crate::raft::journal::{Journal, Record};
+use crate::raft::log::{Entry, Payload};
 
 /// An upper bound of the encoded size of a command for a client, and of the rest of a batch or an entry.
 const COMMAND_BYTES: usize = 44;

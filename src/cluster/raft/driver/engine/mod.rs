@@ -21,15 +21,15 @@ use self::runtime::Runtime;
 use self::state_machine::{Machine, Snapshots};
 use super::disk::{RaftDisk, RaftFile};
 use super::peers::Peers;
-use crate::cluster::context::Context;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::command::{Proposal, RaftId};
-use crate::cluster::raft::compression::SNAPSHOT_BYTES_MAX;
-use crate::cluster::raft::frame::{Answer, Request};
-use crate::cluster::raft::journal::Journal;
-use crate::cluster::raft::log::{Member, Roster, SnapshotHead, Vote};
-use crate::cluster::raft::roles::Change;
-use crate::cluster::raft::table::Table;
+use crate::context::Context;
+use crate::node_id::NodeId;
+use crate::raft::command::{Proposal, RaftId};
+use crate::raft::compression::SNAPSHOT_BYTES_MAX;
+use crate::raft::frame::{Answer, Request};
+use crate::raft::journal::Journal;
+use crate::raft::log::{Member, Roster, SnapshotHead, Vote};
+use crate::raft::roles::Change;
+use crate::raft::table::Table;
 
 /// Entries that stay in the log after a snapshot, for followers that lag a little.
 const ENTRIES_KEPT: u64 = 256;

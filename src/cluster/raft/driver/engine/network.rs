@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -14,13 +15,12 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::Types;
-use crate::cluster::context::Context;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::raft::command::{GroupId, RaftId};
-use crate::cluster::raft::driver::peers::Peers;
-use crate::cluster::raft::frame::{Answer, Question, Request};
-use crate::cluster::raft::log::{Member, Position, Vote};
-use crate::seeded_bugs::{self, Bug};
+use crate::context::Context;
+use crate::node_id::NodeId;
+use crate::raft::command::{GroupId, RaftId};
+use crate::raft::driver::peers::Peers;
+use crate::raft::frame::{Answer, Question, Request};
+use crate::raft::log::{Member, Position, Vote};
 
 type Outcome<T> = Result<T, RPCError<RaftId, Member, RaftError<RaftId>>>;
 

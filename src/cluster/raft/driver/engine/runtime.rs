@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use flockmq_runtime::tasks;
 use openraft::{AsyncRuntime, TokioRuntime as Tokio};
-
-use crate::tasks;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Runtime;

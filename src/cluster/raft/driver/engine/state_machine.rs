@@ -9,13 +9,13 @@ use tokio::sync::{Semaphore, watch};
 
 use super::log_store::{Outcome, failed};
 use super::{StateMachine, Types, convert};
-use crate::cluster::context::Context;
-use crate::cluster::raft::command::RaftId;
-use crate::cluster::raft::compression::{compress, decompress};
-use crate::cluster::raft::driver::disk::{RaftDisk, RaftFile};
-use crate::cluster::raft::journal::encode_snapshot;
-use crate::cluster::raft::log::{Member, SnapshotHead};
-use crate::cluster::raft::table::Table;
+use crate::context::Context;
+use crate::raft::command::RaftId;
+use crate::raft::compression::{compress, decompress};
+use crate::raft::driver::disk::{RaftDisk, RaftFile};
+use crate::raft::journal::encode_snapshot;
+use crate::raft::log::{Member, SnapshotHead};
+use crate::raft::table::Table;
 
 /// Work on fewer claims, or on fewer kilobytes, is too short for a thread of its own.
 const SMALL: usize = 1_024;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use flockmq_mqtt::topic::TopicRef;
+
 use super::world::{Bug, Node, World, id, node_of};
-use crate::cluster::routing::table::NodeSet;
-use crate::topic::TopicRef;
+use crate::routing::table::NodeSet;
 
 impl World {
     /// Checks the invariants that must hold after every step.

@@ -1,11 +1,11 @@
 //! Delivery of frames and gossip in the simulation.
 
 use super::world::{Advertised, Body, CHANGES_MAX, Message, World, id, node_of};
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::routing::snapshot::Assembly;
-use crate::cluster::routing::table::{Applied, Tail};
+use crate::frame::ControlFrame;
+use crate::node_id::NodeId;
+use crate::routing::frame::RouteFrame;
+use crate::routing::snapshot::Assembly;
+use crate::routing::table::{Applied, Tail};
 
 impl World {
     pub(super) fn deliver(&mut self) -> Result<(), String> {

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::topic::{ShareName, TopicFilter};
+use flockmq_runtime::net::clock;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::node_id::NodeId;
-use crate::cluster::routing::frame::RouteFrame;
-use crate::cluster::routing::snapshot::{Assembly, SnapshotFrames};
-use crate::cluster::routing::sync::{Action, AntiEntropy, Settings};
-use crate::cluster::routing::table::{Digest, RouteKey, Routes, Tail};
-use crate::log_position::LogPosition;
-use crate::net::clock;
-use crate::topic::{ShareName, TopicFilter};
+use crate::frame::ControlFrame;
+use crate::node_id::NodeId;
+use crate::routing::frame::RouteFrame;
+use crate::routing::snapshot::{Assembly, SnapshotFrames};
+use crate::routing::sync::{Action, AntiEntropy, Settings};
+use crate::routing::table::{Digest, RouteKey, Routes, Tail};
 
 const NODES_MAX: usize = 6;
 const STEP: Duration = Duration::from_millis(25);

@@ -5,9 +5,10 @@ mod laws;
 mod residue;
 mod slices;
 
-pub(in crate::cluster) use self::residue::Held;
+use flockmq_mqtt::topic::{ShareName, TopicFilter};
+
+pub(crate) use self::residue::Held;
 use super::*;
-use crate::topic::{ShareName, TopicFilter};
 
 const A: NodeId = NodeId::new(0xa);
 const B: NodeId = NodeId::new(0xb);

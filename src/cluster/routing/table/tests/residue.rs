@@ -1,29 +1,29 @@
 //! Leak tests: churn of routes and owners leaves no growing state.
 
 use super::*;
-use crate::cluster::frame::ControlFrame;
-use crate::cluster::routing::frame::RouteFrame;
+use crate::frame::ControlFrame;
+use crate::routing::frame::RouteFrame;
 
 /// The sizes of a table's internal state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Held {
-    pub(in crate::cluster) owners: usize,
-    pub(in crate::cluster) places: usize,
-    pub(in crate::cluster) floors: usize,
+pub(crate) struct Held {
+    pub(crate) owners: usize,
+    pub(crate) places: usize,
+    pub(crate) floors: usize,
     /// Indexes reserved for loads and sweeps.
-    pub(in crate::cluster) taken: usize,
-    pub(in crate::cluster) routes: usize,
-    pub(in crate::cluster) filters: usize,
+    pub(crate) taken: usize,
+    pub(crate) routes: usize,
+    pub(crate) filters: usize,
     /// Heap size of the index, excluding filter text.
-    pub(in crate::cluster) index_bytes: usize,
+    pub(crate) index_bytes: usize,
     /// Total length and capacity of all logs.
-    pub(in crate::cluster) log_len: usize,
-    pub(in crate::cluster) log_room: usize,
+    pub(crate) log_len: usize,
+    pub(crate) log_room: usize,
 }
 
 impl Routes {
     /// Counts everything that could grow.
-    pub(in crate::cluster) fn held(&self) -> Held {
+    pub(crate) fn held(&self) -> Held {
         let logs = self.owners.iter().flatten().map(Owner::log_held);
         let (log_len, log_room) = logs.fold((0, 0), |(len, room), log| (len + log.0, room + log.1));
         Held {

@@ -1,0 +1,25 @@
+//! The metrics that only this crate changes. Their names and units are part of the outside contract.
+
+use flockmq_runtime::metrics::{Counter, Family, FromLabel, Gauge, ReasonLabel};
+
+flockmq_runtime::metrics! {
+    /// The metrics of sessions, subscriptions and retained messages.
+    pub struct BrokerMetrics {
+        protocol_errors: Family<ReasonLabel, Counter> = "protocol_errors",
+            "Network connections closed because of what the client sent";
+        sessions_expired: Counter = "sessions_expired",
+            "Sessions that expired before their client reconnected";
+        subscriptions: Gauge = "subscriptions", "Subscriptions of this node's sessions";
+        shared_subscriptions: Gauge = "shared_subscriptions", "Shared subscriptions of this node's sessions";
+        filters_refused: Family<ReasonLabel, Counter> = "filters_refused",
+            "Topic Filters that a client could not have by the rules of the node";
+        retained: Gauge = "retained", "Retained messages on this node";
+        retained_bytes: Gauge = "retained_bytes", "Bytes of the retained messages on this node";
+        retained_memory_bytes: Gauge = "retained_memory_bytes",
+            "Bytes of the retained messages that are in memory; the rest is in the data directory only";
+        retained_repaired: Counter = "retained_repaired",
+            "Retained messages and deletions that a peer brought because they were missing";
+        takeovers: Family<FromLabel, Counter> = "takeovers",
+            "Sessions that a client continued on a new connection";
+    }
+}

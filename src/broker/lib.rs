@@ -1,0 +1,388 @@
+//! The clients of this node and what connects them: sessions, subscriptions, fan-out, Wills.
+//!
+//! The broker is called by connections (packets in) and by the cluster (messages of peers in). It holds one
+//! lock at a time, writes to sockets only what they take at once, and never waits.
+//!
+//! Each folder is a feature that owns its state. [`Broker`] passes packets and ticks to them, `inbound` the calls of the
+//! cluster, and `wiring` builds them.
+
+mod access;
+mod admin;
+mod bans;
+mod clients;
+mod clock_jump;
+mod connect;
+mod context;
+mod counters;
+mod inbound;
+mod persistence;
+mod publish;
+mod recovery;
+mod retained;
+mod sessions;
+mod settings;
+mod shared;
+mod standby;
+mod strategy;
+mod subscribe;
+mod subscriptions;
+mod takeover;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod wills;
+mod wiring;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Instant;
+
+use access::Access;
+use admin::SysTopics;
+pub use admin::{
+    AccessReload, Admin, AdminPublisher, Announced, Announcement, AnnouncementError, Backlogs, ChangedUsers,
+    ClientReport, ConfiguredAccess, ConnectionListing, CopyReport, Drain, DrainOrder, DrainReport, Explainer,
+    Explanation, GroupNode, GroupReport, Listed, Listings, NotMatching, NoteReport, Outcome, Page, PageError,
+    Pattern, PatternError, PayloadListing, Properties, Question, QuestionError, Refused, Remains,
+    RetainedAdmin, RetainedListing, RetainedQuery, RetainedReport, SessionCounts, SessionListing,
+    SessionQuery, SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
+};
+pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
+pub use clients::{
+    Arrival, Attached, Burst, Client, Clients, Duty, Generation, Gone, LastPackets, Newcomers, Wire,
+};
+pub use connect::{Admission, Candidate, Connector, Gatekeeper, NotYet};
+use context::Context;
+pub use counters::BrokerMetrics;
+pub use flockmq_auth::{PasswordCheck, UserName};
+use flockmq_cluster::Cluster;
+pub use flockmq_cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
+use flockmq_mqtt::codec::{Packet, ReasonCode};
+use flockmq_mqtt::session::{ClientId, Request};
+use flockmq_runtime::error;
+use persistence::{DiskSpool, WallClock};
+pub use persistence::{PublishDurability, Safety};
+pub use publish::{Backpressure, Tap, TapQuery, Tapped, TooManyWatches};
+use publish::{Bottleneck, DelayedMessages, FanOut, PublishHandler};
+pub use recovery::Recovery;
+use retained::{CatchUp, EXPIRED_MAX, Retained};
+pub use sessions::{Kick, Kicked, Lifecycle};
+pub use settings::{
+    AutoSubscribeSettings, DelayedSettings, FlappingSettings, Overlapping, RetainedMode, RetainedSettings,
+    RewriteSettings, SessionsSettings, Settings, SharedSettings, SharedStrategy, WrongKey,
+};
+use shared::Dispatcher;
+use standby::Standby;
+use subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
+pub use takeover::{Claim, Claims, Takeover};
+use takeover::{DedupWindow, LateMessages};
+use topics::TopicRules;
+use wills::Wills;
+
+/// One node's broker.
+pub struct Broker {
+    context: Context,
+    catch_up: Arc<CatchUp>,
+    retained: Arc<Retained>,
+    clients: Arc<Clients>,
+    wall_clock: Arc<WallClock>,
+    spool: Arc<DiskSpool>,
+    bans: Arc<Bans>,
+    topics: Arc<TopicRules>,
+    access: Arc<Access>,
+    dispatcher: Arc<Dispatcher>,
+    fetcher: Arc<Fetcher>,
+    replayer: Arc<Replayer>,
+    subscribe: Arc<SubscribeHandler>,
+    auto_subscriber: Arc<AutoSubscriber>,
+    fan_out: Arc<FanOut>,
+    delayed: Arc<DelayedMessages>,
+    publish: Arc<PublishHandler>,
+    backpressure: Backpressure,
+    wills: Arc<Wills>,
+    lifecycle: Arc<Lifecycle>,
+    dedup_window: Arc<DedupWindow>,
+    late_messages: Arc<LateMessages>,
+    takeover: Arc<Takeover>,
+    standby: Standby,
+    claims: Claims,
+    gatekeeper: Gatekeeper,
+    connector: Connector,
+    recovery: Recovery,
+    admin: Admin,
+    sys: SysTopics,
+    /// The ledger imbalance at the last check, in copies.
+    ledger_told: AtomicI64,
+}
+
+impl Broker {
+    /// Processes one packet of a connected client. The resulting output is appended and recorded in `burst`;
+    /// flush the burst after the last available packet.
+    ///
+    /// # Errors
+    /// [`Gone`] when `generation` is no longer the client's connection, or has just been closed.
+    pub fn on_packet(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        packet: Packet<'_>,
+        burst: &mut Burst,
+    ) -> Result<(), Gone> {
+        let _transaction = self.context.transaction();
+        let is_publish = matches!(packet, Packet::Publish(_));
+        let asked: Vec<&str> = match &packet {
+            Packet::Subscribe(subscribe) => subscribe.filters.iter().map(|it| it.filter).collect(),
+            _ => Vec::new(),
+        };
+        // Take the rights under the same lock, so that a concurrent takeover cannot replace them.
+        let taken = client.with_connected(generation, |state| {
+            let (session, out) = state.session_and_outbox();
+            let request = session.on_packet(now, packet, out);
+            let needs_rights = matches!(request, Ok(Request::Publish(_) | Request::Subscribe { .. }));
+            (request, if needs_rights { state.rights.clone() } else { None })
+        });
+        let (request, rights) = taken.ok_or(Gone)?;
+        match request {
+            Ok(Request::None) => {
+                if is_publish {
+                    self.clients.hold_again(client, generation);
+                }
+                // The packet may have been an acknowledgement, which frees room.
+                self.on_room(now, client, generation, burst);
+                Ok(())
+            }
+            Ok(Request::Publish(incoming)) => {
+                self.publish.on_publish(now, client, generation, rights.as_deref(), &incoming, burst);
+                Ok(())
+            }
+            Ok(Request::Subscribe { packet_id, mut filters }) => {
+                self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
+                self.access.authorize_filters(client, rights.as_deref(), &mut filters);
+                self.subscribe.on_subscribe(now, client, generation, packet_id, filters, &asked);
+                Ok(())
+            }
+            Ok(Request::Unsubscribe { packet_id, mut filters }) => {
+                self.topics.rewrite_filters(client, &mut filters, |filter| filter);
+                self.subscribe.on_unsubscribe(now, client, generation, packet_id, filters, burst);
+                Ok(())
+            }
+            Ok(Request::Authenticate { method, begins, data }) => {
+                self.gatekeeper.authenticate_again(client, generation, method, begins, data)
+            }
+            Ok(Request::Disconnect) => {
+                // The client may still be waiting for held responses to earlier packets.
+                client.with_connected(generation, |state| {
+                    state.closing |= state.outbox.is_held();
+                    state.goodbye = Some(ReasonCode::Success);
+                });
+                Err(Gone)
+            }
+            Err(reason) => {
+                self.clients.refuse(client, generation, reason);
+                Err(Gone)
+            }
+        }
+    }
+
+    /// Takes the store's lock once for the next calls of [`Broker::on_packet`] on this thread. Commits wait until the
+    /// guard is dropped.
+    #[must_use]
+    pub fn keep_batch_open(&self) -> Option<impl Drop + '_> {
+        self.context.store.as_ref()?.keep_batch_open()
+    }
+
+    /// The client's socket has room again.
+    pub fn on_writable(&self, now: Instant, client: &Arc<Client>, generation: Generation) {
+        let _transaction = self.context.transaction();
+        client.on_writable(generation, now);
+        let mut burst = Burst::default();
+        self.on_room(now, client, generation, &mut burst);
+        burst.flush(&self.context);
+    }
+
+    /// Continues the work that waited for room, after an acknowledgement or a writable socket.
+    fn on_room(&self, now: Instant, client: &Arc<Client>, generation: Generation, burst: &mut Burst) {
+        if self.replayer.advance(now, client, generation) {
+            burst.touch(client);
+        }
+        if client.is_called.load(Ordering::Relaxed) {
+            self.dispatcher.answer_call(now, client, burst);
+        }
+    }
+
+    /// Runs the work that is due. Returns true if some remains; then call again soon.
+    #[must_use]
+    pub fn on_tick(&self, now: Instant) -> bool {
+        if let Some(store) = &self.context.store {
+            store.on_tick(now);
+            // A stalled disk must not block publishers; messages that need it are refused instead.
+            if !store.is_behind() {
+                self.backpressure.resume(now, Bottleneck::Store, usize::MAX);
+            }
+        }
+        let _transaction = self.context.transaction();
+        let in_doubt = self.wall_clock.doubted_before(now).is_some();
+        let expired = self.retained.expire(now, in_doubt);
+        if expired > 0 {
+            self.retained.update_gauges();
+        }
+        self.bans.expire(now, in_doubt);
+        self.replayer.release(now);
+        self.fetcher.on_tick(now);
+        self.dedup_window.narrow_when_settled(now);
+        self.clients.holds().release_due(now);
+        let mut burst = Burst::default();
+        let mut is_more_due = expired == EXPIRED_MAX;
+        loop {
+            if burst.is_spent() {
+                is_more_due = true;
+                break;
+            }
+            let due = self.clients.pop_due(now);
+            let due = due.or_else(|| self.wall_clock.pop_end_of_away(now));
+            let Some((client, generation, due)) = due else { break };
+            self.lifecycle.on_due(now, &client, generation, due, &mut burst);
+        }
+        is_more_due |= self.dispatcher.continue_redispatch(now, &mut burst);
+        // Until the node has caught up, delayed messages would miss remote subscribers.
+        if self.catch_up.is_done() {
+            is_more_due |= self.delayed.publish_due(now, &mut burst);
+        }
+        is_more_due |= self.wills.publish_last_wills(now, &mut burst);
+        self.sys.on_tick(now, &mut burst);
+        burst.flush(&self.context);
+        self.look_at_ledger();
+        self.context.metrics.incidents.on_tick(now);
+        is_more_due
+    }
+
+    /// Logs an error if copies have vanished or were counted twice. An imbalance is always a bug in the
+    /// broker.
+    fn look_at_ledger(&self) {
+        let difference = self.context.metrics.ledger.difference();
+        if self.ledger_told.swap(difference, Ordering::Relaxed) < difference {
+            error!(
+                copies = difference,
+                "the ledger does not balance: please report the output of `flockmq ledger --json`"
+            );
+        }
+    }
+
+    /// Shuts down: closes every connection with 0x8B, publishes the remaining Wills and refuses new clients.
+    /// State that is only in memory is lost. Returns the clients whose persistent sessions peers may now
+    /// claim.
+    pub fn shutdown(&self, now: Instant) -> Vec<ClientId> {
+        let _transaction = self.context.transaction();
+        self.clients.start_stopping();
+        let clients = self.clients.all();
+        let is_coming = |client: &&Arc<Client>| {
+            client.with_state(|state| state.is_connected() && state.session.is_persistent())
+        };
+        let coming = clients.iter().filter(is_coming).map(|client| client.id().clone()).collect();
+        let mut burst = Burst::default();
+        for client in &clients {
+            self.lifecycle.on_shutdown(now, client, &mut burst);
+        }
+        self.wills.publish_all_last_wills(now, &mut burst);
+        self.delayed.shutdown(); // Wills may have added delayed messages.
+        burst.flush(&self.context);
+        coming
+    }
+
+    /// From now on the node takes no clients. Cannot be taken back.
+    #[must_use]
+    pub fn start_drain(&self, cluster: Arc<Cluster>, now: Instant) -> Drain {
+        self.gatekeeper.start_draining();
+        Drain::start(&self.context, &self.clients, &self.delayed, cluster, now)
+    }
+
+    /// Waits until this node may accept clients. Messages published before it knows its peers' routes would
+    /// miss their subscribers.
+    pub async fn caught_up(&self) {
+        if let Some(cluster) = &self.context.cluster {
+            cluster.caught_up().await;
+        }
+    }
+
+    /// Returns the reason why the store cannot be written, if any.
+    #[must_use]
+    pub fn storage_obstacle(&self) -> Option<String> {
+        let problem = self.context.store.as_ref()?.obstacle()?;
+        Some(format!("the data directory cannot be written: {problem}"))
+    }
+
+    /// Runs one turn of a connection; its task calls this after each input. Sends the messages read from disk
+    /// and advances the replays. Returns true if more work is ready: yield, then call again.
+    #[must_use]
+    pub fn on_turn(&self, now: Instant, client: &Arc<Client>, generation: Generation) -> bool {
+        self.clients.send_read(now, client, generation);
+        self.replayer.on_turn(now, client, generation)
+    }
+
+    /// Flushes each client and link that the burst touched, once. Counts the messages first, so that the
+    /// metrics include every message that a client has received.
+    pub fn flush(&self, burst: &mut Burst) {
+        burst.flush(&self.context);
+    }
+
+    /// The table of this node's clients, connected or away, with their timers.
+    #[must_use]
+    pub fn clients(&self) -> &Clients {
+        &self.clients
+    }
+
+    /// The table of bans, and the detection of flapping clients.
+    #[must_use]
+    pub fn bans(&self) -> &Bans {
+        &self.bans
+    }
+
+    /// Pauses publishers while the store or a link is too full.
+    #[must_use]
+    pub fn backpressure(&self) -> &Backpressure {
+        &self.backpressure
+    }
+
+    /// Ends connections and sessions.
+    #[must_use]
+    pub fn lifecycle(&self) -> &Lifecycle {
+        &self.lifecycle
+    }
+
+    /// Hands sessions to other nodes and installs those that arrive.
+    #[must_use]
+    pub fn takeover(&self) -> &Takeover {
+        &self.takeover
+    }
+
+    /// Claims the session of a connecting client from other nodes.
+    #[must_use]
+    pub fn claims(&self) -> &Claims {
+        &self.claims
+    }
+
+    /// Decides whether a CONNECT is accepted.
+    #[must_use]
+    pub fn gatekeeper(&self) -> &Gatekeeper {
+        &self.gatekeeper
+    }
+
+    /// Attaches an accepted connection to a new or an existing session.
+    #[must_use]
+    pub fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// Hands the contents of the data directory to the features that own them.
+    #[must_use]
+    pub fn recovery(&self) -> &Recovery {
+        &self.recovery
+    }
+
+    /// The features that operators call.
+    #[must_use]
+    pub fn admin(&self) -> &Admin {
+        &self.admin
+    }
+}

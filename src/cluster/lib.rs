@@ -1,0 +1,492 @@
+//! The cluster: membership, replicated routes, and the links that carry publishes between nodes.
+//!
+//! [`Cluster`] is the broker's interface to this module. The module knows no client connection and calls up
+//! only through [`Inbound`].
+//!
+//! Each feature is a folder with its state machine, its `frame` module and its `driver`, which owns the locks
+//! and the clock. This file builds and lists the drivers; `events` defines the order in which they handle a
+//! peer's failure.
+
+pub mod access;
+pub mod admin;
+pub mod bans;
+mod connections;
+mod context;
+mod counters;
+mod events;
+mod feature;
+pub mod forwarding;
+pub mod frame;
+mod hash;
+mod health;
+mod inbound;
+mod intake;
+pub mod keyring;
+mod link;
+pub mod membership;
+pub mod node_id;
+mod raft;
+mod rendezvous;
+pub mod retained;
+pub mod routing;
+mod settings;
+pub mod shared;
+pub mod stamp;
+pub mod standby;
+mod start;
+pub mod takeover;
+#[cfg(test)]
+mod tests;
+pub mod wills;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::num::NonZeroU32;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::net::mesh::TcpListener;
+use flockmq_runtime::warn;
+use parking_lot::Mutex;
+
+use self::access::driver::AccessDriver;
+pub use self::access::driver::{AccessEdit, AccessRegistry, Confirmation};
+pub use self::access::{AccessEntry, TableFull};
+pub use self::admin::explain::{Hop, HopRoute};
+use self::admin::remote_query::driver::QueryDriver;
+pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQuery};
+pub use self::admin::route_listing::{RouteCursor, RouteListing};
+pub use self::admin::route_views::{OwnedRoute, RoutePage, RouteView, RouteViews};
+use self::admin::status::reachable;
+pub use self::admin::status::{Concern, FORGOTTEN_ADVICE, NodeStatus, Status};
+use self::admin::{Admin, RouteInspector};
+use self::bans::driver::BanDriver;
+pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
+use self::connections::Connections;
+pub use self::context::Context;
+use self::context::come_true;
+pub use self::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
+use self::feature::Feature;
+use self::forwarding::driver::ForwardingDriver;
+pub use self::forwarding::driver::forward::Touched;
+pub use self::forwarding::queue::spool::{Purpose, SpooledMessage};
+pub use self::forwarding::spool_store::SpoolStore;
+pub use self::inbound::{Inbound, InboundBurst, Members, Presence, RaftHost, Takers};
+pub use self::keyring::Keyring;
+use self::link::Link;
+use self::membership::driver::MembershipDriver;
+pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
+use self::membership::driver::twins::TwinWatch;
+use self::membership::gossip::Membership;
+use self::membership::gossip::task::Rounds;
+use self::membership::gossip::tunnel::Tunnel;
+pub use self::membership::past::OutOfDate;
+pub use self::membership::peers::PeerState;
+pub use self::membership::twins::Renewal;
+pub use self::node_id::NodeId;
+pub use self::raft::driver::{
+    Lease, RaftClaim, RaftDirectory, RaftDisk, RaftDriver, RaftError, RaftFile, RaftNode, RaftOperator,
+    RaftStatus, Spread, Unavailable,
+};
+use self::retained::driver::RetainedDriver;
+pub use self::retained::{Arrival, RetainedStore};
+use self::routing::driver::RoutingDriver;
+pub use self::routing::suback_barrier::Reach;
+pub use self::routing::table::RouteKey;
+pub use self::settings::{
+    Compression, Consistency, HealthSettings, Identity, Isolated, RaftSettings, Secret, SecretError,
+    Settings, SubackMode,
+};
+use self::shared::driver::SharedDriver;
+pub use self::shared::{GroupSnapshot, GroupState, NodeLoad, Rejections, RemoteGroup, SharedDelivery};
+pub use self::stamp::{Stamp, StampClock};
+use self::standby::driver::StandbyDriver;
+pub use self::standby::driver::Verdict;
+pub use self::standby::{CopiesStatus, FillStep, Filler, StandbyHost, StandbyStatus, adopted_epoch};
+pub use self::start::StartError;
+pub use self::takeover::driver::Claim;
+use self::takeover::driver::TakeoverDriver;
+pub use self::takeover::frame::Applicant;
+use self::takeover::late_messages::driver::LateMessageDriver;
+use self::takeover::publishers::driver::PublishOrder;
+use self::takeover::session_registry::driver::RegistryDriver;
+pub use self::takeover::sessions::{Claimant, LAST_PACKETS_WAIT_MAX, NotInstalled, Sessions};
+pub use self::takeover::{Arrived, Claimed, Demand, MoveId, TakeoverReply, TakeoverRequest};
+pub use self::wills::WillReplica;
+use self::wills::driver::WillDriver;
+
+/// This node's part in the cluster.
+pub struct Cluster {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    routing: Arc<RoutingDriver>,
+    forwarding: Arc<ForwardingDriver>,
+    bans: Arc<BanDriver>,
+    access: Arc<AccessDriver>,
+    shared: Arc<SharedDriver>,
+    retained: Arc<RetainedDriver>,
+    session_registry: Arc<RegistryDriver>,
+    publish_order: Arc<PublishOrder>,
+    late_messages: Arc<LateMessageDriver>,
+    wills: Arc<WillDriver>,
+    takeover: Arc<TakeoverDriver>,
+    standby: Arc<StandbyDriver>,
+    raft: Option<Arc<RaftDriver>>,
+    queries: Arc<QueryDriver>,
+    twins: Arc<TwinWatch>,
+    rounds: Arc<Rounds>,
+    admin: Arc<Admin>,
+    route_inspector: Arc<RouteInspector>,
+    connections: Arc<Connections>,
+    gossip: Arc<dyn Membership>,
+    listener: Mutex<Option<TcpListener>>,
+    local_addr: SocketAddr,
+    /// `host:port` that peers dial.
+    address: String,
+}
+
+/// The listener, advertised address and membership through which nodes find each other.
+struct Entrance {
+    listener: TcpListener,
+    /// `host:port` that peers dial.
+    address: String,
+    membership: Arc<dyn Membership>,
+    /// The credentials that gossip and links share.
+    keyring: Keyring,
+    /// Gossip's replacement for UDP in a cluster with TLS.
+    tunnel: Option<Arc<Tunnel>>,
+}
+
+impl Cluster {
+    /// Builds the features, each from those that it calls. Calls in the other direction go through `this`.
+    fn compose(this: &Weak<Self>, context: Arc<Context>, entrance: Entrance, local_addr: SocketAddr) -> Self {
+        let Entrance { listener, address, membership: gossip, tunnel, .. } = entrance;
+        let membership = MembershipDriver::new(&context, Arc::clone(&gossip), this.clone());
+        let routing = RoutingDriver::new(&context, &membership);
+        let forwarding = ForwardingDriver::new(&context, &membership, &routing);
+        let bans = BanDriver::new(&context);
+        let access = AccessDriver::new(&context, &membership);
+        let shared = SharedDriver::new(&context, &routing, &forwarding);
+        let retained = RetainedDriver::new(&context, &membership);
+        let session_registry = RegistryDriver::new(&context, this.clone());
+        let publish_order = PublishOrder::new(&context, &session_registry);
+        let late_messages = LateMessageDriver::new(&context, &membership, &routing);
+        let wills = WillDriver::new(&context, &membership, &session_registry, &publish_order);
+        let takeover = TakeoverDriver::new(
+            &context,
+            &membership,
+            &routing,
+            &session_registry,
+            &publish_order,
+            &late_messages,
+            &wills,
+        );
+        let is_raft = context.settings.consistency == Consistency::Raft;
+        let raft = is_raft.then(|| RaftDriver::new(&context, &membership, &routing));
+        let standby = StandbyDriver::new(
+            &context,
+            Arc::clone(&gossip),
+            &membership,
+            &routing,
+            &forwarding,
+            &takeover,
+            &wills,
+            raft.clone(),
+        );
+        let queries = QueryDriver::new(&context);
+        let twins = TwinWatch::new(&context, &membership);
+        let rounds = Arc::new(Rounds::new(
+            &context,
+            &membership,
+            &routing,
+            &retained,
+            &access,
+            Arc::clone(&gossip),
+            local_addr,
+            &address,
+        ));
+        let admin =
+            Admin::new(&context, &membership, &routing, &forwarding, &retained, &standby, &twins, &rounds);
+        let route_inspector = RouteInspector::new(&context, &membership, &routing);
+        // The list of features. Their frames are written, and their hooks are called, in this order.
+        let mut features: Vec<Arc<dyn Feature>> = vec![
+            membership.clone(),
+            routing.clone(),
+            forwarding.clone(),
+            bans.clone(),
+            access.clone(),
+            shared.clone(),
+            retained.clone(),
+            publish_order.clone(),
+            late_messages.clone(),
+            session_registry.clone(),
+            wills.clone(),
+            queries.clone(),
+            standby.clone(),
+            takeover.clone(),
+        ];
+        features.extend(raft.clone().map(|raft| raft as Arc<dyn Feature>));
+        let connections = Connections::new(&context, &membership, &routing, &forwarding, features, tunnel);
+        Self {
+            context,
+            membership,
+            routing,
+            forwarding,
+            bans,
+            access,
+            shared,
+            retained,
+            session_registry,
+            publish_order,
+            late_messages,
+            wills,
+            takeover,
+            standby,
+            raft,
+            queries,
+            twins,
+            rounds,
+            admin,
+            route_inspector,
+            connections,
+            gossip,
+            listener: Mutex::new(Some(listener)),
+            local_addr,
+            address,
+        }
+    }
+
+    /// Message ids and stamps.
+    #[must_use]
+    pub fn context(&self) -> &Context {
+        &self.context
+    }
+
+    /// Peers, and this node's own standing among them.
+    #[must_use]
+    pub fn membership(&self) -> &MembershipDriver {
+        &self.membership
+    }
+
+    /// The routes of this node and of its peers.
+    #[must_use]
+    pub fn routing(&self) -> &RoutingDriver {
+        &self.routing
+    }
+
+    /// Publishes on their way to peers.
+    #[must_use]
+    pub fn forwarding(&self) -> &ForwardingDriver {
+        &self.forwarding
+    }
+
+    /// Shared subscriptions with members at other nodes.
+    #[must_use]
+    pub fn shared(&self) -> &SharedDriver {
+        &self.shared
+    }
+
+    /// The retained messages of other nodes.
+    #[must_use]
+    pub fn retained(&self) -> &RetainedDriver {
+        &self.retained
+    }
+
+    /// Sessions that move between nodes.
+    #[must_use]
+    pub fn takeover(&self) -> &TakeoverDriver {
+        &self.takeover
+    }
+
+    /// The standbys of this node, and this node as the standby of others.
+    #[must_use]
+    pub fn standby(&self) -> &StandbyDriver {
+        &self.standby
+    }
+
+    /// This node's part in Raft mode; `None` in gossip mode.
+    #[must_use]
+    pub fn raft(&self) -> Option<&RaftDriver> {
+        self.raft.as_deref()
+    }
+
+    /// Waits until `[cluster.health]` ends the node, and returns its exit code.
+    pub async fn unavailable(&self) -> u8 {
+        health::await_unavailable(&self.context.settings.health, &self.membership, self.raft()).await
+    }
+
+    /// The number of nodes that are to have this node's sessions, itself included.
+    #[must_use]
+    pub fn copies(&self) -> usize {
+        self.context.settings.copies
+    }
+
+    /// The registry of which node has which session.
+    #[must_use]
+    pub fn session_registry(&self) -> &RegistryDriver {
+        &self.session_registry
+    }
+
+    /// The order of a client's publishes across its connections.
+    #[must_use]
+    pub fn publish_order(&self) -> &PublishOrder {
+        &self.publish_order
+    }
+
+    /// Wills that nodes hold for each other.
+    #[must_use]
+    pub fn wills(&self) -> &WillDriver {
+        &self.wills
+    }
+
+    /// The replication of bans.
+    #[must_use]
+    pub fn bans(&self) -> &BanDriver {
+        &self.bans
+    }
+
+    /// The replication of users, access rules and API keys.
+    #[must_use]
+    pub fn access(&self) -> &AccessDriver {
+        &self.access
+    }
+
+    /// Queries to other nodes.
+    #[must_use]
+    pub fn queries(&self) -> &QueryDriver {
+        &self.queries
+    }
+
+    /// Status and explanations for operators.
+    #[must_use]
+    pub fn admin(&self) -> &Admin {
+        &self.admin
+    }
+
+    /// Listings of the route table.
+    #[must_use]
+    pub fn route_inspector(&self) -> &RouteInspector {
+        &self.route_inspector
+    }
+
+    /// The credentials in force.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        &self.context.endpoint.keyring
+    }
+
+    /// The bound TCP address; the UDP one is the same.
+    #[must_use]
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local_addr
+    }
+
+    /// `host:port` that peers dial.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// This node's identity.
+    #[must_use]
+    pub fn identity(&self) -> &Identity {
+        &self.context.identity
+    }
+
+    /// Number of clients to disconnect per second while draining.
+    #[must_use]
+    pub fn drain_rate(&self) -> NonZeroU32 {
+        self.context.settings.drain_rate
+    }
+
+    /// Maximum drain time after a stop signal. Zero stops the node immediately.
+    #[must_use]
+    pub fn drain_timeout(&self) -> Duration {
+        self.context.settings.drain_timeout
+    }
+
+    /// Advertises this node's HTTP address. A wildcard address is replaced by the host of the mesh address.
+    pub fn set_http(&self, address: SocketAddr) {
+        self.rounds.set_http(reachable(address, &self.address));
+    }
+
+    /// Whether this node has caught up with the cluster, so that its clients get what they subscribe to. Once
+    /// ready, it stays so until it leaves.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.rounds.is_caught_up()
+    }
+
+    /// Whether the retained messages that this node holds are those of the flock, as far as it can know: it is ready, or
+    /// has waited long enough since its start.
+    #[must_use]
+    pub fn has_retained(&self) -> bool {
+        self.is_ready() || self.context.is_join_over()
+    }
+
+    /// Waits until this node first becomes [ready](Cluster::is_ready) or the join times out. Earlier
+    /// publishes would miss subscribers on other nodes.
+    pub async fn caught_up(&self) {
+        let is_parting = || {
+            self.membership.is_forgotten() || self.membership.is_draining() || self.membership.is_leaving()
+        };
+        come_true(|| self.has_retained() || is_parting()).await;
+    }
+
+    /// Leaves gracefully within `grace`: finishes outgoing session transfers, says goodbye on every link and
+    /// by gossip, waits for acknowledgements, and stops. With standbys, first waits until no session depends on this
+    /// node for a copy.
+    pub async fn leave(&self, grace: Duration) {
+        if let Some(raft) = &self.raft {
+            raft.leave().await;
+        }
+        self.standby.retire().await;
+        let deadline = now() + grace;
+        // Peers abandon session transfers after the goodbye. New transfers can keep starting, so they get
+        // only half the time; the rest is for flushing.
+        let parting = now() + grace / 2;
+        // After the goodbye, peers admit this node's former clients, so those clients' last publishes and
+        // Wills must arrive first.
+        let checkpoint = self.publish_order.make_checkpoint();
+        come_true(|| parting <= now() || self.publish_order.has_reached(checkpoint)).await;
+        // The standbys adopt at the goodbye. On a timeout they lack only what was never acknowledged.
+        _ = tokio::time::timeout_at(parting.into(), self.standby.hand_over()).await;
+        come_true(|| self.takeover.start_leaving(parting <= now())).await;
+        self.say_everything(deadline).await;
+        _ = tokio::time::timeout_at(deadline.into(), self.standby.await_own_adoption()).await;
+        self.gossip.stop().await;
+        // Flush again: peers that had not yet received the goodbye may have requested retained messages.
+        if !self.say_everything(deadline).await {
+            warn!("left the cluster with messages unacknowledged");
+        }
+        self.forwarding.leave_queues(1 < self.standby.status().present);
+        self.context.stop.cancel();
+    }
+
+    /// Waits until the links are flushed. Returns false on timeout.
+    async fn say_everything(&self, deadline: Instant) -> bool {
+        let said = come_true(|| self.has_said_everything());
+        tokio::time::timeout_at(deadline.into(), said).await.is_ok()
+    }
+
+    /// Whether every link that is up is flushed: all frames acknowledged, repair requests answered and the
+    /// goodbye sent.
+    fn has_said_everything(&self) -> bool {
+        if seeded_bugs::has(Bug::HurriedLeave) {
+            return true;
+        }
+        let links: Vec<Arc<Link>> = self.context.links.all();
+        let up: BTreeSet<NodeId> = self
+            .membership
+            .with_peers(|peers| peers.iter().filter(|(_, peer)| peer.link_up).map(|(id, _)| id).collect());
+        // Check the answer first, since its entries move into the peer's queue.
+        let has_said_everything = |link: &Arc<Link>| {
+            link.has_said_bye()
+                && self.retained.has_answered(link)
+                && link.queue.read(|queue| queue.unacknowledged()) == 0
+        };
+        links.iter().filter(|link| up.contains(&link.peer)).all(has_said_everything)
+    }
+}

@@ -1,0 +1,16 @@
+//! MQTT itself: packets, topics, messages and the protocol state of one client.
+//!
+//! Everything here is sans-io. The crate knows no socket, clock, task or other node, and has no async runtime among its
+//! dependencies.
+
+pub mod codec;
+pub mod hashing;
+pub mod log_position;
+pub mod message;
+pub mod seeded_bugs;
+pub mod session;
+pub mod session_log;
+#[cfg(test)]
+mod test_clock;
+pub mod topic;
+pub mod visible;

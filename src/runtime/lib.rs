@@ -1,0 +1,14 @@
+//! The services that every driver uses: sockets and the clock, named tasks, TLS, metrics, the log and the black box.
+//!
+//! The crate knows no session, no peer and no data directory.
+
+pub mod black_box;
+pub mod incidents;
+pub mod logs;
+pub mod metrics;
+pub mod net;
+#[cfg(feature = "simulation")]
+pub mod simulated;
+pub mod tasks;
+pub mod tls;
+pub mod trace;

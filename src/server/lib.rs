@@ -1,0 +1,292 @@
+//! Listeners and connections: sockets in front of the broker.
+//!
+//! Each client has one task with a socket and little else. It reads into a buffer that its thread's
+//! connections share, hands packets to the broker, and writes only what the socket takes at once.
+
+mod acceptor;
+mod bucket;
+mod connect_queue;
+mod connection;
+mod conversation;
+mod counters;
+mod gate;
+mod listeners;
+mod login_backoff;
+mod logins;
+mod newcomers;
+mod password_checks;
+mod port;
+mod settings;
+mod socket;
+mod tap;
+#[cfg(test)]
+mod tests;
+mod throttle;
+mod transport;
+mod unfinished;
+mod wheel;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+pub use acceptor::Acceptor;
+use connect_queue::ConnectQueue;
+use connection::Connection;
+pub use counters::ServerMetrics;
+use flockmq_broker::Broker;
+use flockmq_mqtt::session;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::backoff::Backoff;
+use flockmq_runtime::net::{self, clock};
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tls::{Certificates, Loaded};
+use flockmq_runtime::trace::Tracer;
+use flockmq_runtime::{info, warn};
+pub use listeners::{Listeners, Prepared};
+use newcomers::Newcomers;
+use parking_lot::Mutex;
+use password_checks::PasswordChecks;
+use port::Port;
+pub use settings::{Carrier, Listener, Settings, WebSocketSettings};
+pub use socket::Socket;
+use tokio_util::sync::CancellationToken;
+pub use transport::{Security, wrap};
+use wheel::{TICK, Wheel};
+
+/// A listener's address or certificates cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{problem}")]
+pub struct BindError {
+    /// The key of the configuration, such as `listener.0.bind`.
+    pub key: String,
+    /// The fault.
+    pub problem: String,
+}
+
+/// Open listeners that do not accept yet.
+pub struct Server {
+    listeners: Vec<(Port, Listener, Option<Arc<Certificates>>)>,
+    session: Arc<session::Settings>,
+}
+
+/// State shared by all connections.
+pub struct Shared {
+    broker: Arc<Broker>,
+    metrics: Arc<Metrics>,
+    counters: ServerMetrics,
+    tracer: Arc<Tracer>,
+    tasks: Tasks,
+    password_checks: Arc<PasswordChecks>,
+    /// Total bytes of incomplete or unhandled CONNECTs.
+    unfinished: Arc<AtomicUsize>,
+    connect_queue: Arc<ConnectQueue>,
+    newcomers: Arc<Newcomers>,
+    started: Instant,
+    /// Timer wheel for connect and Keep Alive timeouts.
+    silent: Mutex<Wheel<Watch>>,
+    /// Connections of all listeners, and how many the system allows.
+    open: Arc<AtomicUsize>,
+    open_max: usize,
+    /// The session limits in force, by the name of the listener, and the number of reloads that replaced them.
+    limits: Mutex<BTreeMap<Arc<str>, Arc<session::Settings>>>,
+    reloads: AtomicU32,
+}
+
+/// A scheduled timeout check. Ignored if the connection's timeout has changed since, because a newer entry
+/// then exists.
+struct Watch {
+    connection: Weak<Connection>,
+    silence_max_ms: u32,
+}
+
+impl Server {
+    /// Opens all listeners. `session` are the limits of sessions where a listener has none of its own.
+    ///
+    /// # Errors
+    /// The first address or certificate that cannot be used.
+    pub fn bind(settings: Settings, session: session::Settings) -> Result<Self, BindError> {
+        let tcp = settings.listeners.iter().filter(|listener| listener.carrier == Carrier::Tcp);
+        let binds: Vec<SocketAddr> = tcp.map(|listener| listener.bind).collect();
+        let mut listeners = Vec::with_capacity(settings.listeners.len());
+        for (number, listener) in settings.listeners.into_iter().enumerate() {
+            let bind = listener.bind;
+            // If both the IPv4 and the IPv6 wildcard are configured on a port, each serves only its own
+            // address family.
+            let is_split = bind.ip().is_unspecified()
+                && binds
+                    .iter()
+                    .any(|it| it.is_ipv4() && it.ip().is_unspecified() && it.port() == bind.port());
+            let certificates =
+                read_certificates(number, &listener)?.map(|it| Certificates::new(&listener.name, it));
+            let port = Port::bind(&listener, is_split, certificates.as_ref()).map_err(|error| BindError {
+                key: format!("listener.{number}.bind"),
+                problem: format!("cannot listen on {}: {error}", listener.shown_bind()),
+            })?;
+            listeners.push((port, listener, certificates));
+        }
+        Ok(Self { listeners, session: Arc::new(session) })
+    }
+
+    /// The addresses that clients can connect to, with the ports that the system chose. Unix sockets have none.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.listeners.iter().filter_map(|(port, ..)| port.address()).collect()
+    }
+
+    /// The certificates of the listeners with TLS.
+    pub fn certificates(&self) -> impl Iterator<Item = &Arc<Certificates>> {
+        self.listeners.iter().filter_map(|(.., certificates)| certificates.as_ref())
+    }
+
+    /// Starts to accept as soon as the broker has [caught up](Broker::caught_up), until `closing` is cancelled or `tasks` are
+    /// asked to stop; connections end when the broker closes them.
+    pub fn start(
+        self,
+        broker: Arc<Broker>,
+        metrics: Arc<Metrics>,
+        tasks: &Tasks,
+        closing: &CancellationToken,
+    ) -> Listeners {
+        let shared = Shared::start(broker, metrics, tasks);
+        let mut acceptors = Vec::new();
+        for (port, listener, certificates) in self.listeners {
+            let acceptor =
+                Acceptor::new(Arc::clone(&shared), listener, &self.session).with_certificates(certificates);
+            tasks.spawn_essential(
+                "listener",
+                listen(Arc::clone(&shared), port, acceptor.clone(), closing.clone()),
+            );
+            acceptors.push(acceptor);
+        }
+        Listeners { shared, acceptors }
+    }
+}
+
+/// Reads the TLS files of the listener with this number, if it has any.
+///
+/// # Errors
+/// The first file that cannot be used.
+pub fn read_certificates(number: usize, listener: &Listener) -> Result<Option<Loaded>, BindError> {
+    // QUIC requires an application protocol. Over TCP, clients send the names of other vendors, which are ignored.
+    let alpn: &[&str] = if listener.carrier == Carrier::Quic { &["mqtt"] } else { &[] };
+    let loaded = listener.tls.as_ref().map(|settings| Loaded::read(settings, alpn)).transpose();
+    loaded.map_err(|error| BindError { key: format!("listener.{number}.tls"), problem: error.to_string() })
+}
+
+impl Shared {
+    /// Starts the task that enforces idle timeouts, which runs until `tasks` are asked to stop.
+    #[must_use]
+    pub fn start(broker: Arc<Broker>, metrics: Arc<Metrics>, tasks: &Tasks) -> Arc<Self> {
+        let shared = Arc::new(Self {
+            broker,
+            tracer: Tracer::new(metrics.black_box.clone()),
+            counters: ServerMetrics::new(&metrics),
+            metrics,
+            tasks: tasks.clone(),
+            password_checks: PasswordChecks::new(tasks.clone()),
+            unfinished: Arc::default(),
+            connect_queue: Arc::default(),
+            newcomers: Arc::default(),
+            started: clock::now(),
+            silent: Mutex::new(Wheel::new()),
+            open: Arc::default(),
+            open_max: net::descriptors::for_clients(),
+            limits: Mutex::default(),
+            reloads: AtomicU32::new(0),
+        });
+        tasks.spawn_essential("silence", watch_silence(Arc::clone(&shared)));
+        shared
+    }
+
+    /// Milliseconds of the server's clock.
+    fn ms(&self, now: Instant) -> u64 {
+        now.saturating_duration_since(self.started).as_millis() as u64
+    }
+
+    /// Schedules a check for the time when the connection's idle timeout would expire.
+    fn watch(&self, connection: &Arc<Connection>) {
+        let silence_max_ms = connection.silence_max_ms();
+        if silence_max_ms != 0 {
+            let watch = Watch { connection: Arc::downgrade(connection), silence_max_ms };
+            let mut silent = self.silent.lock();
+            silent.sweep(|watch| watch.connection.strong_count() > 0);
+            silent.add(connection.overdue_at_ms(silence_max_ms), watch);
+        }
+    }
+}
+
+async fn listen(shared: Arc<Shared>, port: Port, acceptor: Acceptor, closing: CancellationToken) {
+    let stopping = shared.tasks.stopping().clone();
+    tokio::select! {
+        () = shared.broker.caught_up() => {}
+        () = stopping.cancelled() => return,
+        () = closing.cancelled() => {}
+    }
+    let listener = acceptor.listener();
+    let bind = listener.shown_bind();
+    info!(%bind, name = %listener.name, transport = %listener.kind(), "listening for MQTT");
+    let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), 0);
+    // Made once, so that a connection does not cost two registrations.
+    let (mut stopped, mut closed) =
+        (std::pin::pin!(stopping.cancelled()), std::pin::pin!(closing.cancelled()));
+    loop {
+        let accepted = tokio::select! {
+            accepted = port.accept() => accepted,
+            () = &mut stopped => return,
+            () = &mut closed => break,
+        };
+        match accepted {
+            Ok(accepted) => {
+                backoff.reset();
+                shared.metrics.sockets.inc();
+                if let Some((socket, address)) = accepted {
+                    acceptor.accept(socket, address);
+                }
+            }
+            Err(error) => {
+                // Out of descriptors or memory: existing connections continue, new ones wait.
+                warn!(%error, "cannot accept a connection");
+                shared.count_refused("accept_error");
+                tokio::time::sleep(backoff.next_pause()).await;
+            }
+        }
+    }
+    // Close the port; established connections continue.
+    drop(port);
+    info!(%bind, "not listening any more");
+    stopping.cancelled().await;
+}
+
+/// Closes connections whose idle timeout has expired and, at shutdown, those still in the handshake.
+async fn watch_silence(shared: Arc<Shared>) {
+    let stopping = shared.tasks.stopping().clone();
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(TICK) => {}
+            () = stopping.cancelled() => break,
+        }
+        let now_ms = shared.ms(clock::now());
+        let due = shared.silent.lock().advance(now_ms);
+        for watch in due {
+            let Some(connection) = watch.connection.upgrade() else { continue };
+            if connection.silence_max_ms() != watch.silence_max_ms {
+                continue;
+            }
+            if connection.is_unread() {
+                connection.on_heard(now_ms);
+            }
+            if connection.overdue_at_ms(watch.silence_max_ms) <= now_ms {
+                connection.set_overdue();
+            } else {
+                shared.watch(&connection);
+            }
+        }
+    }
+    let left: Vec<Watch> = shared.silent.lock().drain().collect();
+    left.iter()
+        .filter_map(|watch| watch.connection.upgrade())
+        .for_each(|connection| connection.set_overdue());
+}

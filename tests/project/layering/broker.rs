@@ -1,0 +1,48 @@
+//! The features of the broker, and the features that each may call.
+
+use super::folders::{Folders, folder};
+
+/// `mod.rs`, `wiring.rs` and `inbound.rs` have no row: they compose the features, and no feature may import `Broker`.
+pub(crate) const BROKER: Folders = Folders {
+    module: "broker",
+    rows: &[
+        folder(
+            "admin",
+            &[
+                "sessions",
+                "publish",
+                "subscribe",
+                "shared",
+                "subscriptions",
+                "access",
+                "topics",
+                "persistence",
+                "retained",
+            ],
+        ),
+        folder("recovery", &["takeover", "wills", "publish", "subscribe", "bans", "persistence", "retained"]),
+        folder("standby", &["takeover", "publish"]),
+        folder(
+            "connect",
+            &["takeover", "sessions", "wills", "subscribe", "shared", "access", "topics", "bans"],
+        ),
+        folder("takeover", &["sessions", "wills", "subscribe", "subscriptions", "access"]),
+        folder("sessions", &["wills", "subscribe", "shared"]),
+        folder("wills", &["publish", "access", "topics", "retained"]),
+        folder("publish", &["shared", "subscriptions", "access", "topics", "persistence", "retained"]),
+        folder("subscribe", &["shared", "subscriptions", "access", "retained"]),
+        folder("shared", &["subscriptions", "strategy"]),
+        folder("subscriptions", &["strategy"]),
+        folder("access", &["topics"]),
+        folder("topics", &[]),
+        folder("bans", &[]),
+        folder("persistence", &[]),
+        folder("clients", &["retained", "strategy"]),
+        folder("retained", &[]),
+        folder("strategy", &[]),
+        folder("clock_jump", &[]),
+        folder("context", &[]),
+        folder("settings", &[]),
+    ],
+    open: &["clients", "clock_jump", "context", "settings"],
+};

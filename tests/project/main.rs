@@ -1,0 +1,8 @@
+//! The project agrees with itself: imports point down, and the pages match the code.
+
+mod guarantees;
+mod layering;
+mod markdown_links;
+mod pages;
+mod spec_coverage;
+mod walks;

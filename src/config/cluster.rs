@@ -99,6 +99,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
 fn check_raft(settings: &Settings, consistency: &Place, election: &Place) -> Result<(), ConfigError> {
     match settings {
         Settings { consistency: Consistency::Gossip, .. } => Ok(()),
+        _ if !cfg!(feature = "raft") => Err(consistency.error(raft::NOT_BUILT)),
         Settings { sessions: false, .. } => Err(consistency.error("Raft mode needs cluster.sessions = true")),
         Settings { suback: SubackMode::Local, .. } => {
             Err(consistency.error("a SUBACK waits for all nodes in Raft mode: remove cluster.suback"))

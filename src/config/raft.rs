@@ -14,6 +14,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 const ALWAYS_ON: &str = "This protects the flock from nodes that were cut off and cannot be switched off.";
 
+pub(super) const NOT_BUILT: &str =
+    "this program is built without Raft mode: install it with `--features raft`";
+
 /// The keys that have no use here, with the sentence that says what replaces them. A `*` stands for any ending.
 const REFUSED: &[(&[&str], &str)] = &[
     (&["proposal_batch_timeout", "batch_append"], "Batches form by themselves: nothing waits for a timer."),
@@ -34,6 +37,9 @@ pub(super) fn read(
     settings: &mut RaftSettings,
 ) -> Result<Place, ConfigError> {
     let mut section = cluster.subsection("raft", "cluster.raft")?;
+    if !cfg!(feature = "raft") {
+        section.refuse(|_| true, NOT_BUILT)?;
+    }
     for (keys, sentence) in REFUSED {
         let fits = |key: &str| {
             keys.iter().any(|it| it.strip_suffix('*').map_or(*it == key, |start| key.starts_with(start)))

@@ -1,6 +1,6 @@
 //! The compression of snapshots. The first byte names the method, so each node may have its own setting.
 
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 
 use crate::settings::Compression;
 
@@ -11,13 +11,18 @@ pub(super) fn compress(method: Compression, bytes: &[u8]) -> io::Result<Vec<u8>>
     let (tag, body) = match method {
         Compression::None => (0, bytes.to_vec()),
         Compression::Zstd => (1, zstd::encode_all(bytes, 1)?),
+        #[cfg(feature = "raft")]
         Compression::Lz4 => (2, lz4_flex::compress_prepend_size(bytes)),
+        #[cfg(feature = "raft")]
         Compression::Zlib => {
             let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
-            encoder.write_all(bytes)?;
+            io::Write::write_all(&mut encoder, bytes)?;
             (3, encoder.finish()?)
         }
+        #[cfg(feature = "raft")]
         Compression::Snappy => (4, snap::raw::Encoder::new().compress_vec(bytes)?),
+        #[cfg(not(feature = "raft"))]
+        _ => return Err(io::ErrorKind::Unsupported.into()),
     };
     Ok([&[tag], &body[..]].concat())
 }
@@ -25,15 +30,19 @@ pub(super) fn compress(method: Compression, bytes: &[u8]) -> io::Result<Vec<u8>>
 /// Returns `None` for malformed bytes, and for contents above [`SNAPSHOT_BYTES_MAX`].
 pub(super) fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
     let (tag, body) = bytes.split_first()?;
+    #[cfg(feature = "raft")]
     let fits = |len: &usize| *len <= SNAPSHOT_BYTES_MAX;
     match tag {
         0 => Some(body.to_vec()),
         1 => read_all(zstd::Decoder::new(body).ok()?),
+        #[cfg(feature = "raft")]
         2 => {
             let (len, block) = lz4_flex::block::uncompressed_size(body).ok().filter(|(len, _)| fits(len))?;
             lz4_flex::decompress(block, len).ok()
         }
+        #[cfg(feature = "raft")]
         3 => read_all(flate2::read::ZlibDecoder::new(body)),
+        #[cfg(feature = "raft")]
         4 => {
             snap::raw::decompress_len(body).ok().filter(fits)?;
             snap::raw::Decoder::new().decompress_vec(body).ok()

@@ -2,6 +2,7 @@
 //! dead node. Sessions, routes and messages travel as in gossip mode. docs/internals/raft.md has the design.
 //!
 //! Everything outside `driver` is sans-io. Only `driver::engine` knows the Raft library.
+#![cfg_attr(not(feature = "raft"), allow(dead_code, reason = "only the engine calls some of the code"))]
 
 mod claims;
 mod command;
@@ -16,5 +17,5 @@ mod proposals;
 mod replica;
 mod roles;
 mod table;
-#[cfg(test)]
+#[cfg(all(test, feature = "raft"))]
 mod tests;

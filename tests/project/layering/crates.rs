@@ -101,7 +101,7 @@ fn every_build_of_tests_has_the_same_libraries() {
     let mut libraries = names(workspace["workspace"].as_table().unwrap(), "dependencies");
     libraries.retain(|name| !name.starts_with("flockmq-"));
     assert_eq!(names(&manifest("tests/libraries"), "dependencies"), libraries);
-    for folder in folders().iter().map(String::as_str).chain([".", "jepsen/sim"]) {
+    for folder in folders().iter().map(String::as_str).chain([".", "jepsen", "jepsen/sim"]) {
         assert!(names(&manifest(folder), "dev-dependencies").contains("flockmq-test-libraries"), "{folder}");
     }
 }

@@ -2,7 +2,7 @@
 
 use openraft::{CommittedLeaderId, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership};
 
-use super::Types;
+use super::running::Types;
 use crate::raft::command::RaftId;
 use crate::raft::log::{Entry, Member, Payload, Position, Roster, SnapshotHead, Vote};
 

@@ -9,7 +9,7 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogId, LogState, RaftLogReader, StorageError, StorageIOError};
 use parking_lot::Mutex;
 
-use super::Types;
+use super::running::Types;
 use super::state_machine::Snapshots;
 use crate::raft::command::{Proposal, RaftId};
 use crate::raft::driver::disk::{RaftDisk, RaftFile};

@@ -14,7 +14,7 @@ use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::Types;
+use super::running::Types;
 use crate::context::Context;
 use crate::node_id::NodeId;
 use crate::raft::command::{GroupId, RaftId};

@@ -8,7 +8,8 @@ use openraft::{EntryPayload, LogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
 use tokio::sync::{Semaphore, watch};
 
 use super::log_store::{Outcome, failed};
-use super::{StateMachine, Types, convert};
+use super::running::Types;
+use super::{StateMachine, convert};
 use crate::context::Context;
 use crate::raft::command::RaftId;
 use crate::raft::compression::{compress, decompress};

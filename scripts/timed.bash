@@ -11,6 +11,10 @@ seconds_since() {
     printf '%d.%02d' $((hundredths / 100)) $((hundredths % 100))
 }
 
+has_python() {
+    python3 -c 'import ensurepip, venv' 2>/dev/null
+}
+
 fail() {
     printf '%s: %s\n' "${0##*/}" "$*" >&2
     exit 1

@@ -23,9 +23,9 @@ pub(crate) struct Cell {
     pub(crate) name: String,
     /// A description for readers.
     pub(crate) about: String,
-    /// The guarantees of FAULTS that the cell tests.
+    /// The promises that the cell tests, by their numbers in README.md.
     pub(crate) promises: Vec<String>,
-    /// When it runs: "ci", "nightly", "soak".
+    /// When it runs: "ci" in the gate, "soak" with all cells, "control" with the controls.
     pub(crate) tags: Vec<String>,
     /// A broker feature that the cell needs and that does not exist yet. Such a cell is listed but not run.
     pub(crate) awaits: Option<String>,
@@ -227,6 +227,18 @@ mod tests {
             order.iter().map(|it| it.name.as_str()).collect::<Vec<_>>(),
             ["much", "other", "again", "long"]
         );
+    }
+
+    #[test]
+    fn the_gate_has_a_cell_for_each_promise_and_each_mode() {
+        let cells = super::all(Path::new(env!("CARGO_MANIFEST_DIR"))).expect("all cells are right");
+        let covered = |tag: &str| -> std::collections::BTreeSet<&String> {
+            let tagged = cells.iter().filter(|cell| cell.tags.iter().any(|it| it == tag));
+            tagged.flat_map(|cell| cell.promises.iter().chain([&cell.mode])).collect()
+        };
+        assert_eq!(covered("ci"), covered("soak"));
+        let is_run = |cell: &Cell| cell.tags.iter().any(|tag| tag == "soak" || tag == "control");
+        assert!(cells.iter().all(is_run), "no command runs a cell without one of these tags");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The command line: `list`, `cell`, `ci`, `controls`, `soak`, `report`.
+//! The command line: `list`, `cell`, `ci`, `all`, `controls`, `soak`, `report`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,8 @@ const USAGE: &str = "\
 usage: jepsen/run COMMAND
   list                                 cells, what they are about, and what is still missing for some
   cell NAME [--seed S] [--seconds T]   one cell
-  ci [--minutes M] [--seed S]          the cells of continuous integration, as many as fit (25 minutes unless given)
+  ci [--seed S]                        the cells of the gate: at least one for each promise
+  all [--minutes M] [--seed S]         every cell once, or as many as fit
   controls [--seed S]                  what has to fail: another broker under faults, bugs that are put in
   soak --hours H [--seed S] [PREFIX]   all cells, or those whose names begin so, again and again with new seeds
   report [--minutes M] [SYSTEM...]     one workload and the same faults for FlockMQ and other brokers, as a table
@@ -31,8 +32,8 @@ options: --jobs N (runs at the same time, 2 unless given), --rate F (publishers 
 /// Time that a cell takes beside its faults: start, agreement, drain, checks.
 const AROUND: Duration = Duration::from_secs(16);
 
-/// Default time limit of `ci` and `controls`.
-const CI_MINUTES: f64 = 25.0;
+/// Time limit of `ci`, `all` and `controls` without `--minutes`, which no machine should reach.
+const MINUTES_MAX: f64 = 600.0;
 
 /// Time for cells that are run again.
 const AGAIN: Duration = Duration::from_secs(300);
@@ -69,6 +70,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<bool> {
         }
         "cell" => one(&named(cells, &home, &options)?, &options),
         "ci" => several(&cells, &options, "ci"),
+        "all" => several(&cells, &options, "soak"),
         "controls" => several(&cells, &options, "control"),
         "soak" => soak(&cells, &options),
         "report" => compare(&Plan::read(&home)?, &options),
@@ -149,7 +151,7 @@ fn several(cells: &[Cell], options: &Options, tag: &str) -> Result<bool> {
         return Ok(true);
     }
     let (began, count) = (Instant::now(), chosen.len());
-    let minutes = options.minutes.unwrap_or(CI_MINUTES);
+    let minutes = options.minutes.unwrap_or(MINUTES_MAX);
     let end = began + Duration::try_from_secs_f64(minutes * 60.0).context("--minutes")?;
     let (chosen, mut notes): (Vec<&Cell>, Vec<String>) = runnable(chosen);
     let chosen = cell::most_telling_first(chosen, AROUND);
@@ -165,9 +167,9 @@ fn several(cells: &[Cell], options: &Options, tag: &str) -> Result<bool> {
     }
     // Repeated at the end, where a shortened log still shows them.
     done.summaries.iter().filter(|it| it.outcome == Outcome::Red).for_each(tell);
-    finish(&format!("{tag}, seed {}", options.seed), &done.summaries, &notes, options)?;
+    finish(&format!("cells with the tag {tag}, seed {}", options.seed), &done.summaries, &notes, options)?;
     // CI must not fail because the machine is slow. The total reports the invalid runs.
-    Ok(if tag == "ci" { done.none_red() } else { done.all_green() })
+    Ok(if tag == "control" { done.all_green() } else { done.none_red() })
 }
 
 /// Returns the cells that can run on this machine, and a reason for each of the others.

@@ -137,7 +137,7 @@ pub(crate) fn certificate(directory: &Path) -> PathBuf {
         .args(["-keyout", "key.pem", "-out", "chain.pem"])
         .current_dir(directory)
         .output()
-        .expect("openssl");
+        .expect("openssl starts: run scripts/setup-tests first");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let read = |name| std::fs::read(directory.join(name)).expect("made above");
     let pem = directory.join("flockmq.pem");

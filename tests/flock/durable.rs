@@ -174,12 +174,11 @@ fn with_long_queues(spec: Spec) -> Spec {
 
 /// A node reports a full disk, and recovers once space is free.
 #[test]
-#[expect(clippy::print_stderr, reason = "a test that could not run must not pass in silence")]
 fn a_node_with_a_full_disk_says_so_and_recovers_by_itself() {
     let mut flock = Flock::empty();
     let directory = flock.directory().join("small");
     let Some(disk) = SmallDisk::mount(&directory, "24m") else {
-        eprintln!("SKIPPED: mounting needs root");
+        crate::support::skip("mounting needs root");
         return;
     };
     let at = flock.spawn(with_long_queues(alone("small")));
@@ -242,13 +241,12 @@ fn a_node_with_a_full_disk_says_so_and_recovers_by_itself() {
 
 /// Queued messages nearly fill the disk, then another file takes the remaining space.
 #[test]
-#[expect(clippy::print_stderr, reason = "a test that could not run must not pass in silence")]
 fn full_disk_recovers_when_clients_consume_their_queues() {
     static PAYLOAD: [u8; 100_000] = [7; 100_000];
     let mut flock = Flock::empty();
     let directory = flock.directory().join("small");
     let Some(disk) = SmallDisk::mount(&directory, "64m") else {
-        eprintln!("SKIPPED: mounting needs root");
+        crate::support::skip("mounting needs root");
         return;
     };
     let at = flock.spawn(with_long_queues(alone("small")));

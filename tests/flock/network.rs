@@ -51,7 +51,6 @@ pub(crate) struct Network {
 impl Network {
     /// Creates a network for `nodes` nodes and moves the calling thread into it. Prints SKIPPED and returns
     /// `None` if namespaces are unavailable.
-    #[expect(clippy::print_stderr, reason = "a test that could not run must not pass in silence")]
     pub(crate) fn new(nodes: usize) -> Option<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -59,7 +58,7 @@ impl Network {
         match network.build() {
             Ok(()) => Some(network),
             Err(problem) => {
-                eprintln!("SKIPPED: no network namespaces here: {problem}");
+                crate::support::skip(&format!("network namespaces need root and nft: {problem}"));
                 None
             }
         }

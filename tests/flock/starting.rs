@@ -42,6 +42,9 @@ fn check_heard(directory: &Path, spec: &Spec, (signal, bit): (&str, u64)) {
 
 #[test]
 fn sigterm_and_sigint_end_a_node_that_is_still_starting_as_process_1_of_a_container_too() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::support::skip("a PID namespace needs root");
+    }
     let flock = Flock::empty();
     // A seed that accepts connections and never responds.
     let silent_seed = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");

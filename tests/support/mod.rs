@@ -15,6 +15,7 @@ pub(crate) mod relay;
 pub(crate) mod wire;
 
 use std::fmt::Debug;
+use std::io::{self, Write as _};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,14 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Interval between checks of a condition.
 const POLL: Duration = Duration::from_millis(10);
+
+/// Says that the current test cannot run here. `scripts/test` lists these lines at its end.
+pub(crate) fn skip(reason: &str) {
+    let line =
+        format!("SKIPPED {}: {}\n", thread::current().name().unwrap_or("a test"), reason.replace('\n', " "));
+    // The test runner hides what `eprintln!` prints in a test that passes.
+    io::stderr().write_all(line.as_bytes()).expect("stderr is open");
+}
 
 /// Polls `look` until it returns a value. Panics with `what` after `limit`.
 #[track_caller]

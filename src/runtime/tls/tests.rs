@@ -119,7 +119,8 @@ fn distinguished_name_is_the_one_that_openssl_prints() {
         folder.put("req.cnf", format!("[req]\ndistinguished_name = dn\nstring_mask = {mask}\n[dn]\n"));
         let openssl = |arguments: String| {
             let mut command = std::process::Command::new("openssl");
-            let output = command.args(arguments.split(' ')).current_dir(folder.0.path()).output().unwrap();
+            let output = command.args(arguments.split(' ')).current_dir(folder.0.path()).output();
+            let output = output.expect("openssl starts: run scripts/setup-tests first");
             assert!(output.status.success(), "{output:?}");
             output.stdout
         };

@@ -1,6 +1,6 @@
-//! Compatibility with release 325ddfb: its data directory opens whole, and its names still exist.
+//! Compatibility with each release: its data directory opens whole, and its names still exist.
 //!
-//! The files in `tests/released` record that release and never change. `scripts/mixed-flock` covers mixed clusters.
+//! The files in `tests/released` record the releases and never change. `scripts/mixed-flock` covers mixed clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,14 +19,70 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, PROGRAM, SECRET, Spec, flockmq};
 use crate::support::{PATIENCE, http, wait_for, wait_until, wire};
 
-/// Unix time at which the data directory was written.
-const WRITTEN_AT: i64 = 1_797_969_488;
+/// The facts about a release's files that `expected.json` lacks.
+struct Release {
+    /// The folder in `tests/released`, named after the release's commit.
+    folder: &'static str,
+    /// Unix time at which the data directory was written.
+    written_at: i64,
+    /// The node identifier in the data directory.
+    node_id: &'static str,
+    /// Some keys of `every-key.toml` exclude each other. Each list has the beginnings of the lines that one try omits.
+    omissions: &'static [&'static [&'static str]],
+}
 
-/// The node identifier in the data directory.
-const NODE_ID: &str = "660ff8243bc045a65a20302c9694c97b";
+/// Runs every check for each release, in a module of its own.
+macro_rules! releases {
+    ($($module:ident: $release:expr,)*) => {$(
+        mod $module {
+            use super::Release;
+
+            pub(super) const RELEASE: Release = $release;
+
+            releases! {
+                @tests
+                the_data_directory_opens_whole
+                the_data_directory_is_whole_at_a_second_start
+                the_data_directory_is_whole_after_a_crash_of_the_upgraded_node
+                the_delayed_message_is_published_when_it_is_due
+                every_command_and_flag_exists
+                every_config_key_is_accepted
+                every_metric_exists
+                every_field_of_the_http_api_exists
+            }
+        }
+    )*};
+    (@tests $($check:ident)*) => {$(
+        #[test]
+        fn $check() {
+            super::$check(&RELEASE);
+        }
+    )*};
+}
+
+releases! {
+    v0_1_0: Release {
+        folder: "325ddfb",
+        written_at: 1_797_969_488,
+        node_id: "660ff8243bc045a65a20302c9694c97b",
+        omissions: &[&["secret ="], &["secret_file ="]],
+    },
+    v0_2_0: Release {
+        folder: "b65cb55",
+        written_at: 1_798_404_242,
+        node_id: "4879cca7f4a14c9f977193de9a669997",
+        omissions: &[
+            &["secret =", "accepted_secret =", "user = \"ann\"", "password_file = \"secret\""],
+            &["secret_file =", "accepted_secret_file =", "token_file ="],
+        ],
+    },
+}
 
 /// The CONNACK reason code for a banned client.
 const BANNED: u8 = 0x8A;
+
+/// The SUBACK reason code for a forbidden subscription.
+const NOT_AUTHORIZED: u8 = 0x87;
 
 /// The contents of the data directory, from `expected.json`.
 #[derive(Deserialize)]
@@ -45,6 +101,13 @@ struct Expected {
     share: usize,
     delayed: u32,
     banned: String,
+    /// The users, with one password, the Topic Filter that a rule denies, and the keys in the file `access`.
+    #[serde(default)]
+    users: Vec<String>,
+    password: Option<String>,
+    denied: Option<String>,
+    #[serde(default)]
+    keys: Vec<String>,
 }
 
 /// The names that users rely on, from `surface.json`.
@@ -57,54 +120,52 @@ struct Surface {
     metrics: BTreeSet<String>,
     /// JSON fields by path below `/api/v1`.
     http: BTreeMap<String, BTreeSet<String>>,
+    /// `METHOD PATH` for each route of the OpenAPI document, and `METHOD PATH NAME` for each parameter.
+    #[serde(default)]
+    api: BTreeSet<String>,
 }
 
-#[test]
-fn the_data_directory_opens_whole() {
+fn the_data_directory_opens_whole(release: &Release) {
     let clock = Clock::new();
-    check_contents(&open(&clock).nodes[0]);
+    check_contents(release, &open(release, &clock).nodes[0]);
 }
 
-#[test]
-fn the_data_directory_is_whole_at_a_second_start() {
+fn the_data_directory_is_whole_at_a_second_start(release: &Release) {
     let clock = Clock::new();
-    let mut flock = open(&clock);
+    let mut flock = open(release, &clock);
     let node = &mut flock.nodes[0];
     stop(node);
     start(node);
-    check_contents(node);
+    check_contents(release, node);
 }
 
-#[test]
-fn the_data_directory_is_whole_after_a_crash_of_the_upgraded_node() {
+fn the_data_directory_is_whole_after_a_crash_of_the_upgraded_node(release: &Release) {
     let clock = Clock::new();
-    let mut flock = open(&clock);
+    let mut flock = open(release, &clock);
     let node = &mut flock.nodes[0];
     node.kill();
     start(node);
-    check_contents(node);
+    check_contents(release, node);
 }
 
 /// The message is due 46 days after the data directory was written.
-#[test]
-fn the_delayed_message_is_published_when_it_is_due() {
+fn the_delayed_message_is_published_when_it_is_due(release: &Release) {
     let clock = Clock::new();
-    let mut flock = open(&clock);
+    let mut flock = open(release, &clock);
     let node = &mut flock.nodes[0];
     let mut subscriber = resume(node, "half-sent");
     subscriber.subscribe("later", 1);
     subscriber.disconnect();
     stop(node);
-    set_age(&clock, 47);
+    set_age(release, &clock, 47);
     start(node);
     // A node holds back overdue messages for its first 10 s, in case its clock is wrong.
     assert_eq!(resume(node, "half-sent").message(2 * PATIENCE), Some(message("later", "in a long time", 1)));
 }
 
 /// Asks the parser instead of reading the help, which hides aliases.
-#[test]
-fn every_command_and_flag_exists() {
-    for (command, flags) in surface().commands {
+fn every_command_and_flag_exists(release: &Release) {
+    for (command, flags) in surface(release).commands {
         let parse = |flag: &str| {
             // A flag may take the first `--help` as its value.
             let words: Vec<&str> = command.split_whitespace().chain([flag, "--help", "--help"]).collect();
@@ -119,12 +180,11 @@ fn every_command_and_flag_exists() {
     }
 }
 
-#[test]
-fn every_config_key_is_accepted() {
-    let config = read("every-key.toml");
+fn every_config_key_is_accepted(release: &Release) {
+    let config = read(release, "every-key.toml");
     let listed = fields(&toml::from_str(&config).expect("the file is TOML"));
     let listed: BTreeSet<String> = listed.iter().map(|field| field[1..].replace("[]", "")).collect();
-    for key in surface().keys {
+    for key in surface(release).keys {
         assert!(listed.contains(&key), "every-key.toml lacks {key}");
     }
     let directory = tempfile::tempdir().expect("there is room");
@@ -134,53 +194,75 @@ fn every_config_key_is_accepted() {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("the file is ours");
     };
     write("secret", SECRET);
-    write("passwords", "");
-    // These two keys exclude each other.
-    for omitted in ["secret =", "secret_file ="] {
-        write("node.toml", &config.replace(omitted, "#"));
+    write("next-secret", &SECRET.to_uppercase());
+    for empty in ["passwords", "acl", "api-users"] {
+        write(empty, "");
+    }
+    write("revoked.pem", &read(release, "../revoked.pem"));
+    run(Command::new(PROGRAM).args(["cert", "demo", "certs"]).current_dir(&directory));
+    for omitted in release.omissions {
+        // Only a program with the feature takes an endpoint.
+        let is_built = |line: &&str| cfg!(feature = "opentelemetry") || !line.starts_with("endpoint =");
+        let lines = config.lines().filter(|line| !omitted.iter().any(|start| line.starts_with(start)));
+        write("node.toml", &lines.filter(is_built).collect::<Vec<_>>().join("\n"));
         run(Command::new(PROGRAM).args(["check-config", "node.toml"]).current_dir(&directory));
     }
 }
 
-#[test]
-fn every_metric_exists() {
+fn every_metric_exists(release: &Release) {
     let (flock, _clients) = busy_flock();
-    wait_listed("/metrics", &surface().metrics, || {
+    wait_listed("/metrics", &surface(release).metrics, || {
         let page = get(&flock.nodes[0], "/metrics");
         page.lines().filter_map(|line| line.split(['{', ' ']).next()).map(str::to_owned).collect()
     });
 }
 
-#[test]
-fn every_field_of_the_http_api_exists() {
+fn every_field_of_the_http_api_exists(release: &Release) {
     let (flock, _clients) = busy_flock();
-    for (path, released) in surface().http {
+    for (path, released) in surface(release).http {
         wait_listed(&path, &released, || fields(&api(&flock.nodes[0], &path)));
     }
 }
 
+#[test]
+fn every_route_and_parameter_of_0_2_0_exists() {
+    let flock = Flock::start(1);
+    let document = api(&flock.nodes[0], "openapi.json");
+    let mut found = BTreeSet::new();
+    for (path, methods) in document["paths"].as_object().expect("the document has paths") {
+        for (method, operation) in methods.as_object().expect("a path has methods") {
+            let names = operation["parameters"].as_array().into_iter().flatten();
+            found.extend(names.filter_map(|it| Some(format!("{method} {path} {}", it["name"].as_str()?))));
+            found.insert(format!("{method} {path}"));
+        }
+    }
+    let released = surface(&v0_2_0::RELEASE).api;
+    assert!(100 < released.len(), "{released:?}");
+    assert_eq!(&released - &found, BTreeSet::new());
+}
+
 /// Starts a node on a copy of the data directory, one day after it was written. Only ports and the directory's
 /// location differ from `node.toml`.
-fn open(clock: &Clock) -> Flock {
+fn open(release: &Release, clock: &Clock) -> Flock {
     let mut flock = Flock::empty();
-    let archive = fixture("data.tar.gz");
+    let archive = fixture(release, "data.tar.gz");
     run(Command::new("tar").args(["--no-same-owner", "-xzf"]).arg(archive).arg("-C").arg(flock.directory()));
-    set_age(clock, 1);
+    set_age(release, clock, 1);
     let mut spec = Spec { environment: clock.environment(), ..Spec::new("released") };
     spec.environment.extend([
         ("FLOCKMQ__DATA_DIR".to_owned(), flock.directory().join("data").display().to_string()),
         ("FLOCKMQ__HTTP__BIND".to_owned(), format!("{}:{}", spec.host, spec.http_port)),
     ]);
-    let config = read("node.toml").replace(":1883", &format!(":{}", spec.mqtt_port));
+    let config = read(release, "node.toml").replace(":1883", &format!(":{}", spec.mqtt_port));
     flock.nodes.push(Node::spawn_with(spec, flock.directory(), &config));
     flock.nodes[0].wait_ready();
     flock
 }
 
 /// Sets the clock to `days` after the data directory was written, whatever the date is today.
-fn set_age(clock: &Clock, days: i64) {
+fn set_age(release: &Release, clock: &Clock, days: i64) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("1970 is over").as_secs().cast_signed();
-    clock.set(&format!("{:+}", WRITTEN_AT + days * 86_400 - now));
+    clock.set(&format!("{:+}", release.written_at + days * 86_400 - now));
 }
 
 fn stop(node: &mut Node) {
@@ -193,9 +275,10 @@ fn start(node: &mut Node) {
     node.wait_ready();
 }
 
-fn check_contents(node: &Node) {
-    let expected: Expected = serde_json::from_str(&read("expected.json")).expect("the fixture is valid");
-    assert_eq!(api(node, "cluster")["id"], NODE_ID);
+fn check_contents(release: &Release, node: &Node) {
+    let expected: Expected =
+        serde_json::from_str(&read(release, "expected.json")).expect("the fixture is valid");
+    assert_eq!(api(node, "cluster")["id"], release.node_id);
     check_keepers(node, &expected);
     check_queue(node, "in-flight", "flight", expected.in_flight);
     check_queue(node, "member", "work", expected.share);
@@ -204,6 +287,22 @@ fn check_contents(node: &Node) {
     let delayed = || node.metric("flockmq_delayed");
     wait_until("the delayed message waits", PATIENCE, delayed, |count| *count == f64::from(expected.delayed));
     assert_eq!(Client::refusal(node.mqtt(), &Options::new(Version::V5, &expected.banned)), Some(BANNED));
+    check_access(node, &expected);
+}
+
+fn check_access(node: &Node, expected: &Expected) {
+    let names = |list: &str| -> Vec<String> {
+        let entries = api(node, list)[list].as_array().expect("the API lists them").clone();
+        entries.iter().map(|entry| entry["name"].as_str().expect("each has a name").to_owned()).collect()
+    };
+    assert_eq!((names("users"), names("keys")), (expected.users.clone(), expected.keys.clone()));
+    let (Some(password), Some(denied)) = (&expected.password, &expected.denied) else { return };
+    for user in &expected.users {
+        let login = |password: &str| Options::new(Version::V5, user).user(user, password);
+        assert!(Client::refusal(node.mqtt(), &login("wrong")).is_some(), "{user} needs no password");
+        let mut client = Client::connect(node.mqtt(), &login(password));
+        assert_eq!(client.try_subscribe(denied, 1), NOT_AUTHORIZED);
+    }
 }
 
 /// One new message for each stored subscription proves that the subscription still works.
@@ -327,14 +426,14 @@ fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {output:?}");
 }
 
-fn surface() -> Surface {
-    serde_json::from_str(&read("surface.json")).expect("the fixture is valid")
+fn surface(release: &Release) -> Surface {
+    serde_json::from_str(&read(release, "surface.json")).expect("the fixture is valid")
 }
 
-fn read(name: &str) -> String {
-    fs::read_to_string(fixture(name)).expect("the fixture exists")
+fn read(release: &Release, name: &str) -> String {
+    fs::read_to_string(fixture(release, name)).expect("the fixture exists")
 }
 
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/325ddfb").join(name)
+fn fixture(release: &Release, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release.folder).join(name)
 }

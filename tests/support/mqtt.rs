@@ -216,6 +216,12 @@ impl Client {
     /// Subscribes to one filter and returns after its SUBACK.
     #[track_caller]
     pub(crate) fn subscribe(&mut self, filter: &str, qos: u8) {
+        assert_eq!(self.try_subscribe(filter, qos), qos, "the code for {filter}");
+    }
+
+    /// Subscribes to one filter and returns the code in its SUBACK.
+    #[track_caller]
+    pub(crate) fn try_subscribe(&mut self, filter: &str, qos: u8) -> u8 {
         let packet_id = self.next_packet_id();
         let mut body = packet_id.to_be_bytes().to_vec();
         wire::properties(&mut body, self.version, &[]);
@@ -223,8 +229,7 @@ impl Client {
         body.push(qos);
         self.send(&wire::packet(wire::SUBSCRIBE, &body));
         let answer = self.answer(wire::SUBACK, packet_id);
-        let code = answer.body.last().copied().expect("SUBACK has a code for each filter");
-        assert_eq!(code, qos, "the code for {filter} in {answer:?}");
+        answer.body.last().copied().expect("SUBACK has a code for each filter")
     }
 
     /// Unsubscribes from one filter and returns after its UNSUBACK.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flockmq_runtime::net::ask::encode;
+use percent_encoding::percent_decode_str;
 
 /// Why a query is not understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,18 +73,13 @@ impl Query {
 }
 
 fn decode(text: &str) -> Result<Result<String, std::string::FromUtf8Error>, QueryError> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let mut digit = || rest.next().and_then(|byte| char::from(byte).to_digit(16));
-        let (Some(high), Some(low)) = (digit(), digit()) else { return Err(QueryError::Percent) };
-        bytes.push((high << 4 | low) as u8);
+    // The library would pass a malformed escape through as text.
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit));
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(QueryError::Percent);
     }
-    Ok(String::from_utf8(bytes))
+    Ok(String::from_utf8(percent_decode_str(text).collect()))
 }
 
 #[cfg(test)]

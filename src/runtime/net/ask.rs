@@ -8,10 +8,16 @@ use hyper::body::Bytes;
 pub use hyper::{Method, StatusCode};
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{TcpStream, dial_tls, names};
+
+/// The bytes that are encoded in a path segment: all but the unreserved characters of RFC 3986.
+const ENCODED_IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The bytes that are encoded in a query value. Slashes stay, so that topics remain readable.
+const ENCODED_IN_QUERY: &AsciiSet = &ENCODED_IN_SEGMENT.remove(b'/');
 
 /// The credentials and the transport of a request. The default is anonymous, in plain text.
 #[derive(Default)]
@@ -132,22 +138,13 @@ async fn exchange(
 /// Percent-encodes a query value, except for unreserved characters and `/`.
 #[must_use]
 pub fn encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => {
-                encoded.push(char::from(byte));
-            }
-            _ => encoded += &format!("%{byte:02X}"),
-        }
-    }
-    encoded
+    utf8_percent_encode(text, ENCODED_IN_QUERY).to_string()
 }
 
 /// Percent-encodes a path segment, including `/`.
 #[must_use]
 pub fn encode_segment(text: &str) -> String {
-    encode(text).replace('/', "%2F")
+    utf8_percent_encode(text, ENCODED_IN_SEGMENT).to_string()
 }
 
 #[cfg(test)]

@@ -1,18 +1,16 @@
 //! Serves the dashboard's files from `src/dashboard`, and tells the dashboard what its user may do.
-//!
-//! A release build embeds the files. A debug build reads them from the source tree at each request.
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State as Shared};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use rust_embed::Embed;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::State;
 use super::changes::{Refusal, allow};
+use super::dashboard_files;
 use super::logins::Caller;
 use super::openapi::{Routes, serve};
 
@@ -27,10 +25,6 @@ const MEDIA_TYPES: [(&str, &str); 4] = [
     (".svg", "image/svg+xml"),
     (".txt", "text/plain; charset=utf-8"),
 ];
-
-#[derive(Embed)]
-#[folder = "../dashboard"]
-struct Files;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, page, asset, whoami);
@@ -52,25 +46,19 @@ async fn page() -> Result<Response, Refusal> {
         (status = 404, description = "The dashboard has no such file.")))]
 async fn asset(path: Result<Path<String>, PathRejection>) -> Result<Response, Refusal> {
     let Path(path) = path.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
-    // A debug build hands the path to the file system.
-    let is_plain = |part: &str| {
-        part.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && part.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
-    };
-    match MEDIA_TYPES.iter().find(|(extension, _)| path.ends_with(extension)) {
-        Some((_, media_type)) if path.split('/').all(is_plain) => file(&path, media_type),
-        _ => Err(missing()),
-    }
+    let (_, media_type) =
+        MEDIA_TYPES.iter().find(|(extension, _)| path.ends_with(extension)).ok_or_else(missing)?;
+    file(&path, media_type)
 }
 
 fn file(path: &str, media_type: &'static str) -> Result<Response, Refusal> {
-    let file = Files::get(path).ok_or_else(missing)?;
+    let contents = dashboard_files::get(path).ok_or_else(missing)?;
     let headers = [
         (header::CONTENT_TYPE, media_type),
         (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
         (header::REFERRER_POLICY, "same-origin"),
     ];
-    Ok((headers, file.data).into_response())
+    Ok((headers, contents).into_response())
 }
 
 fn missing() -> Refusal {

@@ -12,6 +12,7 @@ mod configuration;
 mod connection;
 mod counters;
 mod dashboard;
+mod dashboard_files;
 mod explain;
 mod failed_logins;
 mod flock;

@@ -30,7 +30,7 @@ const fn row(module: &'static str, may_import: &'static [Arrow], leaves: bool) -
     Row { module, may_import, leaves }
 }
 
-/// The types that `config` may import: module settings and the types of their fields.
+/// The names that `config` may import: module settings, the types of their fields, and their parsers.
 const SETTINGS: &[&str] = &[
     "*Settings",
     "Carrier",
@@ -47,6 +47,7 @@ const SETTINGS: &[&str] = &[
     "SharedStrategy",
     "SubackMode",
     "UserNameField",
+    "parse_network",
 ];
 
 /// The types of `message` that the black box records.
@@ -212,6 +213,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("codec", &[], false),
     row("net", &[all("simulated")], false),
     row("incidents", &[all("logs")], false),
+    row("files", &[], false),
     row("visible", &[], false),
     row("hashing", &[], false),
     row("tasks", &[all("logs"), all("simulated")], false),
@@ -227,7 +229,7 @@ pub(crate) const FOLDERS: &[Folders] = &[super::broker::BROKER, super::cluster::
 
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] =
-    &["black_box", "hashing", "incidents", "logs", "metrics", "tasks", "visible"];
+    &["black_box", "files", "hashing", "incidents", "logs", "metrics", "tasks", "visible"];
 
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] =
@@ -280,7 +282,7 @@ pub(crate) const SANS_IO_WORDS: &[(&str, &str)] = &[
 ];
 
 /// Modules that a sans-io file inside a driver's module does not import, though its neighbours may.
-pub(crate) const NOT_FOR_SANS_IO: &[&str] = &["net", "metrics", "tasks"];
+pub(crate) const NOT_FOR_SANS_IO: &[&str] = &["files", "net", "metrics", "tasks"];
 
 /// A file should have 150 to 400 lines. Tables and tests may make a file longer, but above this limit it
 /// covers more than one subject.

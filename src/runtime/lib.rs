@@ -1,8 +1,10 @@
-//! The services that every driver uses: sockets and the clock, named tasks, TLS, metrics, the log and the black box.
+//! The services that every driver uses: sockets and the clock, named tasks, files, TLS, metrics, the log and the
+//! black box.
 //!
 //! The crate knows no session, no peer and no data directory.
 
 pub mod black_box;
+pub mod files;
 pub mod incidents;
 pub mod logs;
 pub mod metrics;

@@ -4,9 +4,11 @@
 //! before the header counts them, so a crash leaves the old body or the new one, and any other state is damage.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+
+use flockmq_runtime::files::{FileMode, replace_file};
 
 use super::engine::EngineError;
 
@@ -89,19 +91,7 @@ impl AccessFile {
     pub fn replace(&mut self, body: &[u8]) -> io::Result<()> {
         self.header = None;
         let (len, checksum) = (body.len() as u64, checksum(body));
-        let new = self.path().with_extension("new");
-        _ = fs::remove_file(&new); // A crash may have left one.
-        let written =
-            File::options().write(true).create_new(true).mode(0o600).open(&new).and_then(|mut file| {
-                file.write_all(&header(len, checksum))?;
-                file.write_all(body)?;
-                file.sync_all()
-            });
-        if let Err(error) = written.and_then(|()| fs::rename(&new, self.path())) {
-            _ = fs::remove_file(&new);
-            return Err(error);
-        }
-        File::open(&self.data_dir)?.sync_all()?;
+        replace_file(&self.path(), &[&header(len, checksum), body], FileMode::OwnerOnly)?;
         self.header = Some((len, checksum));
         Ok(())
     }

@@ -5,10 +5,11 @@
 //! incarnation is ever used twice. A locked file keeps a second process out.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use flockmq_runtime::files::{FileMode, replace_file};
 use serde::{Deserialize, Serialize};
 
 use super::disk::{MARK_FILE, STORE_DIRECTORY};
@@ -173,27 +174,13 @@ impl DataDir {
         let stored =
             Stored { form: FORM, node: format!("{:032x}", identity.node), incarnation: identity.incarnation };
         let text = serde_json::to_string(&stored).map_err(io::Error::other);
-        let written = text.and_then(|text| match self.replace(path, &text) {
+        let written = text.and_then(|text| match replace_file(path, &[text.as_bytes()], FileMode::Umask) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 overwrite(path, text).map_err(|_| error)
             }
             outcome => outcome,
         });
         written.map_err(|error| io_error("write", path, error))
-    }
-
-    fn replace(&self, path: &Path, text: &str) -> io::Result<()> {
-        let new_path = path.with_extension("new");
-        let written = File::create(&new_path).and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        });
-        if written.is_err() {
-            _ = fs::remove_file(&new_path); // A full disk may have left a partial file.
-        }
-        written?;
-        fs::rename(&new_path, path)?;
-        File::open(&self.path)?.sync_all()
     }
 }
 

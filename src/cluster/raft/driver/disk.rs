@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use flockmq_runtime::files::{FileMode, replace_file, sync_directory};
 use flockmq_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 
@@ -95,12 +96,7 @@ impl Files {
             fs::create_dir(&self.directory)?;
             self.directory.parent().map_or(Ok(()), sync_directory)?;
         }
-        let draft = path.with_extension("new");
-        let mut new = File::create(&draft)?;
-        new.write_all(bytes)?;
-        new.sync_all()?;
-        fs::rename(draft, path)?;
-        sync_directory(&self.directory)
+        replace_file(&path, &[bytes], FileMode::Umask)
     }
 
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
@@ -113,11 +109,6 @@ impl Files {
         file.write_all(bytes)?;
         file.sync_data()
     }
-}
-
-/// Makes the names in a directory durable, on systems that can open one.
-fn sync_directory(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 
 #[async_trait]

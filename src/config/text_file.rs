@@ -1,10 +1,12 @@
 //! Reads files named in the configuration, with a size limit and a timeout.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
+
+use flockmq_runtime::files::read_at_most;
 
 /// Size limit of a secret's file; anything larger is the wrong file.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
@@ -73,15 +75,9 @@ pub(super) fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 }
 
 fn read_whole(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    File::open(path)?.take(bytes_max + 1).read_to_end(&mut text)?;
-    if bytes_max < text.len() as u64 {
-        return Err(io::Error::new(
-            io::ErrorKind::FileTooLarge,
-            format!("it has more than {bytes_max} bytes"),
-        ));
-    }
-    Ok(text)
+    let too_large =
+        || io::Error::new(io::ErrorKind::FileTooLarge, format!("it has more than {bytes_max} bytes"));
+    read_at_most(path, bytes_max)?.ok_or_else(too_large)
 }
 
 #[cfg(unix)]

@@ -1,7 +1,7 @@
 //! Whole files: atomic replacement, and reading with a size limit. Every function blocks.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
 /// The permissions of a new file.
@@ -34,6 +34,16 @@ pub fn replace_file(path: &Path, pieces: &[&[u8]], mode: FileMode) -> io::Result
 /// The directory cannot be opened or synced.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
+}
+
+/// Reads a file or a pipe to its end. Returns `None` if it has more than `bytes_max` bytes.
+///
+/// # Errors
+/// The file cannot be opened or read.
+pub fn read_at_most(path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes)?;
+    Ok((bytes.len() as u64 <= bytes_max).then_some(bytes))
 }
 
 fn write_draft(draft: &Path, pieces: &[&[u8]], mode: FileMode) -> io::Result<()> {
@@ -72,6 +82,14 @@ mod tests {
                 assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0);
             }
         }
+    }
+
+    #[test]
+    fn file_of_exactly_the_limit_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "abc").unwrap();
+        assert_eq!(read_at_most(file.path(), 3).unwrap(), Some(b"abc".to_vec()));
+        assert_eq!(read_at_most(file.path(), 2).unwrap(), None);
     }
 
     #[test]

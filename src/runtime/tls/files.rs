@@ -1,8 +1,7 @@
 //! Reads certificates, keys and revocation lists, as PEM or DER.
 
 use std::fmt;
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -13,6 +12,7 @@ use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::settings::KeyPairSettings;
+use crate::files::read_at_most;
 
 /// Size limit of one file. A revocation list of this size names about 400,000 certificates.
 const FILE_BYTES_MAX: u64 = 32 << 20;
@@ -139,13 +139,9 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     if !fs::metadata(path).map_err(unreadable)?.is_file() {
         return Err(FileError::new(path, "expected a regular file"));
     }
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(unreadable)?;
-    if FILE_BYTES_MAX < bytes.len() as u64 {
+    let Some(bytes) = read_at_most(path, FILE_BYTES_MAX).map_err(unreadable)? else {
         return Err(FileError::new(path, format!("the file has more than {FILE_BYTES_MAX} bytes")));
-    }
+    };
     if is_der(&bytes) {
         return Ok(bytes);
     }

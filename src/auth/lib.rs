@@ -8,6 +8,7 @@ pub mod http_users;
 pub mod managed;
 mod mechanism;
 mod mosquitto_hash;
+mod network;
 mod password;
 mod password_file;
 mod rules;
@@ -28,6 +29,7 @@ pub use credentials::{Credentials, LineError, USERS_MAX};
 use managed::ManagedUsers;
 pub use mechanism::{Exchange, Mechanism, RANDOM_BYTES, Step};
 pub use mosquitto_hash::MosquittoHashError;
+pub use network::parse_network;
 pub use password::{PASSWORD_BYTES_MAX, Password, PasswordError};
 pub use password_file::{PasswordFile, PasswordFileError};
 pub use rules::{

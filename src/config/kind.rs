@@ -1,11 +1,12 @@
 //! Value parsers: each converts a value to the type that its key needs, or describes in one sentence what was
 //! expected.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use flockmq_auth::parse_network;
 use ipnet::IpNet;
 
 use super::error::Origin;
@@ -218,8 +219,7 @@ pub(super) fn socket_address(node: &Node) -> Fit<SocketAddr> {
 /// A network such as `"10.0.0.0/8"`, or one address.
 pub(super) fn network(node: &Node) -> Fit<IpNet> {
     let text = text(node)?;
-    let network = text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
-    network.ok_or_else(|| {
+    parse_network(&text).ok_or_else(|| {
         format!("expected a network such as \"10.0.0.0/8\" or \"2001:db8::/32\", found {text:?}").into()
     })
 }

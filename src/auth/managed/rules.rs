@@ -1,13 +1,13 @@
 //! The access rules of the API.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::str::FromStr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::network::parse_network;
 use crate::rules::{Action, Permission, RuleSettings};
 
 /// Longest rule as JSON, in bytes.
@@ -200,8 +200,7 @@ fn each<T, E: fmt::Display>(
 }
 
 fn network(text: &str) -> Result<IpNet, &'static str> {
-    let network = text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
-    match network.ok_or("expected an address, or a network such as 10.0.0.0/8")? {
+    match parse_network(text).ok_or("expected an address, or a network such as 10.0.0.0/8")? {
         // Clients are matched by their IPv4 addresses, so such a rule would never apply.
         IpNet::V6(network) if network.addr().to_ipv4_mapped().is_some() => {
             Err("expected an IPv4 address without the prefix ::ffff:")

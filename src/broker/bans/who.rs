@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use flockmq_auth::parse_network;
 use flockmq_cluster::BANNED_BYTES_MAX;
 use ipnet::IpNet;
 
@@ -72,10 +73,14 @@ impl FromStr for Banned {
             Some(("client", id)) => Ok(Self::Client(id.to_owned())),
             Some(("user", name)) => Ok(Self::User(name.to_owned())),
             Some(("address", address)) => {
-                let one =
-                    || address.parse::<IpAddr>().ok().map(|address| IpNet::from(address.to_canonical()));
-                let network = address.parse::<IpNet>().ok().or_else(one).ok_or(BannedError::Address)?;
-                Ok(Self::Address(network.trunc()))
+                let network = parse_network(address).ok_or(BannedError::Address)?;
+                // A single address loses the prefix `::ffff:`, as the addresses of clients do.
+                let is_single = !address.contains('/');
+                Ok(Self::Address(if is_single {
+                    network.addr().to_canonical().into()
+                } else {
+                    network.trunc()
+                }))
             }
             Some(("client-of", text)) => {
                 let (user, client) =

@@ -4,10 +4,7 @@
 //! the wrong node. Every peer that fails to answer is listed with the reason, so a response has no silent
 //! gaps.
 
-use std::future::{Future, poll_fn};
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use axum::Json;
@@ -16,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use flockmq_cluster::{Cluster, NodeId, NodeStatus, QueryMethod, RemoteQuery};
 use flockmq_runtime::net::ask::{Answer, AskError, Method, ask};
 use flockmq_runtime::net::clock;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -149,7 +147,7 @@ impl Audience {
             let asked = ask_one(&self.state, peer, method.clone(), path);
             async move { (asked.await, clock::now()) }
         });
-        let answers = all(questions.collect()).await;
+        let answers = join_all(questions).await;
         let mut unreachable = self.absent.clone();
         let mut replies = Vec::with_capacity(answers.len());
         for (peer, (answer, at)) in self.peers.iter().zip(answers) {
@@ -345,32 +343,6 @@ fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// Awaits all futures concurrently.
-async fn all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    enum Slot<F: Future> {
-        Waits(Pin<Box<F>>),
-        Done(F::Output),
-    }
-    let mut slots: Vec<Slot<F>> = futures.into_iter().map(|future| Slot::Waits(Box::pin(future))).collect();
-    poll_fn(|context| {
-        let mut is_pending = false;
-        for slot in &mut slots {
-            let Slot::Waits(future) = slot else { continue };
-            match future.as_mut().poll(context) {
-                Poll::Ready(output) => *slot = Slot::Done(output),
-                Poll::Pending => is_pending = true,
-            }
-        }
-        if is_pending { Poll::Pending } else { Poll::Ready(()) }
-    })
-    .await;
-    let outputs = slots.into_iter().filter_map(|slot| match slot {
-        Slot::Done(output) => Some(output),
-        Slot::Waits(_) => None,
-    });
-    outputs.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -409,14 +381,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_awaits_futures_concurrently() {
+    async fn join_all_awaits_futures_concurrently() {
         let begun = flockmq_runtime::net::clock::now();
         let pause = |ms: u64| async move {
             tokio::time::sleep(Duration::from_millis(ms)).await;
             ms
         };
-        assert_eq!(all(vec![pause(30), pause(10), pause(20)]).await, [30, 10, 20]);
+        assert_eq!(join_all(vec![pause(30), pause(10), pause(20)]).await, [30, 10, 20]);
         assert!(flockmq_runtime::net::clock::now() - begun < Duration::from_millis(40));
-        assert!(all(Vec::<std::future::Ready<()>>::new()).await.is_empty());
+        assert!(join_all(Vec::<std::future::Ready<()>>::new()).await.is_empty());
     }
 }

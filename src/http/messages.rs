@@ -219,10 +219,7 @@ impl Search {
                 "subscriber excludes topic, publisher and payload; client goes with them",
             ));
         }
-        let limit = query.get("limit").map_or(Some(LIMIT_DEFAULT), |limit| limit.parse().ok());
-        let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
-        let limit =
-            limit.ok_or_else(|| Refusal::wrong(format!("limit is a number from 1 to {LIMIT_MAX}")))?;
+        let limit = query.limit(LIMIT_DEFAULT, LIMIT_MAX).map_err(Refusal::wrong)?;
         let position = |text: &str| {
             let position = text.split_once('-').and_then(|(at, tag)| at.parse().ok().zip(tag.parse().ok()));
             position.ok_or_else(|| Refusal::wrong("after is the next of an earlier page"))

@@ -23,6 +23,9 @@ pub(super) enum QueryError {
     /// The value is not a whole number from 0 on.
     #[error("{0} is a whole number, 0 or more")]
     Number(&'static str),
+    /// The parameter `limit` is not a number from 1 to this maximum.
+    #[error("limit is a number from 1 to {0}")]
+    Limit(usize),
     /// A required parameter is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
@@ -57,6 +60,12 @@ impl Query {
 
     pub(super) fn number(&self, name: &'static str) -> Result<Option<u64>, QueryError> {
         self.get(name).map(|text| text.parse().map_err(|_| QueryError::Number(name))).transpose()
+    }
+
+    /// The parameter `limit`, from 1 to `max`, or `default` without it.
+    pub(super) fn limit(&self, default: usize, max: usize) -> Result<usize, QueryError> {
+        let limit = self.get("limit").map_or(Some(default), |text| text.parse().ok());
+        limit.filter(|limit| (1..=max).contains(limit)).ok_or(QueryError::Limit(max))
     }
 
     /// Encodes the query again, omitting these parameters.

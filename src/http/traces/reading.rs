@@ -101,9 +101,7 @@ async fn read(
     allow(&state, &headers)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &["cursor", "limit", NODE, SCOPE]);
     let query = query.map_err(Refusal::wrong)?;
-    let limit = query.get("limit").map_or(Some(LIMIT_DEFAULT), |limit| limit.parse().ok());
-    let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
-    let limit = limit.ok_or_else(|| Refusal::wrong(format!("limit is a number from 1 to {LIMIT_MAX}")))?;
+    let limit = query.limit(LIMIT_DEFAULT, LIMIT_MAX).map_err(Refusal::wrong)?;
     let mut cursor = Cursor::parse(query.get("cursor").unwrap_or_default())?;
     let page = next_page(&state, &Audience::of(&state, &query)?, id_in(id)?, &mut cursor, limit).await;
     Ok(page.map(Json).into_response())

@@ -90,6 +90,12 @@ impl Refusal {
     }
 }
 
+impl From<PathRejection> for Refusal {
+    fn from(rejection: PathRejection) -> Self {
+        Self::wrong(rejection.body_text())
+    }
+}
+
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         refuse(self.0, &self.1)
@@ -327,7 +333,7 @@ async fn drain_node(
     headers: HeaderMap,
     body: Body<Nothing>,
 ) -> Result<Response, Refusal> {
-    let Path(node) = node.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(node) = node?;
     if node == state.identity.id.to_string() {
         return drain(Shared(state), headers, body).await;
     }

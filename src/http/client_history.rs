@@ -119,7 +119,7 @@ async fn show(
     id: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<ClientHistory>, Refusal> {
-    let Path(client) = id.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(client) = id?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
     let (asked_ms, path) = (clock::unix_ms(), format!("/api/v1/clients/{}/history", encode_segment(&client)));

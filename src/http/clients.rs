@@ -118,7 +118,7 @@ fn trouble(state: &State, id: &str) -> Option<Value> {
 }
 
 fn id(id: Id) -> Result<String, Refusal> {
-    let Path(id) = id.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(id) = id?;
     Ok(id)
 }
 

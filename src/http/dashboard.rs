@@ -45,7 +45,7 @@ async fn page() -> Result<Response, Refusal> {
             (String = "text/javascript"), (String = "text/css"), (String = "image/svg+xml"), (String = "text/plain"))),
         (status = 404, description = "The dashboard has no such file.")))]
 async fn asset(path: Result<Path<String>, PathRejection>) -> Result<Response, Refusal> {
-    let Path(path) = path.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(path) = path?;
     let (_, media_type) =
         MEDIA_TYPES.iter().find(|(extension, _)| path.ends_with(extension)).ok_or_else(missing)?;
     file(&path, media_type)

@@ -132,7 +132,7 @@ async fn show_message(
     id: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<MessageList>, Refusal> {
-    let Path(id) = id.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(id) = id?;
     let (tag, query): (Tag, _) = (id.parse().map_err(Refusal::wrong)?, parse(query, &["client"])?);
     state.changes.allowed = allow(&state, &headers).is_ok();
     let mut flock = Answers::new(&state)?;

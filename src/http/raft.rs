@@ -57,7 +57,7 @@ async fn command(
     body: Body<Arguments>,
 ) -> Result<Json<RaftStatus>, Refusal> {
     let Arguments { node, discard } = permit(&state, &headers, body)?;
-    let Path(command) = command.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(command) = command?;
     let operator = operator(&state)?;
     let outcome = match (command.as_str(), node.as_deref(), discard) {
         ("add", Some(node), false) => operator.add(node).await,

@@ -239,7 +239,7 @@ async fn stop(
 type Id = Result<Path<String>, PathRejection>;
 
 fn id_in(path: Id) -> Result<u64, Refusal> {
-    parse_id(&path.map_err(|rejection| Refusal::wrong(rejection.body_text()))?)
+    parse_id(&path?)
 }
 
 fn parse_id(text: &str) -> Result<u64, Refusal> {

@@ -71,16 +71,11 @@ async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
     Ok(Json(json!({ "id": id, "name": name, "nodes": nodes, "unreachable": unreachable })))
 }
 
-fn rows_of(mut reply: Reply) -> Result<Vec<Value>, Unreachable> {
+fn rows_of(reply: Reply) -> Result<Vec<Value>, Unreachable> {
     match (reply.status, reply.value["nodes"].as_array()) {
-        (StatusCode::OK, Some(rows)) => return Ok(rows.clone()),
-        (StatusCode::NOT_FOUND, _) => {
-            reply.value =
-                json!({ "error": "it runs an earlier release, which cannot show its configuration" });
-        }
-        _ => {}
+        (StatusCode::OK, Some(rows)) => Ok(rows.clone()),
+        _ => Err(Unreachable::lacking(&reply, "show its configuration")),
     }
-    Err(Unreachable::refused(&reply))
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! The HTTP router, and the handlers for health, metrics and cluster status.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -7,13 +9,14 @@ use axum::extract::State as Shared;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use flockmq_cluster::{Concern, CopiesStatus, NodeStatus, Status};
+use flockmq_runtime::metrics::Metrics;
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::State;
 use super::openapi::{Routes, serve};
 use super::settings::BODY_BYTES_MAX;
+use super::state::State;
 
 /// The Prometheus text format, for scrapers that do not accept OpenMetrics.
 const PLAIN_METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -119,10 +122,10 @@ async fn ready(Shared(state): Shared<State>) -> Response {
 /// The format is OpenMetrics, unless `Accept` prefers `text/plain`.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, description = "The metrics.",
     content((String = "application/openmetrics-text"), (String = "text/plain")))))]
-async fn metrics(Shared(state): Shared<State>, headers: HeaderMap) -> Response {
+async fn metrics(Shared(metrics): Shared<Arc<Metrics>>, headers: HeaderMap) -> Response {
     let (encoded, kind) = match wants_plain_metrics(&headers) {
-        true => (state.metrics.encode_plain(), PLAIN_METRICS_TYPE),
-        false => (state.metrics.encode(), METRICS_TYPE),
+        true => (metrics.encode_plain(), PLAIN_METRICS_TYPE),
+        false => (metrics.encode(), METRICS_TYPE),
     };
     match encoded {
         Ok(text) => ([(header::CONTENT_TYPE, HeaderValue::from_static(kind))], text).into_response(),

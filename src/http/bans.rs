@@ -12,10 +12,10 @@ use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Body, Refusal, allow, permit};
 use super::openapi::{Routes, serve};
 use super::query::Query;
+use super::state::State;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, add, lift);

@@ -26,7 +26,8 @@ use super::configuration::Configuration;
 use super::flock::ask_one;
 use super::logins::Accounts;
 use super::openapi::{Routes, serve};
-use super::{State, origin};
+use super::origin;
+use super::state::State;
 
 /// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]

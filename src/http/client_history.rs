@@ -13,12 +13,12 @@ use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::monitor::{Sighting, clock_behind_ms, unix_ms_of};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 const CONNECTED: &str = "connected";
 const DISCONNECTED: &str = "disconnected";

@@ -12,13 +12,13 @@ use flockmq_runtime::net::ask::{Method, encode_segment};
 use flockmq_runtime::net::clock;
 use serde_json::{Value, json};
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE};
 use super::listings::session_row;
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::{ClientFound, ClientKicked};
+use super::state::State;
 
 type Id = Result<Path<String>, PathRejection>;
 

@@ -11,12 +11,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::ConfigurationList;
+use super::state::State;
 
 /// One key of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]

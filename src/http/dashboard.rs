@@ -8,11 +8,11 @@ use axum::{Extension, Json};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::dashboard_files;
 use super::logins::Caller;
 use super::openapi::{Routes, serve};
+use super::state::State;
 
 /// The page loads only its own files, and no other page may frame it.
 const CONTENT_POLICY: &str =

@@ -10,10 +10,10 @@ use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::answer::refuse;
 use super::openapi::{Routes, serve};
 use super::query::{Query, QueryError};
+use super::state::State;
 
 /// The query parameters. A caller that follows a message to a second node sets `forwarded`, meaning that the
 /// message comes from a peer.

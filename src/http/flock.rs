@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::Refusal;
 use super::query::Query;
+use super::state::State;
 
 /// Query parameters that select the nodes to ask.
 pub(super) const SCOPE: &str = "scope";

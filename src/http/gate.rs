@@ -14,13 +14,13 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
-use super::State;
 use super::answer::{refuse, router};
 use super::audit::Entry;
 use super::changes::Changes;
 use super::hosts::HostNames;
 use super::logins::{Accounts, Caller, Logins};
 use super::settings::BODY_BYTES_MAX;
+use super::state::State;
 use super::stream::Renewal;
 
 /// The paths that need neither a login nor TLS, because the probes of balancers and orchestrators have neither.

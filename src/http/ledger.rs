@@ -2,15 +2,15 @@
 //! dropped.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State as Shared;
-use flockmq_cluster::NodeId;
-use flockmq_runtime::metrics::{DROP_REASONS, PageReport};
+use flockmq_cluster::{Identity, NodeId};
+use flockmq_runtime::metrics::{DROP_REASONS, Metrics, PageReport};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::openapi::{Routes, serve};
 
 pub(super) fn register(routes: &mut Routes) {
@@ -65,13 +65,15 @@ struct LedgerPlace {
 /// Get this node's message ledger.
 #[utoipa::path(get, path = "/api/v1/ledger",
     responses((status = 200, description = "The ledger.", body = LedgerReport)))]
-async fn ledger(Shared(state): Shared<State>) -> Json<LedgerReport> {
-    let metrics = &state.metrics;
+async fn ledger(
+    Shared(identity): Shared<Identity>,
+    Shared(metrics): Shared<Arc<Metrics>>,
+) -> Json<LedgerReport> {
     let difference = metrics.ledger.difference();
     let dropped = DROP_REASONS.iter().map(|(reason, name)| (*name, metrics.dropped(*reason).get()));
     Json(LedgerReport {
-        id: state.identity.id,
-        name: state.identity.name.clone(),
+        id: identity.id,
+        name: identity.name,
         balances: difference == 0,
         difference,
         received: LedgerReceived {

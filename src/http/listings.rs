@@ -15,13 +15,13 @@ use flockmq_runtime::net::clock;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::merge::{Part, merge};
 use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::{ClientPage, RetainedPage, SessionPage, SubscriptionPage};
+use super::state::State;
 
 /// Rows of a page unless the query says otherwise.
 pub(super) const LIMIT_DEFAULT: usize = 100;

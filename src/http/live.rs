@@ -18,12 +18,12 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Unreachable, ask_one};
 use super::monitor::{clock_behind_ms, unix_ms_of};
 use super::openapi::{Routes, serve};
 use super::query::Query;
+use super::state::State;
 use super::stream::{self, Source, write_event};
 
 /// Most messages that a stream shows within any second.

@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Body, Refusal, allow, permit};
 use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 const PATH: &str = "/api/v1/log";
 const SECONDS_MAX: u64 = 30 * 24 * 60 * 60;

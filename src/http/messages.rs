@@ -15,11 +15,11 @@ use flockmq_runtime::net::ask::{Method, encode};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 const RECORDS_PATH: &str = "/api/v1/black-box";
 const SEARCH: [&str; 6] = ["topic", "publisher", "payload", "subscriber", "limit", "after"];

@@ -19,13 +19,13 @@ use utoipa::openapi::{HttpMethod, RefOr, Schema};
 use utoipa::{IntoParams, PartialSchema, Path, ToSchema};
 use utoipa_axum::PathItemExt;
 
-use super::State;
 use super::answer::{self, refuse};
 use super::flock::{NODE, SCOPE};
 use super::gate::OPEN_PATHS;
 use super::listings::LIMIT_DEFAULT;
 use super::settings::BODY_BYTES_MAX;
 use super::shapes::ErrorBody;
+use super::state::State;
 
 const INTRODUCTION: &str = "The HTTP API of a FlockMQ node. Any node answers for the whole cluster.\n\n\
     Percent-encode paths and query values. A `+` is a literal plus sign, and a space is `%20`. Most \

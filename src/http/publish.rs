@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Body, Refusal, permit};
 use super::openapi::{Routes, serve};
+use super::state::State;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, publish);

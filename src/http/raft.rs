@@ -8,9 +8,9 @@ use flockmq_cluster::{RaftError, RaftOperator, RaftStatus};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Body, Refusal, permit};
 use super::openapi::{Routes, serve};
+use super::state::State;
 
 fn operator(state: &State) -> Result<RaftOperator<'_>, Refusal> {
     let raft = state.cluster.as_ref().and_then(|cluster| cluster.raft());

@@ -14,13 +14,13 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use tokio::sync::Semaphore;
 
-use super::State;
 use super::answer::router;
 use super::audit::Entry;
 use super::changes::{Changes, Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
 use super::openapi::{Routes, serve};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
+use super::state::State;
 
 /// Path prefix of requests proxied to another node, followed by its id.
 pub(super) const PREFIX: &str = "/api/v1/at/";

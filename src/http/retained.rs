@@ -7,12 +7,12 @@ use flockmq_runtime::net::ask::Method;
 use flockmq_runtime::net::clock;
 use serde_json::json;
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::RetainedRemoved;
+use super::state::State;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, remove);

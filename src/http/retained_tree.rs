@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::listings::{page, payload_bytes};
 use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, tree);

@@ -1,14 +1,15 @@
 //! This node's view of each owner's routes, for `flockmq cluster verify`.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State as Shared};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use flockmq_cluster::{NodeId, RoutePage, RouteViews};
+use flockmq_cluster::{Cluster, Identity, NodeId, RoutePage, RouteViews};
 use serde::Deserialize;
 
-use super::State;
 use super::answer::refuse;
 use super::openapi::{Routes, serve};
 
@@ -19,9 +20,12 @@ pub(super) fn register(routes: &mut Routes) {
 /// Summarize this node's replica of each node's routes.
 #[utoipa::path(get, path = "/api/v1/cluster/beliefs",
     responses((status = 200, description = "One digest for each owner of routes.", body = RouteViews)))]
-async fn of_all(Shared(state): Shared<State>) -> Json<RouteViews> {
-    Json(state.cluster.as_ref().map_or_else(
-        || RouteViews { id: state.identity.id, name: state.identity.name.clone(), owners: Vec::new() },
+async fn of_all(
+    Shared(identity): Shared<Identity>,
+    Shared(cluster): Shared<Option<Arc<Cluster>>>,
+) -> Json<RouteViews> {
+    Json(cluster.map_or_else(
+        || RouteViews { id: identity.id, name: identity.name, owners: Vec::new() },
         |cluster| cluster.route_inspector().route_views(),
     ))
 }
@@ -41,7 +45,7 @@ struct From {
         (status = 200, description = "One page.", body = RoutePage),
         (status = 404, description = "This node has no replica of that node's routes.")))]
 async fn of_owner(
-    Shared(state): Shared<State>,
+    Shared(cluster): Shared<Option<Arc<Cluster>>>,
     owner: Result<Path<String>, PathRejection>,
     from: Result<Query<From>, QueryRejection>,
 ) -> Response {
@@ -51,7 +55,6 @@ async fn of_owner(
     let Some(owner) = owner.ok().and_then(|owner| owner.parse::<NodeId>().ok()) else {
         return refuse(StatusCode::BAD_REQUEST, "a node id has 32 hex digits");
     };
-    let cluster = state.cluster.clone();
     let page = cluster.and_then(|cluster| cluster.route_inspector().routes_of(owner, after));
     match page {
         Some(page) => Json(page).into_response(),

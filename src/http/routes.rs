@@ -17,12 +17,12 @@ use flockmq_cluster::{Cluster, RouteCursor};
 use hyper::body::{Bytes, Frame};
 use serde_json::json;
 
-use super::State;
 use super::changes::Refusal;
 use super::listings::page;
 use super::openapi::{Paging, Routes, serve};
 use super::query::Query;
 use super::shapes::RouteTable;
+use super::state::State;
 
 /// Smallest size of a body frame, except the last. A chunk of the table may be larger.
 const FRAME_BYTES_MIN: usize = 64 << 10;

@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::listings::{page, pattern};
 use super::merge::{Part, merge};
 use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 /// Time for which a refused client is listed.
 const REFUSED_FOR: Duration = Duration::from_secs(600);

@@ -2,10 +2,13 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use flockmq_cluster::NodeId;
+use flockmq_broker::Broker;
+use flockmq_cluster::{Cluster, Identity, NodeId};
+use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::TcpStream;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::*;

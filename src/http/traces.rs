@@ -21,11 +21,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Body, Refusal, allow, permit};
 use super::flock::{Audience, NODE, Reply, SCOPE, UNKNOWN, Unreachable, ask_one};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 const PATH: &str = "/api/v1/traces";
 const SECONDS_DEFAULT: u64 = 5 * 60;

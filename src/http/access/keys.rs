@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{AccessSpread, change, check_room, entries, full, parse_query, registry, remove_entry};
-use crate::State;
 use crate::changes::{Body, Refusal, allow, permit};
 use crate::openapi::{Routes, serve};
+use crate::state::State;
 
 /// Longest life of a key with an end: 100 years.
 const SECONDS_MAX: u64 = 3_153_600_000;

@@ -14,10 +14,10 @@ use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::Refusal;
 use super::openapi::Routes;
 use super::query::Query;
+use crate::state::State;
 
 /// Time that a change waits for the nodes that are present; shorter than the timeout of the caller.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(3);

@@ -10,9 +10,9 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{AccessSpread, change, check_room, entries, full, parse_query, registry, remove_entry};
-use crate::State;
 use crate::changes::{Body, Refusal, allow, permit};
 use crate::openapi::{Routes, serve};
+use crate::state::State;
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, add, remove);

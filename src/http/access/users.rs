@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{AccessSpread, change, check_room, entries, full, parse_query, registry, remove_entry};
-use crate::State;
 use crate::changes::{Body, Refusal, allow, permit};
 use crate::listings::page;
 use crate::openapi::{Paging, Routes, serve};
+use crate::state::State;
 
 const ANONYMOUS: &str = "this node also accepts anonymous clients: auth.allow_anonymous = false ends that";
 

@@ -12,11 +12,11 @@ use utoipa::ToSchema;
 
 use super::conditions::{Alarm, AlarmKey};
 use super::reports::refresh;
-use crate::State;
 use crate::changes::Refusal;
 use crate::flock::Unreachable;
 use crate::openapi::{Routes, serve};
 use crate::query::Query;
+use crate::state::State;
 
 /// Time that the answer waits for peers: longer than a query to a silent one takes to fail.
 const PATIENCE: Duration = Duration::from_secs(4);

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::events::{FlockEvent, cut_off};
 use super::series::{Series, add};
-use crate::State;
+use crate::state::State;
 
 /// Time for which a loss or a refusal keeps its alarm raised.
 const RECENT: Duration = Duration::from_secs(60);

@@ -19,11 +19,11 @@ use super::conditions::Alarm;
 use super::events::FlockEvent;
 use super::reports::refresh;
 use super::series::{Sample, Step};
-use crate::State;
 use crate::changes::Refusal;
 use crate::flock::Unreachable;
 use crate::openapi::{Routes, serve};
 use crate::query::Query;
+use crate::state::State;
 use crate::stream::{self, Source, write_event};
 
 /// Time that an answer waits for the peers' newest samples.

@@ -18,11 +18,11 @@ use super::conditions::Alarm;
 use super::events::FlockEvent;
 use super::series::{Sample, Step, add};
 use super::{Flock, Peer, clock_behind_ms};
-use crate::State;
 use crate::changes::Refusal;
 use crate::flock::{Unreachable, ask_one, can_ask};
 use crate::openapi::{Routes, serve};
 use crate::query::Query;
+use crate::state::State;
 
 /// Most peers that are asked in a second while nobody looks.
 const ROUTINE_PEERS_MAX: usize = 4;

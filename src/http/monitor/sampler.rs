@@ -13,8 +13,8 @@ use super::events::{FlockEvent, Membership};
 use super::reports::{self, Fetching, Occasion};
 use super::series::{Sample, Step, add};
 use super::{Flock, Peer, Record, unix_ms_of};
-use crate::State;
 use crate::answer::alone;
+use crate::state::State;
 
 /// Time after a full second at which it is sampled. A timer that ends a little early still finds it over.
 const LATE_MS: u64 = 5;

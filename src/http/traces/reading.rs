@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Id, PATH, TraceInfo, Unknown, id_in};
-use crate::State;
 use crate::changes::{Refusal, allow};
 use crate::flock::{Audience, NODE, SCOPE, UNKNOWN, Unreachable};
 use crate::openapi::{Routes, Scope, serve};
 use crate::query::Query;
+use crate::state::State;
 use crate::stream::{self, Source, write_event};
 
 const LIMIT_DEFAULT: usize = 500;

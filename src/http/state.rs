@@ -1,0 +1,140 @@
+//! The handles to the node that the handlers share.
+
+use std::sync::Arc;
+
+use axum::extract::FromRef;
+use flockmq_broker::Broker;
+use flockmq_cluster::{Cluster, FORGOTTEN_ADVICE, Identity};
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tls::Watcher;
+use flockmq_runtime::trace::Tracer;
+use tokio::sync::Semaphore;
+
+use super::changes::Changes;
+use super::monitor::Monitor;
+use super::readers::Readers;
+use super::settings::QUESTIONS_MAX;
+use super::stream::Streams;
+use super::traces::Traces;
+
+/// State shared by all handlers.
+#[derive(Clone)]
+pub struct State {
+    pub(super) identity: Identity,
+    pub(super) broker: Arc<Broker>,
+    pub(super) cluster: Option<Arc<Cluster>>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) readiness: Arc<dyn Readiness>,
+    pub(super) changes: Changes,
+    /// Limits concurrent explain queries, each of which may block a runtime thread for milliseconds.
+    pub(super) questions: Arc<Semaphore>,
+    pub(super) readers: Readers,
+    /// The source of alarms about TLS files.
+    pub(super) certificates: Watcher,
+    pub(super) monitor: Arc<Monitor>,
+    pub(super) streams: Streams,
+    pub(super) tasks: Tasks,
+    pub(super) traces: Traces,
+}
+
+impl State {
+    /// Creates the state; `cluster` is `None` for a standalone node. A node is ready while its data
+    /// directory, if any, is writable. A cluster member must also be in sync with its live peers.
+    #[must_use]
+    pub fn new(
+        identity: Identity,
+        broker: Arc<Broker>,
+        cluster: Option<Arc<Cluster>>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let (asked, storing) = (cluster.clone(), Arc::clone(&broker));
+        let of_cluster = move || match &asked {
+            Some(cluster) if cluster.membership().is_forgotten() => {
+                vec![FORGOTTEN_ADVICE.to_owned()]
+            }
+            Some(cluster) if cluster.membership().is_draining() => {
+                vec!["this node is being drained: it takes no clients any more".to_owned()]
+            }
+            Some(cluster) if !cluster.is_ready() => {
+                vec!["the routes of the live peers are not all here yet".to_owned()]
+            }
+            Some(cluster) => cluster.raft().and_then(|raft| raft.operator().obstacle()).into_iter().collect(),
+            None => Vec::new(),
+        };
+        let readiness =
+            move || storing.storage_obstacle().into_iter().chain(of_cluster()).collect::<Vec<_>>();
+        Self {
+            certificates: Watcher::new(&metrics),
+            monitor: Arc::new(Monitor::new(&identity)),
+            streams: Streams::default(),
+            tasks: Tasks::new(),
+            traces: Traces::new(Tracer::new(metrics.black_box.clone())),
+            identity,
+            broker,
+            cluster,
+            metrics,
+            readiness: Arc::new(readiness),
+            changes: Changes::default(),
+            questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            readers: Readers::new(Tasks::new()),
+        }
+    }
+
+    /// Sets the permissions for mutating requests, which are otherwise all refused.
+    #[must_use]
+    pub fn with_changes(self, changes: Changes) -> Self {
+        Self { changes, ..self }
+    }
+
+    /// Shows the alarms of these certificates in the node's status.
+    #[must_use]
+    pub fn with_certificates(self, certificates: Watcher) -> Self {
+        Self { certificates, ..self }
+    }
+
+    /// Serves the traces of this tracer.
+    #[must_use]
+    pub fn with_tracer(self, tracer: Arc<Tracer>) -> Self {
+        Self { traces: Traces::new(tracer), ..self }
+    }
+
+    /// Replaces the readiness check.
+    #[must_use]
+    pub fn with_readiness(self, readiness: Arc<dyn Readiness>) -> Self {
+        Self { readiness, ..self }
+    }
+}
+
+/// Lets a handler take only the metrics.
+impl FromRef<State> for Arc<Metrics> {
+    fn from_ref(state: &State) -> Self {
+        Arc::clone(&state.metrics)
+    }
+}
+
+/// Lets a handler take only the node's identity.
+impl FromRef<State> for Identity {
+    fn from_ref(state: &State) -> Self {
+        state.identity.clone()
+    }
+}
+
+/// Lets a handler take only the cluster, which a standalone node lacks.
+impl FromRef<State> for Option<Arc<Cluster>> {
+    fn from_ref(state: &State) -> Self {
+        state.cluster.clone()
+    }
+}
+
+/// Whether the node can take clients.
+pub trait Readiness: Send + Sync + 'static {
+    /// The reasons the node is not ready, each a short sentence; empty when it is ready.
+    fn obstacles(&self) -> Vec<String>;
+}
+
+impl<F: Fn() -> Vec<String> + Send + Sync + 'static> Readiness for F {
+    fn obstacles(&self) -> Vec<String> {
+        self()
+    }
+}

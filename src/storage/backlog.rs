@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::session::Change;
 use parking_lot::Mutex;
 
-use super::Write;
+use super::write::Write;
 
 /// A backlog of this size starts a commit, regardless of
 /// [`Settings::flush_interval`](super::Settings::flush_interval).

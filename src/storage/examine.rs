@@ -13,7 +13,6 @@ use flockmq_mqtt::topic::TopicRef;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Moment;
 use super::access_file::AccessFile;
 use super::copy::{Salvaged, StoreCopy};
 use super::disk::{MARK_FILE, MARK_KEY, Opened, STORE_DIRECTORY, acknowledged_commit};
@@ -21,6 +20,7 @@ use super::engine::EngineError;
 use super::identity::{DataDir, Incarnation};
 use super::keys::FRONTIER_KEY;
 use super::log::{ADOPTIONS, COVERAGE, Coverage};
+use super::moment::Moment;
 use super::record::{
     self, BANNED, BODY, BanRecord, COPY, DELAYED, DelayedRecord, FLIGHT, FORMAT, FORMAT_KEY, FlightRecord,
     HEAD, HeadRecord, Malformed, MessageRecord, OUTSTANDING, RETAINED, RetainedRecord, SESSION, SPOOLED,

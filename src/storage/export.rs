@@ -13,13 +13,13 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Moment;
 use super::access_file::AccessFile;
 use super::batch::Batch;
 use super::disk::{Disk, MARK_FILE, STORE_DIRECTORY};
 use super::engine::{Engine as _, EngineError};
 use super::examine::{Findings, examine};
 use super::identity::DataDir;
+use super::moment::Moment;
 use super::recovery;
 use super::scribe::Scribe;
 

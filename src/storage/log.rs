@@ -9,8 +9,8 @@ use flockmq_mqtt::session::Change;
 use flockmq_mqtt::session_log::{Entry, Log};
 use serde::{Deserialize, Serialize};
 
-use super::Write;
 use super::store::{Open, Store};
+use super::write::Write;
 
 /// The keys of [`Coverage`] and of the cluster's record of adopted nodes.
 pub(super) const COVERAGE: u8 = b'c';

@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::{Message, MessageId, Publication, Qos, Tag};
 use flockmq_mqtt::session::Queued;
+use flockmq_mqtt::session_log::Spooled;
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::engine::EngineError;
-use super::{Ban, Moment, Spooled};
+use super::moment::Moment;
+use super::write::Ban;
 
 /// The version of the storage format. A store in another version is not read as it is.
 pub(super) const FORMAT: u8 = 4;

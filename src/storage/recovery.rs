@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::{Outline, StoredMessage, stays_in_memory};
 use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::session_log::{Later, Spooled, Stamp};
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicName};
 
 use super::batch::Batch;
 use super::engine::{Engine, EngineError};
 use super::log::{ADOPTIONS, COVERAGE, Coverage};
+use super::moment::Moment;
 use super::record::{
     self, BANNED, BanRecord, COPY, CopyRecord, DELAYED, DelayedRecord, FLIGHT, FORMAT, FORMAT_KEY,
     FlightRecord, HEAD, HeadRecord, INSIDE, Malformed, OUTSTANDING, RETAINED, RetainedRecord, SESSION,
@@ -20,7 +22,7 @@ use super::record::{
 use super::scribe::{Scribe, read_copy};
 use super::upgrade::{OLDEST_FORMAT, upgrade};
 use super::wills::{self, LAST_WILL, LastWill, SPENT_WILL, SpentWill};
-use super::{Ban, Later, Moment, Spooled, Stamp};
+use super::write::Ban;
 
 /// All state that a node persisted before it stopped. Deadlines may have passed.
 #[derive(Debug, Default)]

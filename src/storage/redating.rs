@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Moment;
 use super::batch::Batch;
 use super::engine::{Engine, EngineError};
+use super::moment::Moment;
 use super::record::{
     self, BANNED, BODY, BanRecord, COPY, CopyRecord, DELAYED, DelayedRecord, HEAD, HeadRecord, Malformed,
     MessageRecord, RETAINED, RetainedRecord, SESSION, SPOOLED, SpooledRecord,

@@ -9,6 +9,7 @@ use std::time::Instant;
 use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
 use flockmq_mqtt::message::Message;
 use flockmq_mqtt::session::{Absent, Change, Queued, ReadCopy, Snapshot};
+use flockmq_mqtt::session_log::{Head, Later};
 use flockmq_mqtt::topic::TopicName;
 
 use super::batch::Batch;
@@ -16,12 +17,13 @@ use super::bodies::Bodies;
 use super::engine::{Engine, EngineError};
 use super::flights::Flights;
 use super::log::{ADOPTIONS, COVERAGE};
+use super::moment::Moment;
 use super::record::{
     self, BanRecord, COPY, CopyRecord, DelayedRecord, FLIGHT, FlightRecord, HEAD, HeadRecord, INSIDE,
     Malformed, MessageRecord, OUTSTANDING, RetainedRecord, SUBSCRIPTION, SpooledRecord, UNRELEASED, ban_key,
     body_key, delayed_key, retained_key, session_key, session_prefix, spooled_key, taken_key, wanted_key,
 };
-use super::{Head, Later, Moment, Write};
+use super::write::Write;
 
 /// Largest message, by size in memory, that is stored inline in a copy. Startup reads all copies, so they
 /// must stay small.

@@ -6,8 +6,10 @@ use super::batch::Batch;
 use super::disk::Disk;
 use super::engine::{Engine as _, EngineError};
 use super::identity::DataDir;
+use super::moment::Moment;
+use super::recovery;
 use super::scribe::Scribe;
-use super::{Moment, Write, recovery};
+use super::write::Write;
 
 /// Entries that are written in one commit.
 const COMMIT_ENTRIES: usize = 1_024;

@@ -18,11 +18,13 @@ use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard};
 use super::backlog::{Backlog, Load};
 use super::engine::{Engine, EngineError};
 use super::log::Uncopied;
+use super::moment::Moment;
 use super::recovery::{self, Recovered};
 use super::reserve::Room;
 use super::scribe::Scribe;
+use super::settings::{Durability, Settings};
+use super::write::Write;
 use super::writer::Writer;
-use super::{Durability, Moment, Settings, Write};
 use crate::counters::StorageMetrics;
 
 /// Most read requests served between two commits, so that commits are not delayed for long.

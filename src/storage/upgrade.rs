@@ -1,8 +1,8 @@
 //! Upgrades stores in earlier formats when they are opened.
 
-use super::Moment;
 use super::batch::Batch;
 use super::engine::{Engine, EngineError};
+use super::moment::Moment;
 use super::record::{
     self, COPY, CopyRecord, FORMAT, FORMAT_KEY, Malformed, MessageRecord, SESSION, SPOOLED, body_key,
 };

@@ -2,11 +2,12 @@
 //! outcomes of Wills that other nodes might otherwise publish when they return.
 
 use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::session_log::Stamp;
 use serde::{Deserialize, Serialize};
 
 use super::batch::Batch;
+use super::moment::Moment;
 use super::record::{Malformed, decode, encode, fitting, number_of, numbered, split_node_key};
-use super::{Moment, Stamp};
 
 /// The first byte of a key.
 pub(super) const LAST_WILL: u8 = b'l';

@@ -12,10 +12,11 @@ use super::backlog::Load;
 use super::batch::Batch;
 use super::engine::{Condition, Engine, EngineError, Lenient};
 use super::flights;
+use super::moment::Moment;
 use super::redating::Redating;
 use super::scribe::{self, Scribe};
 use super::store::{Cut, Reading, Store};
-use super::{Moment, Write};
+use super::write::Write;
 
 /// Retry interval while the disk is failing or has no space for new messages.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

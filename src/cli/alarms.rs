@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::api::{Target, get, parse};
+use super::api::{Target, Unreachable, get, parse};
 use super::console::{Failure, say, say_json, visible};
 use super::listing::span;
 use super::serve::runtime;
@@ -37,12 +37,6 @@ struct Alarm {
     since_ms: u64,
     text: String,
     remedy: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct Unreachable {
-    name: String,
-    reason: String,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {

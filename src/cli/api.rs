@@ -9,6 +9,7 @@ use std::time::Duration;
 use flockmq_runtime::net::ask::{Access, Answer, AskError, Method, ask_with};
 use hyper::StatusCode;
 use hyper::body::Bytes;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -129,6 +130,16 @@ const PATIENCE_WITH_CHANGES: Duration = Duration::from_secs(10);
 /// The JSON that a node answers to GET `path`.
 pub(super) async fn get(address: &str, path: &str) -> Result<Value, Failure> {
     exchange_in(PATIENCE, address, Method::GET, path, String::new()).await
+}
+
+/// A node that did not answer the node that was asked.
+#[derive(Debug, Deserialize)]
+pub(super) struct Unreachable {
+    /// The node's id; empty if the answer has none.
+    #[serde(default)]
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) reason: String,
 }
 
 /// The way to reach one node of a cluster.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::api::{Target, get, parse};
+use super::api::{Target, Unreachable, get, parse};
 use super::console::{Failure, complain, say, say_json, say_table, visible};
 use super::serve::runtime;
 use crate::config::{CHOSEN, is_same_value};
@@ -75,12 +75,6 @@ struct Setting {
     key: String,
     value: String,
     from: String,
-}
-
-#[derive(Deserialize)]
-struct Unreachable {
-    name: String,
-    reason: String,
 }
 
 /// A key, and its setting on each node that has it.

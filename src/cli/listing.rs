@@ -3,11 +3,10 @@
 use std::num::NonZeroUsize;
 
 use flockmq_runtime::net::ask::encode;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::api::{Target, get, parse};
+use super::api::{Target, Unreachable, get, parse};
 use super::console::{Failure, complain, say_json, visible};
 
 /// Rows requested per page, which makes a response of a few hundred kilobytes.
@@ -30,14 +29,6 @@ pub(super) struct Scope {
     pub(super) json: bool,
     #[command(flatten)]
     target: Target,
-}
-
-/// A node that did not answer.
-#[derive(Clone, Debug, Deserialize)]
-struct Unreachable {
-    id: String,
-    name: String,
-    reason: String,
 }
 
 /// The rows fetched, up to the limit.

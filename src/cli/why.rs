@@ -6,7 +6,7 @@ use flockmq_runtime::black_box::Tag;
 use flockmq_runtime::net::ask::encode;
 use serde::Deserialize;
 
-use super::api::{Target, get, parse};
+use super::api::{Target, Unreachable, get, parse};
 use super::console::{Failure, say, say_json, say_table, visible};
 use super::serve::runtime;
 
@@ -81,12 +81,6 @@ struct Recorder {
     since_ms: Option<f64>,
 }
 
-#[derive(Debug, Deserialize)]
-struct Unreachable {
-    name: String,
-    reason: String,
-}
-
 impl Arguments {
     fn path(&self) -> String {
         let is_search = self.from.is_some() || self.payload.is_some() || self.last.is_some();
@@ -139,7 +133,7 @@ fn show(page: &Page, client: Option<&str>) -> Result<(), Failure> {
     for Recorder { node, .. } in page.recorders.iter().filter(|it| it.since_ms.is_none()) {
         say(format_args!("The black box of {} is off (black_box.enabled).", visible(node)))?;
     }
-    for Unreachable { name, reason } in &page.unreachable {
+    for Unreachable { name, reason, .. } in &page.unreachable {
         say(format_args!("The records of {} are missing: {}.", visible(name), visible(reason)))?;
     }
     Ok(())

@@ -66,28 +66,28 @@ struct Plan {
 
 pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<(), Failure> {
     let Command::Remove { whom } = command;
-    let (status, _) = get_status(address).await?;
+    let (status, own_report) = get_status(address).await?;
     let live: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.is_live()).collect();
-    let is_meant = |node: &&&NodeStatus| node.name == *whom || 8 <= whom.len() && node.id.starts_with(whom);
-    let id = match live.iter().filter(is_meant).collect::<Vec<_>>()[..] {
-        [node] => &node.id,
+    let is_meant = |node: &NodeStatus| node.name == *whom || 8 <= whom.len() && node.id.starts_with(whom);
+    let gone = match (0..live.len()).filter(|at| is_meant(live[*at])).collect::<Vec<_>>()[..] {
+        [at] => at,
         [] => return Err(Failure::new(visible(&format!("no live node has the name or id {whom:?}")))),
         _ => return Err(Failure::new(visible(&format!("several nodes are {whom:?}: give the id")))),
     };
     let mut members = Vec::new();
     for node in &live {
-        let place =
-            if node.is_self { Place::first(address) } else { Place::other(address, &node.id, &node.http) };
-        let copies: Option<Copies> = parse(address, place.get("cluster").await?["copies"].clone())?;
+        let copies = match node.is_self {
+            true => own_report["copies"].clone(),
+            false => Place::other(address, &node.id, &node.http).get("cluster").await?["copies"].clone(),
+        };
+        let copies: Option<Copies> = parse(address, copies)?;
         members.push(Member {
             id: node.id.clone(),
             name: node.name.clone(),
             copies: copies.unwrap_or_default(),
         });
     }
-    let Some(plan) = members.iter().find(|it| it.id == *id).map(|gone| Plan::of(gone, &members)) else {
-        return Ok(());
-    };
+    let plan = Plan::of(&members[gone], &members);
     match json {
         true => say_json(&serde_json::json!(plan))?,
         false => plan.lines().iter().try_for_each(|line| say(visible(line)))?,

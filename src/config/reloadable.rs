@@ -39,49 +39,46 @@ pub struct Changed {
 impl Config {
     /// Takes the reloadable settings of `new`, and keeps all others.
     pub fn adopt(&mut self, new: &Self) -> Changed {
-        // TLS can get other files, but cannot be turned on or off.
-        let keeps_tls = self.http.tls.is_some() && new.http.tls.is_some();
-        let of_cluster = adopt_credentials(self.cluster.as_mut(), new.cluster.as_ref());
-        // Keys name a listener by its position, and its limits include those of `[mqtt]`.
-        let keeps_listeners = self.server.can_become(&new.server);
-        // A login that the new file drops may be needless only for ports that wait for the restart.
-        let keeps_http_users = new.http.users_file.is_none()
-            && (self.http.bind, self.http.allow_changes) != (new.http.bind, new.http.allow_changes);
-        let is_applied = |key: &str| match key.split('.').next() {
-            _ if matches!(key, "auth.allow_anonymous" | "auth.password_file") => keeps_listeners,
-            _ if key == "http.users_file" => !keeps_http_users,
-            Some("listener" | "mqtt") => keeps_listeners && is_reloadable(key),
-            Some("cluster") => of_cluster.contains(&key),
-            _ => is_reloadable(key) || (keeps_tls && key.starts_with("http.tls.")),
-        };
         let changed = new.effective().changed_since(&self.effective());
-        let (applied, needs_restart) = changed.into_iter().partition(|key| is_applied(key));
+        // A section that cannot always be adopted decides for itself, and tells which keys it has applied.
+        let of_cluster = adopt_credentials(self.cluster.as_mut(), new.cluster.as_ref());
+        let is_applied_by_http = adopt_http(&mut self.http, &new.http);
+        let is_applied_by_mqtt = self.adopt_mqtt(new);
+        self.log.level.clone_from(&new.log.level);
+        self.log.connections = new.log.connections;
+        self.black_box.clone_from(&new.black_box);
+        adopt_broker(&mut self.broker, &new.broker);
+        let is_applied = |key: &str| match key.split('.').next() {
+            Some("cluster") => of_cluster.contains(&key),
+            Some("http") => is_applied_by_http(key),
+            Some("auth" | "listener" | "mqtt") => is_applied_by_mqtt(key),
+            _ => is_reloadable(key),
+        };
 
         self.values.take(&new.values, is_applied);
         let is_applied_limit = |limit: &String| limit.split('=').next().is_some_and(is_applied);
         self.chosen_limits.retain(|limit| !is_applied_limit(limit));
         self.chosen_limits.extend(new.chosen_limits.iter().filter(|limit| is_applied_limit(limit)).cloned());
-
-        let old_auth = std::mem::replace(&mut self.auth, new.auth.clone());
-        if keeps_listeners {
-            self.adopt_listeners(new);
-        } else {
-            self.auth.listeners = old_auth.listeners;
-            self.auth.allow_anonymous = old_auth.allow_anonymous;
-            self.auth.password_file = old_auth.password_file;
-        }
-        self.http.token.clone_from(&new.http.token);
-        if !keeps_http_users {
-            self.http.users_file.clone_from(&new.http.users_file);
-        }
-        if keeps_tls {
-            self.http.tls.clone_from(&new.http.tls);
-        }
-        self.log.level.clone_from(&new.log.level);
-        self.log.connections = new.log.connections;
-        self.black_box.clone_from(&new.black_box);
-        adopt_broker(&mut self.broker, &new.broker);
+        let (applied, needs_restart) = changed.into_iter().partition(|key| is_applied(key));
         Changed { applied, needs_restart }
+    }
+
+    /// Takes `[auth]`, `[mqtt]` and the listeners. Returns the test of whether one of their keys was applied.
+    fn adopt_mqtt(&mut self, new: &Self) -> fn(&str) -> bool {
+        let old_auth = std::mem::replace(&mut self.auth, new.auth.clone());
+        // Keys name a listener by its position, and its limits include those of `[mqtt]`.
+        if self.server.can_become(&new.server) {
+            self.adopt_listeners(new);
+            return is_reloadable;
+        }
+        // A login that the new file drops may be needless only for ports that wait for the restart.
+        self.auth.listeners = old_auth.listeners;
+        self.auth.allow_anonymous = old_auth.allow_anonymous;
+        self.auth.password_file = old_auth.password_file;
+        |key| {
+            let is_login = matches!(key, "auth.allow_anonymous" | "auth.password_file");
+            key.split('.').next() == Some("auth") && !is_login && is_reloadable(key)
+        }
     }
 
     /// Keeps the largest packet sizes, from which the buffers of links and queues were sized at the start.
@@ -95,6 +92,30 @@ impl Config {
                 own.session.get_or_insert_with(|| self.session.clone()).packet_size_max = own_size;
             }
         }
+    }
+}
+
+/// Takes the token, the users and the TLS files. Returns the test of whether a key of `[http]` was applied.
+fn adopt_http(
+    own: &mut flockmq_http::Settings,
+    new: &flockmq_http::Settings,
+) -> impl Fn(&str) -> bool + use<> {
+    own.token.clone_from(&new.token);
+    // A login that the new file drops may be needless only for a port that waits for the restart.
+    let takes_users =
+        new.users_file.is_some() || (own.bind, own.allow_changes) == (new.bind, new.allow_changes);
+    if takes_users {
+        own.users_file.clone_from(&new.users_file);
+    }
+    // TLS can get other files, but cannot be turned on or off.
+    let takes_tls = own.tls.is_some() && new.tls.is_some();
+    if takes_tls {
+        own.tls.clone_from(&new.tls);
+    }
+    move |key| match key {
+        "http.users_file" => takes_users,
+        _ if key.starts_with("http.tls.") => takes_tls,
+        _ => is_reloadable(key),
     }
 }
 

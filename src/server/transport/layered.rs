@@ -52,10 +52,14 @@ impl<L: Layer> Layered<L> {
         if state.is_finished || into.is_empty() {
             return read(&*self.below, into).map(Some);
         }
+        let unsent_before = state.unsent.len();
         let outcome = state.layer.read(&mut |into| read(&*self.below, into), into, &mut state.unsent);
         self.is_readable.store(state.layer.is_readable(), Ordering::Release);
-        // A failed write shows at a later read, after the bytes that had arrived.
-        _ = self.send(state);
+        // Only a new answer is sent here. Older bytes wait for room, in `poll_flush`.
+        if unsent_before < state.unsent.len() {
+            // A failed write shows at a later read, after the bytes that had arrived.
+            _ = self.send(state);
+        }
         if UNSENT_BYTES_MAX < state.unsent.len() {
             return Err(Violation::new("unread_answers", "").into());
         }

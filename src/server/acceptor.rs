@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use flockmq_mqtt::session;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
@@ -38,6 +38,12 @@ struct InForce {
     session: Arc<session::Settings>,
     /// `None` if the connect rate is unlimited.
     gate: Option<Mutex<Gate>>,
+}
+
+/// The settings in force, with the number of reloads at the time before they were read.
+struct Current {
+    reloads: u32,
+    in_force: Guard<Arc<InForce>>,
 }
 
 impl InForce {
@@ -94,8 +100,8 @@ impl Acceptor {
     /// Spawns the task for a new connection as soon as the connect rate allows. Closes the connection if a
     /// limit is reached or `address` may not connect to this listener.
     pub fn accept(&self, socket: Box<dyn Socket>, address: SocketAddr) {
-        let (shared, in_force) = (&self.shared, self.in_force.load());
-        let InForce { settings, gate, .. } = &**in_force;
+        let (shared, current) = (&self.shared, self.current());
+        let InForce { settings, gate, .. } = &**current.in_force;
         if !settings.proxies.is_empty() && !transport::is_in(&settings.proxies, address.ip()) {
             shared.refuse_unknown(address, "proxy_source");
             return;
@@ -106,14 +112,17 @@ impl Acceptor {
         let came = clock::now();
         let turn = gate.as_ref().map_or(Turn::Now, |gate| gate.lock().arrive(came, rand::random()));
         match turn {
-            Turn::Now => self.enter(socket, address, came, None),
-            Turn::Busy(away) => self.enter(socket, address, came, Some(away)),
+            Turn::Now => self.enter(&current, socket, address, came, None),
+            Turn::Busy(away) => self.enter(&current, socket, address, came, Some(away)),
             Turn::At(at) => {
                 shared.counters.connections_delayed.inc();
                 let (acceptor, stopping) = (self.clone(), shared.tasks.stopping().clone());
                 shared.tasks.spawn("turn", async move {
                     tokio::select! {
-                        () = tokio::time::sleep_until(at.into()) => acceptor.enter(socket, address, came, None),
+                        () = tokio::time::sleep_until(at.into()) => {
+                            // A reload may have come during the wait.
+                            acceptor.enter(&acceptor.current(), socket, address, came, None);
+                        }
                         () = stopping.cancelled() => {}
                     }
                 });
@@ -121,13 +130,23 @@ impl Acceptor {
         }
     }
 
-    /// Starts the handshake. If `busy` is set, the client will be refused with that retry delay.
-    fn enter(&self, socket: Box<dyn Socket>, address: SocketAddr, came: Instant, busy: Option<Duration>) {
-        let Self { shared, counters, handshakes, .. } = self;
+    fn current(&self) -> Current {
         // Read before the settings, so that a reload in between is noticed later.
-        let reloads = shared.reloads.load(Ordering::Acquire);
-        let in_force = self.in_force.load();
-        let InForce { settings, session, .. } = &**in_force;
+        let reloads = self.shared.reloads.load(Ordering::Acquire);
+        Current { reloads, in_force: self.in_force.load() }
+    }
+
+    /// Starts the handshake. If `busy` is set, the client will be refused with that retry delay.
+    fn enter(
+        &self,
+        current: &Current,
+        socket: Box<dyn Socket>,
+        address: SocketAddr,
+        came: Instant,
+        busy: Option<Duration>,
+    ) {
+        let Self { shared, counters, handshakes, .. } = self;
+        let InForce { settings, session, .. } = &**current.in_force;
         let now = clock::now();
         let silence_max = u32::try_from(settings.connect_timeout.as_millis()).unwrap_or(u32::MAX);
         // At the connection limit, too, a new connection may evict a silent handshake.
@@ -153,7 +172,7 @@ impl Acceptor {
             Arc::clone(shared),
             Arc::clone(session),
             connection,
-            reloads,
+            current.reloads,
             Entrance {
                 address,
                 busy,

@@ -58,148 +58,44 @@ impl Broker {
         store: Option<Arc<Store>>,
         away_limits: session::Settings,
     ) -> Self {
-        let chooser =
-            Chooser { strategy: settings.shared.strategy, seed: RandomState::default().hash_one(0) };
-        let me = cluster.as_ref().map(|cluster| cluster.identity().id);
-
         // A feature can call only features that are built before it.
         let context = Context::new(metrics, cluster, store);
-        let catch_up = Arc::new(CatchUp::new(me.is_none()));
-        let retained = Arc::new(Retained::new(&context, settings.retained, me));
-        let subscriptions = Arc::new(Subscriptions::new(chooser, settings.overlapping));
-        let clients = Arc::new(Clients::new(&context, settings.sessions, away_limits));
-        let wall_clock = Arc::new(WallClock::new(&clients));
-        let spool = Arc::new(DiskSpool::new(&context));
-        let bans = Arc::new(Bans::new(&context, &clients, settings.flapping));
-        let topics =
-            Arc::new(TopicRules::new(&context, &clients, settings.rewrite.rules, settings.delayed.clone()));
-        let access = Arc::new(Access::new(&context, &clients, &topics, authenticator));
-        let dispatcher = Arc::new(Dispatcher::new(&context, &subscriptions));
-        let fetcher = Arc::new(Fetcher::new(&context, &catch_up, &retained));
-        let replayer = Arc::new(Replayer::new(&context, &catch_up, &retained, &clients, &fetcher));
-        let subscribe =
-            Arc::new(SubscribeHandler::new(&context, &subscriptions, &clients, &dispatcher, &replayer));
-        let auto_subscriber = Arc::new(AutoSubscriber::new(
-            &context,
-            &dispatcher,
-            &replayer,
-            &subscribe,
-            settings.auto_subscribe.subscriptions,
-        ));
-        let fan_out = Arc::new(FanOut::new(&context, &clients, &retained, &subscriptions, &dispatcher));
-        let delayed =
-            Arc::new(DelayedMessages::new(&context, &wall_clock, &access, &fan_out, settings.delayed));
-        let publish = Arc::new(PublishHandler::new(
-            &context,
-            &retained,
-            &subscriptions,
-            &clients,
-            &topics,
-            &access,
-            &fan_out,
-            &delayed,
-        ));
-        let backpressure = Backpressure::new(&context, &topics, &publish);
-        let wills = Arc::new(Wills::new(
-            &context, &catch_up, &retained, &clients, &topics, &access, &fan_out, &publish,
-        ));
-        let lifecycle = Arc::new(Lifecycle::new(&context, &clients, &dispatcher, &subscribe, &wills));
-        let dedup_window = Arc::new(DedupWindow::new(&context, &clients));
-        let late_messages = Arc::new(LateMessages::new(&context, &clients, &subscribe));
-        let takeover = Arc::new(Takeover::new(
-            &context,
-            &subscriptions,
-            &clients,
-            &access,
-            &replayer,
-            &subscribe,
-            &auto_subscriber,
-            &wills,
-            &lifecycle,
-            &dedup_window,
-            &late_messages,
-        ));
-        let standby = Standby::new(&context, &clients, &delayed, &takeover);
-        let claims = Claims::new(&context, &clients, &access);
-        let gatekeeper = Gatekeeper::new(&context, &clients, &bans, &topics, &access, &wills);
-        let connector = Connector::new(
-            &context,
-            &clients,
-            &bans,
-            &access,
-            &dispatcher,
-            &replayer,
-            &subscribe,
-            &auto_subscriber,
-            &wills,
-            &lifecycle,
-            &dedup_window,
-        );
-        let recovery = Recovery::new(
-            &context,
-            &retained,
-            &clients,
-            &wall_clock,
-            &spool,
-            &bans,
-            &replayer,
-            &subscribe,
-            &delayed,
-            &wills,
-            &dedup_window,
-            &late_messages,
-        );
-        let backlogs = Arc::new(Backlogs::new(&context, &clients));
-        let admin = Admin {
-            publisher: AdminPublisher::new(&context, &retained, &topics, &fan_out, &delayed, &publish),
-            explainer: Explainer::new(
-                &context,
-                &retained,
-                &subscriptions,
-                &clients,
-                &topics,
-                &access,
-                &dispatcher,
-                &lifecycle,
-            ),
-            listings: Listings::new(&context, &clients, &backlogs),
-            backlogs,
-            tap: Arc::clone(&fan_out.tap),
-            retained: RetainedAdmin::new(&retained),
-            access_reload: AccessReload::new(&access, &subscribe),
-        };
-        let sys = SysTopics::new(&context, &retained, &fan_out, &delayed, settings.sys_interval);
+        let tables = Tables::new(context, &settings, authenticator, away_limits);
+        let delivery = Delivery::new(&tables, &settings);
+        let sessions = SessionKeeping::new(&tables, &delivery);
+        let Tables { context, retained, clients, bans, topics, access, .. } = &tables;
+        let Delivery { fan_out, delayed, .. } = &delivery;
         Self {
-            context,
-            catch_up,
-            retained,
-            clients,
-            wall_clock,
-            spool,
-            bans,
-            topics,
-            access,
-            dispatcher,
-            fetcher,
-            replayer,
-            subscribe,
-            auto_subscriber,
-            fan_out,
-            delayed,
-            publish,
-            backpressure,
-            wills,
-            lifecycle,
-            dedup_window,
-            late_messages,
-            takeover,
-            standby,
-            claims,
-            gatekeeper,
-            connector,
-            recovery,
-            admin,
-            sys,
+            standby: Standby::new(context, clients, delayed, &sessions.takeover),
+            claims: Claims::new(context, clients, access),
+            gatekeeper: Gatekeeper::new(context, clients, bans, topics, access, &sessions.wills),
+            connector: connector(&tables, &delivery, &sessions),
+            recovery: recovery(&tables, &delivery, &sessions),
+            admin: admin(&tables, &delivery, &sessions),
+            sys: SysTopics::new(context, retained, fan_out, delayed, settings.sys_interval),
+            context: tables.context,
+            catch_up: tables.catch_up,
+            retained: tables.retained,
+            clients: tables.clients,
+            wall_clock: tables.wall_clock,
+            spool: tables.spool,
+            bans: tables.bans,
+            topics: tables.topics,
+            access: tables.access,
+            dispatcher: delivery.dispatcher,
+            fetcher: delivery.fetcher,
+            replayer: delivery.replayer,
+            subscribe: delivery.subscribe,
+            auto_subscriber: delivery.auto_subscriber,
+            fan_out: delivery.fan_out,
+            delayed: delivery.delayed,
+            publish: delivery.publish,
+            backpressure: delivery.backpressure,
+            wills: sessions.wills,
+            lifecycle: sessions.lifecycle,
+            dedup_window: sessions.dedup_window,
+            late_messages: sessions.late_messages,
+            takeover: sessions.takeover,
             ledger_told: AtomicI64::default(),
         }
     }
@@ -235,5 +131,195 @@ impl Broker {
     pub fn with_rules(self, rules: RulesSettings) -> Self {
         self.access.set_rules(rules);
         self
+    }
+}
+
+/// The features that hold the state which all others read.
+struct Tables {
+    context: Context,
+    catch_up: Arc<CatchUp>,
+    retained: Arc<Retained>,
+    subscriptions: Arc<Subscriptions>,
+    clients: Arc<Clients>,
+    wall_clock: Arc<WallClock>,
+    spool: Arc<DiskSpool>,
+    bans: Arc<Bans>,
+    topics: Arc<TopicRules>,
+    access: Arc<Access>,
+}
+
+impl Tables {
+    fn new(
+        context: Context,
+        settings: &Settings,
+        authenticator: Authenticator,
+        away_limits: session::Settings,
+    ) -> Self {
+        let chooser =
+            Chooser { strategy: settings.shared.strategy, seed: RandomState::default().hash_one(0) };
+        let me = context.cluster.as_ref().map(|cluster| cluster.identity().id);
+        let catch_up = Arc::new(CatchUp::new(me.is_none()));
+        let retained = Arc::new(Retained::new(&context, settings.retained.clone(), me));
+        let subscriptions = Arc::new(Subscriptions::new(chooser, settings.overlapping));
+        let clients = Arc::new(Clients::new(&context, settings.sessions.clone(), away_limits));
+        let wall_clock = Arc::new(WallClock::new(&clients));
+        let spool = Arc::new(DiskSpool::new(&context));
+        let bans = Arc::new(Bans::new(&context, &clients, settings.flapping.clone()));
+        let rewrites = settings.rewrite.rules.clone();
+        let topics = Arc::new(TopicRules::new(&context, &clients, rewrites, settings.delayed.clone()));
+        let access = Arc::new(Access::new(&context, &clients, &topics, authenticator));
+        Self { context, catch_up, retained, subscriptions, clients, wall_clock, spool, bans, topics, access }
+    }
+}
+
+/// The features that subscribe and publish.
+struct Delivery {
+    dispatcher: Arc<Dispatcher>,
+    fetcher: Arc<Fetcher>,
+    replayer: Arc<Replayer>,
+    subscribe: Arc<SubscribeHandler>,
+    auto_subscriber: Arc<AutoSubscriber>,
+    fan_out: Arc<FanOut>,
+    delayed: Arc<DelayedMessages>,
+    publish: Arc<PublishHandler>,
+    backpressure: Backpressure,
+}
+
+impl Delivery {
+    fn new(tables: &Tables, settings: &Settings) -> Self {
+        let Tables {
+            context, catch_up, retained, subscriptions, clients, wall_clock, topics, access, ..
+        } = tables;
+        let dispatcher = Arc::new(Dispatcher::new(context, subscriptions));
+        let fetcher = Arc::new(Fetcher::new(context, catch_up, retained));
+        let replayer = Arc::new(Replayer::new(context, catch_up, retained, clients, &fetcher));
+        let subscribe =
+            Arc::new(SubscribeHandler::new(context, subscriptions, clients, &dispatcher, &replayer));
+        let automatic = settings.auto_subscribe.subscriptions.clone();
+        let auto_subscriber =
+            Arc::new(AutoSubscriber::new(context, &dispatcher, &replayer, &subscribe, automatic));
+        let fan_out = Arc::new(FanOut::new(context, clients, retained, subscriptions, &dispatcher));
+        let delayed =
+            Arc::new(DelayedMessages::new(context, wall_clock, access, &fan_out, settings.delayed.clone()));
+        let publish = Arc::new(PublishHandler::new(
+            context,
+            retained,
+            subscriptions,
+            clients,
+            topics,
+            access,
+            &fan_out,
+            &delayed,
+        ));
+        let backpressure = Backpressure::new(context, topics, &publish);
+        Self {
+            dispatcher,
+            fetcher,
+            replayer,
+            subscribe,
+            auto_subscriber,
+            fan_out,
+            delayed,
+            publish,
+            backpressure,
+        }
+    }
+}
+
+/// The features that end sessions and move them between nodes.
+struct SessionKeeping {
+    wills: Arc<Wills>,
+    lifecycle: Arc<Lifecycle>,
+    dedup_window: Arc<DedupWindow>,
+    late_messages: Arc<LateMessages>,
+    takeover: Arc<Takeover>,
+}
+
+impl SessionKeeping {
+    fn new(tables: &Tables, delivery: &Delivery) -> Self {
+        let Tables { context, catch_up, retained, subscriptions, clients, topics, access, .. } = tables;
+        let Delivery { dispatcher, replayer, subscribe, auto_subscriber, fan_out, publish, .. } = delivery;
+        let wills =
+            Arc::new(Wills::new(context, catch_up, retained, clients, topics, access, fan_out, publish));
+        let lifecycle = Arc::new(Lifecycle::new(context, clients, dispatcher, subscribe, &wills));
+        let dedup_window = Arc::new(DedupWindow::new(context, clients));
+        let late_messages = Arc::new(LateMessages::new(context, clients, subscribe));
+        let takeover = Arc::new(Takeover::new(
+            context,
+            subscriptions,
+            clients,
+            access,
+            replayer,
+            subscribe,
+            auto_subscriber,
+            &wills,
+            &lifecycle,
+            &dedup_window,
+            &late_messages,
+        ));
+        Self { wills, lifecycle, dedup_window, late_messages, takeover }
+    }
+}
+
+fn connector(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Connector {
+    let Tables { context, clients, bans, access, .. } = tables;
+    let Delivery { dispatcher, replayer, subscribe, auto_subscriber, .. } = delivery;
+    let SessionKeeping { wills, lifecycle, dedup_window, .. } = sessions;
+    Connector::new(
+        context,
+        clients,
+        bans,
+        access,
+        dispatcher,
+        replayer,
+        subscribe,
+        auto_subscriber,
+        wills,
+        lifecycle,
+        dedup_window,
+    )
+}
+
+fn recovery(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Recovery {
+    let Tables { context, retained, clients, wall_clock, spool, bans, .. } = tables;
+    let Delivery { replayer, subscribe, delayed, .. } = delivery;
+    let SessionKeeping { wills, dedup_window, late_messages, .. } = sessions;
+    Recovery::new(
+        context,
+        retained,
+        clients,
+        wall_clock,
+        spool,
+        bans,
+        replayer,
+        subscribe,
+        delayed,
+        wills,
+        dedup_window,
+        late_messages,
+    )
+}
+
+fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Admin {
+    let Tables { context, retained, subscriptions, clients, topics, access, .. } = tables;
+    let Delivery { dispatcher, subscribe, fan_out, delayed, publish, .. } = delivery;
+    let backlogs = Arc::new(Backlogs::new(context, clients));
+    Admin {
+        publisher: AdminPublisher::new(context, retained, topics, fan_out, delayed, publish),
+        explainer: Explainer::new(
+            context,
+            retained,
+            subscriptions,
+            clients,
+            topics,
+            access,
+            dispatcher,
+            &sessions.lifecycle,
+        ),
+        listings: Listings::new(context, clients, &backlogs),
+        backlogs,
+        tap: Arc::clone(&fan_out.tap),
+        retained: RetainedAdmin::new(retained),
+        access_reload: AccessReload::new(access, subscribe),
     }
 }

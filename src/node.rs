@@ -5,10 +5,11 @@ mod cluster_credentials;
 mod http_files;
 mod managed_access;
 mod reload;
+mod start;
 
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,29 +17,20 @@ pub use check::check;
 use flockmq_auth::Authenticator;
 use flockmq_broker::{Broker, DrainOrder, LAST_PACKETS_WAIT_MAX};
 pub use flockmq_cluster::Renewal;
-use flockmq_cluster::{Cluster, Identity, Inbound, NodeId, RaftDirectory, Sessions as _};
-use flockmq_http as http;
+use flockmq_cluster::{Cluster, NodeId, Sessions as _};
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
-use flockmq_runtime::tls;
 use flockmq_runtime::{info, warn};
-use flockmq_server::{self as server, Server};
+use flockmq_server as server;
 use flockmq_spans::Exporter;
-use flockmq_storage::{
-    self as storage, DataDir, DataDirError, Disk, EngineError, Incarnation, Moment, Recovered, Reserve,
-    Store, Writer,
-};
-use http_files::HttpFiles;
-use managed_access::ManagedAccess;
+use flockmq_storage::{self as storage, DataDir, EngineError, Moment, Store};
 pub use reload::{Process, Reloader};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, ConfigError};
 
-/// Interval at which the broker checks for due Wills, session expiries and delayed messages.
-const BROKER_TICK: Duration = Duration::from_millis(200);
 /// Interval between steps of a drain.
 const DRAIN_TICK: Duration = Duration::from_millis(20);
 /// Time that a drained node stays up, so that the requester can see the result.
@@ -46,11 +38,6 @@ const DRAINED_LINGER: Duration = Duration::from_secs(2);
 /// Time that a stopping node waits for its clients to resume their sessions on other nodes. Most reconnect
 /// after a second.
 const RETURN_MAX: Duration = Duration::from_millis(1_500);
-/// Time that a starting node waits for a locked data directory, and its polling interval.
-const IN_USE_MAX: Duration = Duration::from_secs(5);
-const IN_USE_PAUSE: Duration = Duration::from_millis(50);
-/// Interval between liveness timestamps.
-const ALIVE_PAUSE: Duration = Duration::from_secs(60);
 /// Time that a stopping node waits for its links and tasks.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
@@ -73,195 +60,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens all resources before starting anything, so that a failed start leaves nothing running.
-    ///
-    /// # Errors
-    /// The first resource that cannot be opened, with its key and source location.
-    pub async fn start(config: Config) -> Result<Self, ConfigError> {
-        Self::start_as(config, None, None).await
-    }
-
-    /// Starts again after [`Node::renewal`], if there is one. Without a `process` the node cannot reload.
-    ///
-    /// # Errors
-    /// As for [`Node::start`].
-    pub async fn start_as(
-        config: Config,
-        renewal: Option<Renewal>,
-        process: Option<Arc<dyn Process>>,
-    ) -> Result<Self, ConfigError> {
-        let in_force = config.clone();
-        let places = &config.places;
-        let wrong_data_dir = |error: DataDirError| places.error("data_dir", error);
-        let authenticator = authenticator(&config)?;
-        if let Some(users) = authenticator.users() {
-            info!(users, "credentials read");
-        }
-        let http_files = HttpFiles::read(&config)?;
-        let exporter = span_exporter(&config)?;
-        let cluster_certificates =
-            cluster_credentials::read(&config)?.map(|loaded| tls::Certificates::new("cluster", loaded));
-        let data_dir = match &config.data_dir {
-            Some(path) => Some(take_data_dir(path).await.map_err(wrong_data_dir)?),
-            None => None,
-        };
-        let (identity, data_of) =
-            identity(data_dir.as_ref(), &config.node_name, renewal).map_err(wrong_data_dir)?;
-        let (id, name, own) = (identity.id, identity.name.clone(), identity.clone());
-        let access = ManagedAccess::read(id, config.data_dir.as_deref());
-        let access = access.map_err(|error| places.error("data_dir", error))?;
-        let tasks = Tasks::new();
-        let metrics = Arc::new(all_metrics());
-        metrics.incidents.tell_connections(config.log.connections);
-        metrics.black_box.set_identity(id.as_u128(), identity.incarnation);
-        metrics.black_box.configure(&config.black_box);
-
-        let (listeners, session) = offered(config.server, config.session, config.cluster.is_none());
-        let away_limits = widest_queue(&listeners, &session);
-        let server = Server::bind(listeners, session).map_err(|error| places.error(&error.key, &error))?;
-        let watcher = tls::Watcher::new(&metrics);
-        server.certificates().for_each(|certificates| watcher.add(certificates));
-        let http =
-            http::Server::bind(&config.http).await.map_err(|error| places.error("http.bind", error))?;
-        let cluster = match config.cluster {
-            Some(mut settings) => {
-                settings.retained_fetch = config.broker.retained.is_fetched();
-                settings.keeps_sessions = data_dir.is_some();
-                settings.copies = if settings.sessions { config.broker.sessions.copies } else { 1 };
-                settings.copy_bytes_max = config.broker.sessions.copy_bytes_max;
-                settings.data_of = data_of;
-                settings.certificates.clone_from(&cluster_certificates);
-                settings.data_until_ms = data_dir.as_ref().map_or(0, DataDir::alive_at);
-                let bound = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await;
-                Some(bound.map_err(|error| places.error("cluster.listen", error))?)
-            }
-            None => None,
-        };
-
-        if cluster.as_ref().map_or(1, |cluster| cluster.copies()) < config.broker.sessions.copies {
-            warn!("sessions.copies has no effect: it needs a cluster with cluster.sessions");
-        }
-        if let Some((path, cluster)) = config.data_dir.as_ref().zip(cluster.as_ref()) {
-            tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
-            match cluster.raft() {
-                Some(raft) => raft.set_disk(Arc::new(RaftDirectory::new(path, tasks.clone()))),
-                None => remove_raft_log(path),
-            }
-        }
-        let (store, mut recovered) = match &config.data_dir {
-            Some(path) => {
-                let kept = open_disk(path, config.storage.disk_reserve).and_then(|disk| {
-                    Store::open(Box::new(disk), config.storage, moment, Arc::clone(&metrics))
-                        .map_err(|error| storage::unreadable(path, &error))
-                });
-                let (store, writer, recovered) = kept.map_err(|error| places.error("data_dir", error))?;
-                tasks.spawn_essential("storage", write(Arc::clone(&store), writer, tasks.clone()));
-                (Some(store), recovered)
-            }
-            None => {
-                let has_standbys = cluster.as_ref().is_some_and(|cluster| 1 < cluster.copies());
-                (
-                    has_standbys.then(|| Arc::new(Store::in_memory(moment, Arc::clone(&metrics)))),
-                    Recovered::default(),
-                )
-            }
-        };
-        let broker = Broker::with_store(
-            config.broker,
-            authenticator,
-            Arc::clone(&metrics),
-            cluster.clone(),
-            store.clone(),
-            away_limits,
-        );
-        let broker = Arc::new(broker.with_rules(config.auth.rules));
-        let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
-        access.start(&broker, &accounts, &tasks).await;
-        broker.recovery().settle_ownership(&mut recovered).await;
-        broker.recovery().recover(clock::now(), recovered);
-        if let Some(exporter) = exporter {
-            exporter.start((id.as_u128(), &name), &metrics, &tasks);
-        }
-
-        if let Some(cluster) = &cluster {
-            cluster.set_http(http.address());
-            cluster.access().set_registry(&registry);
-            cluster.start(Arc::clone(&broker) as Arc<dyn Inbound>);
-        }
-        let (mqtt_addresses, http_address) = (server.addresses(), http.address());
-        let closing = CancellationToken::new();
-        let listeners = server.start(Arc::clone(&broker), Arc::clone(&metrics), &tasks, &closing);
-        let tracer = listeners.tracer();
-        tasks.spawn("trace", Arc::clone(&tracer).run(tasks.clone()));
-        tasks.spawn_essential("broker", tick(Arc::clone(&broker), tasks.clone()));
-        let http_certificates = http_files.certificates.map(|loaded| tls::Certificates::new("http", loaded));
-        http_certificates
-            .iter()
-            .chain(&cluster_certificates)
-            .for_each(|certificates| watcher.add(certificates));
-        let configuration = http::Configuration::default();
-        accounts.renew(config.http.token.clone(), http_files.users);
-        configuration.renew(http_files::settings(&in_force), Vec::new());
-        let reloader = process.map(|process| {
-            let parts = reload::Parts {
-                process,
-                listeners,
-                broker: Arc::clone(&broker),
-                metrics: Arc::clone(&metrics),
-                http_accounts: accounts.clone(),
-                http_certificates: http_certificates.clone(),
-                keyring: cluster.as_ref().map(|cluster| cluster.keyring().clone()),
-                configuration: configuration.clone(),
-                in_force: in_force.into(),
-            };
-            Reloader::new(parts, tasks.clone())
-        });
-        let changes = http::Changes {
-            allowed: config.http.changes_allowed(),
-            accounts,
-            access: Some(registry),
-            has_data_dir: data_dir.is_some(),
-            configuration,
-            reload: reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>),
-            ..http::Changes::default()
-        };
-        let (leave, drain) = (changes.leave.clone(), Arc::clone(&changes.drain));
-        if let Some(cluster) = &cluster {
-            let drained = Drained {
-                broker: Arc::clone(&broker),
-                cluster: Arc::clone(cluster),
-                order: Arc::clone(&drain),
-            };
-            tasks.spawn_essential("drain", drained.run(closing, leave.clone(), tasks.clone()));
-        }
-        let state = http::State::new(own, Arc::clone(&broker), cluster.clone(), metrics)
-            .with_changes(changes)
-            .with_tracer(tracer)
-            .with_certificates(watcher.clone());
-        http.with_tls(http_certificates).start(state, &tasks);
-        watcher.start(&tasks);
-        if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
-            info!(
-                remedy = "bind = '0.0.0.0:1883' below [[listener]], or --listen 0.0.0.0:1883",
-                "only this machine can connect: every listener is on loopback"
-            );
-        }
-        info!(node = %id, name, "node started");
-        Ok(Self {
-            id,
-            tasks,
-            broker,
-            cluster,
-            mqtt_addresses,
-            http_address,
-            leave,
-            drain,
-            reloader,
-            store,
-            _data_dir: data_dir,
-        })
-    }
-
     /// The Node Id.
     #[must_use]
     pub fn id(&self) -> NodeId {
@@ -409,39 +207,6 @@ pub fn import_store(data_dir: &Path, text: &mut dyn BufRead) -> Result<usize, En
     storage::import(data_dir, moment(), text)
 }
 
-/// Removes the Raft log of a node in gossip mode, which would be out of date at a later switch back.
-fn remove_raft_log(data_dir: &Path) {
-    match RaftDirectory::remove(data_dir) {
-        Ok(true) => info!("the Raft log is removed: this node runs in gossip mode"),
-        Ok(false) => {}
-        Err(error) => warn!(%error, "cannot remove the directory raft from the data directory"),
-    }
-}
-
-/// Opens the store with disk space reserved for deletions, or without a reserve if the disk cannot be
-/// measured.
-fn open_disk(data_dir: &Path, reserve: Option<u64>) -> Result<Disk, EngineError> {
-    match Reserve::open(data_dir, reserve) {
-        Ok(reserve) => Disk::open_with(data_dir, reserve),
-        Err(error) => {
-            warn!(%error, "cannot reserve disk space for deletions");
-            Disk::open(data_dir)
-        }
-    }
-}
-
-/// Opens the data directory, waiting briefly for its lock, so that an immediate restart works while the
-/// previous process is still exiting.
-async fn take_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
-    let until = clock::now() + IN_USE_MAX;
-    loop {
-        match DataDir::open(path) {
-            Err(DataDirError::InUse(_)) if clock::now() < until => tokio::time::sleep(IN_USE_PAUSE).await,
-            outcome => return outcome,
-        }
-    }
-}
-
 /// Reads the credentials.
 ///
 /// # Errors
@@ -476,43 +241,6 @@ fn offered(
         }
     }
     (listeners, session)
-}
-
-/// The limits for sessions whose client has not connected yet. The listener is unknown, so the largest queue
-/// limits apply.
-fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> session::Settings {
-    let own = listeners.listeners.iter().filter_map(|listener| listener.session.as_ref());
-    own.fold(session.clone(), |widest, settings| session::Settings {
-        queue_len_max: widest.queue_len_max.max(settings.queue_len_max),
-        queue_bytes_max: widest.queue_bytes_max.max(settings.queue_bytes_max),
-        ..widest
-    })
-}
-
-/// Returns the node's identity, and the incarnation that last wrote its data directory, or 0. Without a data
-/// directory, every start creates a new node.
-fn identity(
-    data_dir: Option<&DataDir>,
-    name: &str,
-    renewal: Option<Renewal>,
-) -> Result<(Identity, u64), DataDirError> {
-    let (random, unix_ms) = (rand::random(), clock::unix_ms());
-    let last = data_dir.map(DataDir::identity).transpose()?.flatten();
-    let Incarnation { node, incarnation } = match (data_dir, renewal) {
-        (None, _) => Incarnation { node: random, incarnation: unix_ms.max(1) },
-        (Some(data_dir), None) => data_dir.next_incarnation(random, unix_ms)?,
-        (Some(data_dir), Some(Renewal::LaterLife { above })) => {
-            data_dir.next_incarnation(random, unix_ms.max(above.saturating_add(1)))?
-        }
-        (Some(data_dir), Some(Renewal::OtherNode { is_copy })) => {
-            if is_copy && let Some(aside) = data_dir.set_store_aside(unix_ms)? {
-                warn!(aside = %aside.display(), "the original has all that this copy had: it was put aside and can be deleted");
-            }
-            data_dir.become_other(random, unix_ms)?
-        }
-    };
-    let identity = Identity { id: NodeId::new(node), incarnation, name: name.to_owned() };
-    Ok((identity, last.map_or(0, |last| last.incarnation)))
 }
 
 /// The task that drains the node on request.
@@ -561,54 +289,6 @@ impl Drained {
 fn moment() -> Moment {
     let (now, unix_ms) = clock::both();
     Moment { now, unix_ms }
-}
-
-/// Periodically writes the liveness timestamp, by which a restored older copy of the data directory is
-/// recognized.
-async fn note_alive(data_dir: PathBuf, tasks: Tasks) {
-    let is_stopping = || tasks.stopping().is_cancelled();
-    while !is_stopping() {
-        let path = data_dir.clone();
-        // Disk failures are reported elsewhere.
-        let _ = tasks.compute("alive", move || storage::note_alive(&path, clock::unix_ms())).await;
-        tokio::select! {
-            () = tokio::time::sleep(ALIVE_PAUSE) => {}
-            () = tasks.stopping().cancelled() => {}
-        }
-    }
-}
-
-/// Runs the storage writer on a blocking thread until the store is closed.
-async fn write(store: Arc<Store>, writer: Writer, tasks: Tasks) {
-    // A dropped runtime waits for its blocking threads, so the writer must be told to stop.
-    let _closing = Closing(store);
-    if tasks.compute("storage", move || writer.run()).await.is_some() {
-        tasks.stopping().cancelled().await;
-    }
-}
-
-/// Closes the store when it is dropped.
-struct Closing(Arc<Store>);
-
-impl Drop for Closing {
-    fn drop(&mut self) {
-        self.0.close();
-    }
-}
-
-async fn tick(broker: Arc<Broker>, tasks: Tasks) {
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(BROKER_TICK) => {
-                let (now, unix_ms) = clock::both();
-                broker.recovery().on_wall_clock(now, unix_ms);
-                while broker.on_tick(clock::now()) {
-                    tokio::task::yield_now().await; // Let other tasks run.
-                }
-            }
-            () = tasks.stopping().cancelled() => return,
-        }
-    }
 }
 
 /// Registers the metrics of every crate, so that a node shows the same names whichever features are on.

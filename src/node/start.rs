@@ -1,0 +1,461 @@
+//! The start of a node: opens its resources, builds its parts and starts their tasks.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use flockmq_auth::Authenticator;
+use flockmq_broker::Broker;
+use flockmq_cluster::{AccessRegistry, Cluster, Identity, Inbound, NodeId, RaftDirectory, Renewal};
+use flockmq_http as http;
+use flockmq_mqtt::session;
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tls::{Certificates, Watcher};
+use flockmq_runtime::{info, warn};
+use flockmq_server::{self as server, Listeners, Server};
+use flockmq_spans::Exporter;
+use flockmq_storage::{
+    self as storage, DataDir, DataDirError, Disk, EngineError, Incarnation, Recovered, Reserve, Store, Writer,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::http_files::{self, HttpFiles};
+use super::managed_access::ManagedAccess;
+use super::reload::{self, Process, Reloader};
+use super::{Drained, Node, all_metrics, authenticator, cluster_credentials, moment, offered, span_exporter};
+use crate::config::{Config, ConfigError};
+
+/// The lines of a start and of a stop have one target, by which users select them.
+const LOG_TARGET: &str = "flockmq::node";
+/// Interval at which the broker checks for due Wills, session expiries and delayed messages.
+const BROKER_TICK: Duration = Duration::from_millis(200);
+/// Time that a starting node waits for a locked data directory, and its polling interval.
+const IN_USE_MAX: Duration = Duration::from_secs(5);
+const IN_USE_PAUSE: Duration = Duration::from_millis(50);
+/// Interval between liveness timestamps.
+const ALIVE_PAUSE: Duration = Duration::from_secs(60);
+
+impl Node {
+    /// Opens all resources before starting anything, so that a failed start leaves nothing running.
+    ///
+    /// # Errors
+    /// The first resource that cannot be opened, with its key and source location.
+    pub async fn start(config: Config) -> Result<Self, ConfigError> {
+        Self::start_as(config, None, None).await
+    }
+
+    /// Starts again after [`Node::renewal`], if there is one. Without a `process` the node cannot reload.
+    ///
+    /// # Errors
+    /// As for [`Node::start`].
+    pub async fn start_as(
+        config: Config,
+        renewal: Option<Renewal>,
+        process: Option<Arc<dyn Process>>,
+    ) -> Result<Self, ConfigError> {
+        let Inputs { authenticator, http_files, exporter, cluster_certificates } = Inputs::read(&config)?;
+        let (base, access) = Base::open(config, renewal).await?;
+        let Base { config, identity, tasks, metrics, .. } = &base;
+        let (server, away_limits) = bind_listeners(config)?;
+        let watcher = Watcher::new(metrics);
+        server.certificates().for_each(|certificates| watcher.add(certificates));
+        let http = http::Server::bind(&config.http)
+            .await
+            .map_err(|error| config.places.error("http.bind", error))?;
+        let cluster = base.bind_cluster(cluster_certificates.clone()).await?;
+        let (store, mut recovered) = base.open_store(cluster.as_deref())?;
+
+        let broker = base.build_broker(authenticator, cluster.clone(), store.clone(), away_limits);
+        let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
+        access.start(&broker, &accounts, tasks).await;
+        broker.recovery().settle_ownership(&mut recovered).await;
+        broker.recovery().recover(clock::now(), recovered);
+        if let Some(exporter) = exporter {
+            exporter.start((identity.id.as_u128(), &identity.name), metrics, tasks);
+        }
+
+        let (mqtt_addresses, http_address) = (server.addresses(), http.address());
+        let running = Running { base: &base, broker: &broker, cluster: cluster.as_ref() };
+        running.start_cluster(http_address, &registry);
+        let closing = CancellationToken::new();
+        let listeners = running.start_listeners(server, &closing);
+        let tracer = listeners.tracer();
+        let http_certificates = http_files.certificates.map(|loaded| Certificates::new("http", loaded));
+        http_certificates
+            .iter()
+            .chain(&cluster_certificates)
+            .for_each(|certificates| watcher.add(certificates));
+        accounts.renew(config.http.token.clone(), http_files.users);
+        let mut changes = base.changes(accounts, registry);
+        let reloader =
+            process.map(|process| running.reloader(process, listeners, &changes, http_certificates.clone()));
+        changes.reload = reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>);
+        running.start_drainer(&changes, closing);
+        let (leave, drain) = (changes.leave.clone(), Arc::clone(&changes.drain));
+        let state = running.http_state().with_changes(changes).with_tracer(tracer);
+        http.with_tls(http_certificates).start(state.with_certificates(watcher.clone()), tasks);
+        watcher.start(tasks);
+        log_started(identity, &mqtt_addresses);
+        Ok(Self {
+            id: identity.id,
+            tasks: base.tasks,
+            broker,
+            cluster,
+            mqtt_addresses,
+            http_address,
+            leave,
+            drain,
+            reloader,
+            store,
+            _data_dir: base.data_dir,
+        })
+    }
+}
+
+/// The checked contents of the files that the configuration names.
+struct Inputs {
+    authenticator: Authenticator,
+    http_files: HttpFiles,
+    exporter: Option<Exporter>,
+    cluster_certificates: Option<Arc<Certificates>>,
+}
+
+impl Inputs {
+    fn read(config: &Config) -> Result<Self, ConfigError> {
+        let authenticator = authenticator(config)?;
+        if let Some(users) = authenticator.users() {
+            info!(target: LOG_TARGET, users, "credentials read");
+        }
+        Ok(Self {
+            authenticator,
+            http_files: HttpFiles::read(config)?,
+            exporter: span_exporter(config)?,
+            cluster_certificates: cluster_credentials::read(config)?
+                .map(|loaded| Certificates::new("cluster", loaded)),
+        })
+    }
+}
+
+/// The values from which every part of a node is built.
+struct Base {
+    config: Config,
+    identity: Identity,
+    /// The incarnation that last wrote the data directory, or 0.
+    data_of: u64,
+    metrics: Arc<Metrics>,
+    tasks: Tasks,
+    data_dir: Option<DataDir>,
+}
+
+impl Base {
+    /// Locks the data directory, and reads from it the identity and the users, rules and keys of the API.
+    async fn open(config: Config, renewal: Option<Renewal>) -> Result<(Self, ManagedAccess), ConfigError> {
+        let wrong_data_dir = |error: DataDirError| config.places.error("data_dir", error);
+        let data_dir = match &config.data_dir {
+            Some(path) => Some(take_data_dir(path).await.map_err(wrong_data_dir)?),
+            None => None,
+        };
+        let (identity, data_of) =
+            identity(data_dir.as_ref(), &config.node_name, renewal).map_err(wrong_data_dir)?;
+        let access = ManagedAccess::read(identity.id, config.data_dir.as_deref());
+        let access = access.map_err(|error| config.places.error("data_dir", error))?;
+        let tasks = Tasks::new();
+        let metrics = Arc::new(all_metrics());
+        metrics.incidents.tell_connections(config.log.connections);
+        metrics.black_box.set_identity(identity.id.as_u128(), identity.incarnation);
+        metrics.black_box.configure(&config.black_box);
+        Ok((Self { config, identity, data_of, metrics, tasks, data_dir }, access))
+    }
+
+    /// Opens the ports of the cluster, and gives it its files in the data directory. A standalone node has none.
+    async fn bind_cluster(
+        &self,
+        certificates: Option<Arc<Certificates>>,
+    ) -> Result<Option<Arc<Cluster>>, ConfigError> {
+        let Self { config, tasks, .. } = self;
+        let cluster = match self.cluster_settings(certificates) {
+            Some(settings) => {
+                let bound =
+                    Cluster::bind(settings, self.identity.clone(), tasks.clone(), Arc::clone(&self.metrics))
+                        .await;
+                Some(bound.map_err(|error| config.places.error("cluster.listen", error))?)
+            }
+            None => None,
+        };
+        if cluster.as_ref().map_or(1, |cluster| cluster.copies()) < config.broker.sessions.copies {
+            warn!(target: LOG_TARGET, "sessions.copies has no effect: it needs a cluster with cluster.sessions");
+        }
+        if let Some((path, cluster)) = config.data_dir.as_ref().zip(cluster.as_ref()) {
+            tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
+            match cluster.raft() {
+                Some(raft) => raft.set_disk(Arc::new(RaftDirectory::new(path, tasks.clone()))),
+                None => remove_raft_log(path),
+            }
+        }
+        Ok(cluster)
+    }
+
+    /// Completes `[cluster]` with the values that follow from other sections and from the data directory.
+    fn cluster_settings(&self, certificates: Option<Arc<Certificates>>) -> Option<flockmq_cluster::Settings> {
+        let (mut settings, broker) = (self.config.cluster.clone()?, &self.config.broker);
+        settings.retained_fetch = broker.retained.is_fetched();
+        settings.keeps_sessions = self.data_dir.is_some();
+        settings.copies = if settings.sessions { broker.sessions.copies } else { 1 };
+        settings.copy_bytes_max = broker.sessions.copy_bytes_max;
+        settings.data_of = self.data_of;
+        settings.certificates = certificates;
+        settings.data_until_ms = self.data_dir.as_ref().map_or(0, DataDir::alive_at);
+        Some(settings)
+    }
+
+    /// Opens the store and starts its writer. Without a data directory, only standbys need a store, in memory.
+    fn open_store(&self, cluster: Option<&Cluster>) -> Result<(Option<Arc<Store>>, Recovered), ConfigError> {
+        let Self { config, metrics, tasks, .. } = self;
+        let Some(path) = &config.data_dir else {
+            let has_standbys = cluster.is_some_and(|cluster| 1 < cluster.copies());
+            let store = has_standbys.then(|| Arc::new(Store::in_memory(moment, Arc::clone(metrics))));
+            return Ok((store, Recovered::default()));
+        };
+        let kept = open_disk(path, config.storage.disk_reserve).and_then(|disk| {
+            Store::open(Box::new(disk), config.storage, moment, Arc::clone(metrics))
+                .map_err(|error| storage::unreadable(path, &error))
+        });
+        let (store, writer, recovered) = kept.map_err(|error| config.places.error("data_dir", error))?;
+        tasks.spawn_essential("storage", write(Arc::clone(&store), writer, tasks.clone()));
+        Ok((Some(store), recovered))
+    }
+
+    fn build_broker(
+        &self,
+        authenticator: Authenticator,
+        cluster: Option<Arc<Cluster>>,
+        store: Option<Arc<Store>>,
+        away_limits: session::Settings,
+    ) -> Arc<Broker> {
+        let (settings, metrics) = (self.config.broker.clone(), Arc::clone(&self.metrics));
+        let broker = Broker::with_store(settings, authenticator, metrics, cluster, store, away_limits);
+        Arc::new(broker.with_rules(self.config.auth.rules.clone()))
+    }
+
+    /// The permissions and handles of the API, still without the one that reloads.
+    fn changes(&self, accounts: http::Accounts, registry: Arc<AccessRegistry>) -> http::Changes {
+        let configuration = http::Configuration::default();
+        configuration.renew(http_files::settings(&self.config), Vec::new());
+        http::Changes {
+            allowed: self.config.http.changes_allowed(),
+            accounts,
+            access: Some(registry),
+            has_data_dir: self.data_dir.is_some(),
+            configuration,
+            ..http::Changes::default()
+        }
+    }
+}
+
+/// A node whose broker has recovered its state, so that peers, clients and operators can be let in.
+struct Running<'a> {
+    base: &'a Base,
+    broker: &'a Arc<Broker>,
+    cluster: Option<&'a Arc<Cluster>>,
+}
+
+impl Running<'_> {
+    fn start_cluster(&self, http_address: SocketAddr, registry: &Arc<AccessRegistry>) {
+        let Some(cluster) = self.cluster else { return };
+        cluster.set_http(http_address);
+        cluster.access().set_registry(registry);
+        cluster.start(Arc::clone(self.broker) as Arc<dyn Inbound>);
+    }
+
+    /// Starts the listeners, which accept until `closing` is cancelled, and the timers of traces and of the broker.
+    fn start_listeners(&self, server: Server, closing: &CancellationToken) -> Listeners {
+        let Base { metrics, tasks, .. } = self.base;
+        let listeners = server.start(Arc::clone(self.broker), Arc::clone(metrics), tasks, closing);
+        tasks.spawn("trace", listeners.tracer().run(tasks.clone()));
+        tasks.spawn_essential("broker", tick(Arc::clone(self.broker), tasks.clone()));
+        listeners
+    }
+
+    fn reloader(
+        &self,
+        process: Arc<dyn Process>,
+        listeners: Listeners,
+        changes: &http::Changes,
+        http_certificates: Option<Arc<Certificates>>,
+    ) -> Reloader {
+        let parts = reload::Parts {
+            process,
+            listeners,
+            broker: Arc::clone(self.broker),
+            metrics: Arc::clone(&self.base.metrics),
+            http_accounts: changes.accounts.clone(),
+            http_certificates,
+            keyring: self.cluster.map(|cluster| cluster.keyring().clone()),
+            configuration: changes.configuration.clone(),
+            in_force: self.base.config.clone().into(),
+        };
+        Reloader::new(parts, self.base.tasks.clone())
+    }
+
+    /// Starts the task that drains a member of a cluster when that is ordered.
+    fn start_drainer(&self, changes: &http::Changes, closing: CancellationToken) {
+        let Some(cluster) = self.cluster else { return };
+        let (broker, cluster) = (Arc::clone(self.broker), Arc::clone(cluster));
+        let drained = Drained { broker, cluster, order: Arc::clone(&changes.drain) };
+        let tasks = &self.base.tasks;
+        tasks.spawn_essential("drain", drained.run(closing, changes.leave.clone(), tasks.clone()));
+    }
+
+    fn http_state(&self) -> http::State {
+        let Base { identity, metrics, .. } = self.base;
+        http::State::new(
+            identity.clone(),
+            Arc::clone(self.broker),
+            self.cluster.cloned(),
+            Arc::clone(metrics),
+        )
+    }
+}
+
+/// Opens the ports of the MQTT listeners. Also returns the limits for sessions whose client has not connected yet.
+fn bind_listeners(config: &Config) -> Result<(Server, session::Settings), ConfigError> {
+    let (listeners, session) =
+        offered(config.server.clone(), config.session.clone(), config.cluster.is_none());
+    let away_limits = widest_queue(&listeners, &session);
+    let server = Server::bind(listeners, session).map_err(|error| config.places.error(&error.key, &error))?;
+    Ok((server, away_limits))
+}
+
+fn log_started(identity: &Identity, mqtt_addresses: &[SocketAddr]) {
+    if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
+        info!(
+            target: LOG_TARGET,
+            remedy = "bind = '0.0.0.0:1883' below [[listener]], or --listen 0.0.0.0:1883",
+            "only this machine can connect: every listener is on loopback"
+        );
+    }
+    info!(target: LOG_TARGET, node = %identity.id, name = identity.name, "node started");
+}
+
+/// Removes the Raft log of a node in gossip mode, which would be out of date at a later switch back.
+fn remove_raft_log(data_dir: &Path) {
+    match RaftDirectory::remove(data_dir) {
+        Ok(true) => info!(target: LOG_TARGET, "the Raft log is removed: this node runs in gossip mode"),
+        Ok(false) => {}
+        Err(error) => {
+            warn!(target: LOG_TARGET, %error, "cannot remove the directory raft from the data directory")
+        }
+    }
+}
+
+/// Opens the store with disk space reserved for deletions, or without a reserve if the disk cannot be
+/// measured.
+fn open_disk(data_dir: &Path, reserve: Option<u64>) -> Result<Disk, EngineError> {
+    match Reserve::open(data_dir, reserve) {
+        Ok(reserve) => Disk::open_with(data_dir, reserve),
+        Err(error) => {
+            warn!(target: LOG_TARGET, %error, "cannot reserve disk space for deletions");
+            Disk::open(data_dir)
+        }
+    }
+}
+
+/// Opens the data directory, waiting briefly for its lock, so that an immediate restart works while the
+/// previous process is still exiting.
+async fn take_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
+    let until = clock::now() + IN_USE_MAX;
+    loop {
+        match DataDir::open(path) {
+            Err(DataDirError::InUse(_)) if clock::now() < until => tokio::time::sleep(IN_USE_PAUSE).await,
+            outcome => return outcome,
+        }
+    }
+}
+
+/// The limits for sessions whose client has not connected yet. The listener is unknown, so the largest queue
+/// limits apply.
+fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> session::Settings {
+    let own = listeners.listeners.iter().filter_map(|listener| listener.session.as_ref());
+    own.fold(session.clone(), |widest, settings| session::Settings {
+        queue_len_max: widest.queue_len_max.max(settings.queue_len_max),
+        queue_bytes_max: widest.queue_bytes_max.max(settings.queue_bytes_max),
+        ..widest
+    })
+}
+
+/// Returns the node's identity, and the incarnation that last wrote its data directory, or 0. Without a data
+/// directory, every start creates a new node.
+fn identity(
+    data_dir: Option<&DataDir>,
+    name: &str,
+    renewal: Option<Renewal>,
+) -> Result<(Identity, u64), DataDirError> {
+    let (random, unix_ms) = (rand::random(), clock::unix_ms());
+    let last = data_dir.map(DataDir::identity).transpose()?.flatten();
+    let Incarnation { node, incarnation } = match (data_dir, renewal) {
+        (None, _) => Incarnation { node: random, incarnation: unix_ms.max(1) },
+        (Some(data_dir), None) => data_dir.next_incarnation(random, unix_ms)?,
+        (Some(data_dir), Some(Renewal::LaterLife { above })) => {
+            data_dir.next_incarnation(random, unix_ms.max(above.saturating_add(1)))?
+        }
+        (Some(data_dir), Some(Renewal::OtherNode { is_copy })) => {
+            if is_copy && let Some(aside) = data_dir.set_store_aside(unix_ms)? {
+                warn!(target: LOG_TARGET, aside = %aside.display(), "the original has all that this copy had: it was put aside and can be deleted");
+            }
+            data_dir.become_other(random, unix_ms)?
+        }
+    };
+    let identity = Identity { id: NodeId::new(node), incarnation, name: name.to_owned() };
+    Ok((identity, last.map_or(0, |last| last.incarnation)))
+}
+
+/// Periodically writes the liveness timestamp, by which a restored older copy of the data directory is
+/// recognized.
+async fn note_alive(data_dir: PathBuf, tasks: Tasks) {
+    let is_stopping = || tasks.stopping().is_cancelled();
+    while !is_stopping() {
+        let path = data_dir.clone();
+        // Disk failures are reported elsewhere.
+        let _ = tasks.compute("alive", move || storage::note_alive(&path, clock::unix_ms())).await;
+        tokio::select! {
+            () = tokio::time::sleep(ALIVE_PAUSE) => {}
+            () = tasks.stopping().cancelled() => {}
+        }
+    }
+}
+
+/// Runs the storage writer on a blocking thread until the store is closed.
+async fn write(store: Arc<Store>, writer: Writer, tasks: Tasks) {
+    // A dropped runtime waits for its blocking threads, so the writer must be told to stop.
+    let _closing = Closing(store);
+    if tasks.compute("storage", move || writer.run()).await.is_some() {
+        tasks.stopping().cancelled().await;
+    }
+}
+
+/// Closes the store when it is dropped.
+struct Closing(Arc<Store>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+async fn tick(broker: Arc<Broker>, tasks: Tasks) {
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(BROKER_TICK) => {
+                let (now, unix_ms) = clock::both();
+                broker.recovery().on_wall_clock(now, unix_ms);
+                while broker.on_tick(clock::now()) {
+                    tokio::task::yield_now().await; // Let other tasks run.
+                }
+            }
+            () = tasks.stopping().cancelled() => return,
+        }
+    }
+}

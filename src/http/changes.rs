@@ -26,7 +26,8 @@ use super::configuration::Configuration;
 use super::flock::ask_one;
 use super::logins::Accounts;
 use super::openapi::{Routes, serve};
-use super::{State, origin};
+use super::origin;
+use super::state::State;
 
 /// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]
@@ -87,6 +88,12 @@ impl Refusal {
     /// The reason as the caller reads it.
     pub(super) fn into_reason(self) -> String {
         self.1
+    }
+}
+
+impl From<PathRejection> for Refusal {
+    fn from(rejection: PathRejection) -> Self {
+        Self::wrong(rejection.body_text())
     }
 }
 
@@ -327,7 +334,7 @@ async fn drain_node(
     headers: HeaderMap,
     body: Body<Nothing>,
 ) -> Result<Response, Refusal> {
-    let Path(node) = node.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(node) = node?;
     if node == state.identity.id.to_string() {
         return drain(Shared(state), headers, body).await;
     }

@@ -13,12 +13,12 @@ use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::monitor::{Sighting, clock_behind_ms, unix_ms_of};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 const CONNECTED: &str = "connected";
 const DISCONNECTED: &str = "disconnected";
@@ -119,7 +119,7 @@ async fn show(
     id: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<ClientHistory>, Refusal> {
-    let Path(client) = id.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(client) = id?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
     let (asked_ms, path) = (clock::unix_ms(), format!("/api/v1/clients/{}/history", encode_segment(&client)));

@@ -11,12 +11,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::ConfigurationList;
+use super::state::State;
 
 /// One key of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -71,16 +71,11 @@ async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
     Ok(Json(json!({ "id": id, "name": name, "nodes": nodes, "unreachable": unreachable })))
 }
 
-fn rows_of(mut reply: Reply) -> Result<Vec<Value>, Unreachable> {
+fn rows_of(reply: Reply) -> Result<Vec<Value>, Unreachable> {
     match (reply.status, reply.value["nodes"].as_array()) {
-        (StatusCode::OK, Some(rows)) => return Ok(rows.clone()),
-        (StatusCode::NOT_FOUND, _) => {
-            reply.value =
-                json!({ "error": "it runs an earlier release, which cannot show its configuration" });
-        }
-        _ => {}
+        (StatusCode::OK, Some(rows)) => Ok(rows.clone()),
+        _ => Err(Unreachable::lacking(&reply, "show its configuration")),
     }
-    Err(Unreachable::refused(&reply))
 }
 
 #[cfg(test)]

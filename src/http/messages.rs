@@ -15,11 +15,11 @@ use flockmq_runtime::net::ask::{Method, encode};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 const RECORDS_PATH: &str = "/api/v1/black-box";
 const SEARCH: [&str; 6] = ["topic", "publisher", "payload", "subscriber", "limit", "after"];
@@ -132,7 +132,7 @@ async fn show_message(
     id: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<MessageList>, Refusal> {
-    let Path(id) = id.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(id) = id?;
     let (tag, query): (Tag, _) = (id.parse().map_err(Refusal::wrong)?, parse(query, &["client"])?);
     state.changes.allowed = allow(&state, &headers).is_ok();
     let mut flock = Answers::new(&state)?;
@@ -219,10 +219,7 @@ impl Search {
                 "subscriber excludes topic, publisher and payload; client goes with them",
             ));
         }
-        let limit = query.get("limit").map_or(Some(LIMIT_DEFAULT), |limit| limit.parse().ok());
-        let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
-        let limit =
-            limit.ok_or_else(|| Refusal::wrong(format!("limit is a number from 1 to {LIMIT_MAX}")))?;
+        let limit = query.limit(LIMIT_DEFAULT, LIMIT_MAX).map_err(Refusal::wrong)?;
         let position = |text: &str| {
             let position = text.split_once('-').and_then(|(at, tag)| at.parse().ok().zip(tag.parse().ok()));
             position.ok_or_else(|| Refusal::wrong("after is the next of an earlier page"))

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flockmq_runtime::net::ask::encode;
+use percent_encoding::percent_decode_str;
 
 /// Why a query is not understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +23,9 @@ pub(super) enum QueryError {
     /// The value is not a whole number from 0 on.
     #[error("{0} is a whole number, 0 or more")]
     Number(&'static str),
+    /// The parameter `limit` is not a number from 1 to this maximum.
+    #[error("limit is a number from 1 to {0}")]
+    Limit(usize),
     /// A required parameter is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
@@ -58,6 +62,12 @@ impl Query {
         self.get(name).map(|text| text.parse().map_err(|_| QueryError::Number(name))).transpose()
     }
 
+    /// The parameter `limit`, from 1 to `max`, or `default` without it.
+    pub(super) fn limit(&self, default: usize, max: usize) -> Result<usize, QueryError> {
+        let limit = self.get("limit").map_or(Some(default), |text| text.parse().ok());
+        limit.filter(|limit| (1..=max).contains(limit)).ok_or(QueryError::Limit(max))
+    }
+
     /// Encodes the query again, omitting these parameters.
     pub(super) fn without(&self, names: &[&str]) -> String {
         let kept = self.0.iter().filter(|(name, _)| !names.contains(&name.as_str()));
@@ -72,18 +82,13 @@ impl Query {
 }
 
 fn decode(text: &str) -> Result<Result<String, std::string::FromUtf8Error>, QueryError> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let mut digit = || rest.next().and_then(|byte| char::from(byte).to_digit(16));
-        let (Some(high), Some(low)) = (digit(), digit()) else { return Err(QueryError::Percent) };
-        bytes.push((high << 4 | low) as u8);
+    // The library would pass a malformed escape through as text.
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit));
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(QueryError::Percent);
     }
-    Ok(String::from_utf8(bytes))
+    Ok(String::from_utf8(percent_decode_str(text).collect()))
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use flockmq_cluster::{RaftError, RaftOperator, RaftStatus};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Body, Refusal, permit};
 use super::openapi::{Routes, serve};
+use super::state::State;
 
 fn operator(state: &State) -> Result<RaftOperator<'_>, Refusal> {
     let raft = state.cluster.as_ref().and_then(|cluster| cluster.raft());
@@ -57,7 +57,7 @@ async fn command(
     body: Body<Arguments>,
 ) -> Result<Json<RaftStatus>, Refusal> {
     let Arguments { node, discard } = permit(&state, &headers, body)?;
-    let Path(command) = command.map_err(|rejection| Refusal::wrong(rejection.body_text()))?;
+    let Path(command) = command?;
     let operator = operator(&state)?;
     let outcome = match (command.as_str(), node.as_deref(), discard) {
         ("add", Some(node), false) => operator.add(node).await,

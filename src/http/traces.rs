@@ -21,11 +21,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::State;
 use super::changes::{Body, Refusal, allow, permit};
 use super::flock::{Audience, NODE, Reply, SCOPE, UNKNOWN, Unreachable, ask_one};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
+use super::state::State;
 
 const PATH: &str = "/api/v1/traces";
 const SECONDS_DEFAULT: u64 = 5 * 60;
@@ -239,7 +239,7 @@ async fn stop(
 type Id = Result<Path<String>, PathRejection>;
 
 fn id_in(path: Id) -> Result<u64, Refusal> {
-    parse_id(&path.map_err(|rejection| Refusal::wrong(rejection.body_text()))?)
+    parse_id(&path?)
 }
 
 fn parse_id(text: &str) -> Result<u64, Refusal> {

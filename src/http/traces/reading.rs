@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Id, PATH, TraceInfo, Unknown, id_in};
-use crate::State;
 use crate::changes::{Refusal, allow};
 use crate::flock::{Audience, NODE, SCOPE, UNKNOWN, Unreachable};
 use crate::openapi::{Routes, Scope, serve};
 use crate::query::Query;
+use crate::state::State;
 use crate::stream::{self, Source, write_event};
 
 const LIMIT_DEFAULT: usize = 500;
@@ -101,9 +101,7 @@ async fn read(
     allow(&state, &headers)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &["cursor", "limit", NODE, SCOPE]);
     let query = query.map_err(Refusal::wrong)?;
-    let limit = query.get("limit").map_or(Some(LIMIT_DEFAULT), |limit| limit.parse().ok());
-    let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
-    let limit = limit.ok_or_else(|| Refusal::wrong(format!("limit is a number from 1 to {LIMIT_MAX}")))?;
+    let limit = query.limit(LIMIT_DEFAULT, LIMIT_MAX).map_err(Refusal::wrong)?;
     let mut cursor = Cursor::parse(query.get("cursor").unwrap_or_default())?;
     let page = next_page(&state, &Audience::of(&state, &query)?, id_in(id)?, &mut cursor, limit).await;
     Ok(page.map(Json).into_response())

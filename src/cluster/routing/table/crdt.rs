@@ -1,4 +1,5 @@
-//! Implements the standard CRDT traits for the route table, so its laws can be tested.
+//! Implements the standard CRDT traits for the route table. [`Routes::on_delta`] finds gaps through
+//! [`CmRDT::validate_op`], and tests check the laws of both traits.
 //!
 //! As an operation-based CRDT, its operations are log ranges. As a state-based one, it takes each owner's
 //! state from the replica that has more of that owner's log. Both are idempotent, and the order between
@@ -43,7 +44,8 @@ impl CmRDT for Routes {
             return Ok(());
         }
         let actor = Writer { node: delta.owner, incarnation: delta.since.incarnation };
-        Err(DotRange { actor, counter_range: start + 1..delta.since.seq + 1 })
+        // The position comes from a peer, and may be the highest number.
+        Err(DotRange { actor, counter_range: start + 1..delta.since.seq.saturating_add(1) })
     }
 
     fn apply(&mut self, delta: Delta) {

@@ -24,6 +24,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crdts::CmRDT as _;
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::topic::{FilterIndex, ShareName, SubscriptionFilter, TopicFilter, TopicRef, Walk};
@@ -225,7 +226,8 @@ impl Routes {
             }
             return Applied::Advanced(self.owner_mut(node).position);
         }
-        if is_new_life || (have.seq < delta.since.seq && !seeded_bugs::has(Bug::GapIgnored)) {
+        let leaves_gap = self.validate_op(delta).is_err();
+        if leaves_gap && (is_new_life || !seeded_bugs::has(Bug::GapIgnored)) {
             return Applied::Gap { have };
         }
         if delta.end() <= have {

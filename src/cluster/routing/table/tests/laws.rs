@@ -109,3 +109,11 @@ fn a_gap_is_named_by_the_dots_that_are_missing() {
     assert_eq!(missing(&delta(B, at(2, 9), &[])), Ok(()), "of a life that is over nothing is missing");
     assert_eq!(missing(&delta(C, at(1, 1), &[])), Err((writer(C, 1), 1..2)));
 }
+
+#[test]
+fn delta_from_the_highest_position_is_a_gap() {
+    for incarnation in [3, 4] {
+        let applied = table().on_delta(&delta(B, at(incarnation, u64::MAX), &[]));
+        assert_eq!(applied, Applied::Gap { have: at(3, 4) });
+    }
+}

@@ -151,8 +151,7 @@ impl Takeover {
                     out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } });
                     return;
                 }
-                departure.blocked.retain(|known| !known.is_replaced_by(&takeover_request));
-                departure.blocked.push(takeover_request);
+                takeover_request.defer(&mut departure.blocked);
                 return;
             }
             // A new request from the same node for the same user supersedes the earlier one.

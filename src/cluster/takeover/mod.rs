@@ -71,6 +71,12 @@ pub struct TakeoverRequest {
 }
 
 impl TakeoverRequest {
+    /// Appends this request to the deferred ones, and removes those that it supersedes.
+    fn defer(self, deferred: &mut Vec<Self>) {
+        deferred.retain(|known| !known.is_replaced_by(&self));
+        deferred.push(self);
+    }
+
     /// Whether `later` supersedes this request: it comes from the same node and not for a different user.
     fn is_replaced_by(&self, later: &Self) -> bool {
         self.id.to == later.id.to && !self.by.is_another_than(&later.by)

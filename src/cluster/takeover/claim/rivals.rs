@@ -56,8 +56,7 @@ impl Takeover {
                 && claim.client == *client
         };
         let Some(claim) = self.claims.values_mut().find(is_merge) else { return false };
-        claim.blocked.retain(|known| !known.is_replaced_by(takeover_request));
-        claim.blocked.push(takeover_request.clone());
+        takeover_request.clone().defer(&mut claim.blocked);
         true
     }
 
@@ -96,8 +95,7 @@ impl Takeover {
             out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: claim.epoch } });
         } else {
             claim.lose(request, out);
-            claim.blocked.retain(|known| !known.is_replaced_by(takeover_request));
-            claim.blocked.push(takeover_request.clone());
+            takeover_request.clone().defer(&mut claim.blocked);
         }
         true
     }

@@ -5,16 +5,19 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_runtime::debug;
 use flockmq_runtime::metrics::{DropReason, ReasonLabel};
 use flockmq_runtime::net::clock::now;
 
 use super::TakeoverDriver;
+use crate::node_id::NodeId;
 use crate::routing::suback_barrier::Reach;
+use crate::stamp::Stamp;
 use crate::takeover::frame::SessionFrame;
 use crate::takeover::late_messages::flush_marker::Terms;
 use crate::takeover::sessions::{LAST_PACKETS_WAIT_MAX, NotInstalled};
-use crate::takeover::{Action, Claimed, Failure, Older, Takeover, TakeoverReply, TakeoverRequest};
+use crate::takeover::{Action, Arrived, Claimed, Failure, Older, Takeover, TakeoverReply, TakeoverRequest};
 
 /// Maximum wait for a live peer to acknowledge a moved session's routes before the old node withdraws its
 /// own.
@@ -49,71 +52,10 @@ impl TakeoverDriver {
             }
             Action::Withdraw { client, id, epoch } => self.withdraw_session(client, id, epoch),
             Action::Install { request, client, epoch, arrived } => {
-                debug!(%client, "session arrived");
-                let installed = self
-                    .context
-                    .with_sessions(|sessions| sessions.install_session(now(), &client, epoch, arrived))
-                    .unwrap_or(Err(NotInstalled));
-                let Some(this) = self.this.upgrade() else { return };
-                let kept = move |driver: &Self| {
-                    let said = move || {
-                        this.drive(|takeover, out| takeover.on_installed(now(), request, false, out));
-                    };
-                    driver.context.with_sessions(|sessions| sessions.when_kept(&client, Box::new(said)));
-                };
-                match installed {
-                    Ok(Some(position)) => {
-                        self.await_routes_everywhere(position, now() + ROUTES_MAX, Box::new(kept));
-                    }
-                    Ok(None) => kept(self),
-                    Err(NotInstalled) => self.drive(|takeover, out| {
-                        takeover.on_installed(now(), request, true, out);
-                    }),
-                }
+                self.install_session(request, client, epoch, arrived)
             }
-            Action::HearPeers { from, request } => {
-                let Some(this) = self.this.upgrade() else { return };
-                // By now all peers have the session's new routes or have timed out.
-                let deadline = now() + self.context.settings.session_timeout / 2;
-                let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
-                let mut peers = self.late_messages.answering_peers();
-                peers.remove(&from);
-                let heard = move |_| {
-                    this.drive(|takeover, out| takeover.on_heard(now(), from, request, out));
-                };
-                self.late_messages.raise_flush_marker_for(peers, terms, Box::new(heard));
-            }
-            Action::AddTail { client, epoch, tail, giver } => {
-                let is_over =
-                    self.context.with_sessions(|sessions| sessions.has_ended_before(&client, epoch));
-                if is_over.unwrap_or_default() {
-                    // The client has started a new session since.
-                    self.perform(Action::GiveUp(tail));
-                    if let Some((from, request)) = giver {
-                        self.drive(|takeover, out| takeover.on_tail_kept(from, request, out));
-                    }
-                    return;
-                }
-                let left =
-                    self.context.with_sessions(|sessions| sessions.add_tail(now(), &client, *tail)).flatten();
-                if let Some(left) = &left {
-                    debug!(%client, messages = left.queue.len(), "messages have come too late for their session");
-                }
-                match (giver.zip(self.this.upgrade()), left) {
-                    // The sender keeps the messages, on its disk if it has one.
-                    (Some(((from, request), _)), Some(_)) => self.drive(|takeover, out| {
-                        takeover.on_tail_unwanted(from, request, out);
-                    }),
-                    (Some(((from, request), this)), None) => {
-                        let kept = move || {
-                            this.drive(|takeover, out| takeover.on_tail_kept(from, request, out));
-                        };
-                        self.context.with_sessions(|sessions| sessions.when_kept(&client, Box::new(kept)));
-                    }
-                    (None, Some(left)) => self.send_late_messages(client, epoch, left),
-                    (None, None) => {}
-                }
-            }
+            Action::HearPeers { from, request } => self.hear_peers(from, request),
+            Action::AddTail { client, epoch, tail, giver } => self.add_tail(client, epoch, tail, giver),
             Action::EndArrival { client, is_whole } => {
                 self.context.with_sessions(|sessions| sessions.end_arrival(now(), &client, is_whole));
             }
@@ -127,34 +69,7 @@ impl TakeoverDriver {
                 let _: Option<Result<(), Claimed>> = told.map(|tell| tell.send(claimed));
             }
             Action::Compare { .. } if seeded_bugs::has(Bug::SessionsKept) => {}
-            Action::Compare { at, sessions } => {
-                let (mut newer, mut older) = (Vec::new(), Vec::new());
-                for (client, theirs) in sessions {
-                    self.context.with_sessions(|sessions| sessions.on_seen_elsewhere(now(), &client, theirs));
-                    match self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten() {
-                        Some(epoch) if theirs < epoch => {
-                            let is_over = self
-                                .context
-                                .with_sessions(|sessions| sessions.has_ended_before(&client, theirs));
-                            let by = self.context.with_sessions(|sessions| sessions.owner_of(&client));
-                            let (is_over, by) = (is_over.unwrap_or_default(), by.unwrap_or_default());
-                            newer.push(Older { client, epoch, is_over, by });
-                        }
-                        Some(ours) => older.push((client, ours)),
-                        None => {}
-                    }
-                }
-                // The other node has the higher epoch, so it must fetch these sessions.
-                for frame in SessionFrame::held(older) {
-                    self.context.links.send_session_frame(at, frame);
-                }
-                // Without a link, the comparison is repeated when the link returns.
-                if !newer.is_empty()
-                    && self.context.links.get(at).is_some_and(|link| link.session_sender.is_open())
-                {
-                    self.drive(|takeover, out| takeover.on_held_here(now(), at, newer, out));
-                }
-            }
+            Action::Compare { at, sessions } => self.compare_sessions(at, sessions),
             Action::Announce { client } => self.announce_session(&client),
             Action::Released { request, client } => self.session_registry.close_claim(request, &client),
             Action::Failed(failure) => {
@@ -164,6 +79,103 @@ impl TakeoverDriver {
                 let label = ReasonLabel { reason: failure.as_str() };
                 self.context.counters.takeovers_failed.get_or_create(&label).inc();
             }
+        }
+    }
+
+    /// Installs an arrived session, and confirms it once the peers have its routes and it is stored.
+    fn install_session(&self, request: u64, client: ClientId, epoch: Stamp, arrived: Arrived) {
+        debug!(%client, "session arrived");
+        let installed = self
+            .context
+            .with_sessions(|sessions| sessions.install_session(now(), &client, epoch, arrived))
+            .unwrap_or(Err(NotInstalled));
+        let Some(this) = self.this.upgrade() else { return };
+        let kept = move |driver: &Self| {
+            let said = move || {
+                this.drive(|takeover, out| takeover.on_installed(now(), request, false, out));
+            };
+            driver.context.with_sessions(|sessions| sessions.when_kept(&client, Box::new(said)));
+        };
+        match installed {
+            Ok(Some(position)) => {
+                self.await_routes_everywhere(position, now() + ROUTES_MAX, Box::new(kept));
+            }
+            Ok(None) => kept(self),
+            Err(NotInstalled) => self.drive(|takeover, out| {
+                takeover.on_installed(now(), request, true, out);
+            }),
+        }
+    }
+
+    /// Waits for the messages that peers other than the tail's sender have sent so far.
+    fn hear_peers(&self, from: NodeId, request: u64) {
+        let Some(this) = self.this.upgrade() else { return };
+        // By now all peers have the session's new routes or have timed out.
+        let deadline = now() + self.context.settings.session_timeout / 2;
+        let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
+        let mut peers = self.late_messages.answering_peers();
+        peers.remove(&from);
+        let heard = move |_| {
+            this.drive(|takeover, out| takeover.on_heard(now(), from, request, out));
+        };
+        self.late_messages.raise_flush_marker_for(peers, terms, Box::new(heard));
+    }
+
+    /// Adds a tail to its session, and tells `giver`, the node that still has a copy, whether it can drop that copy.
+    fn add_tail(&self, client: ClientId, epoch: Stamp, tail: Box<Snapshot>, giver: Option<(NodeId, u64)>) {
+        let is_over = self.context.with_sessions(|sessions| sessions.has_ended_before(&client, epoch));
+        if is_over.unwrap_or_default() {
+            // The client has started a new session since.
+            self.perform(Action::GiveUp(tail));
+            if let Some((from, request)) = giver {
+                self.drive(|takeover, out| takeover.on_tail_kept(from, request, out));
+            }
+            return;
+        }
+        let left = self.context.with_sessions(|sessions| sessions.add_tail(now(), &client, *tail)).flatten();
+        if let Some(left) = &left {
+            debug!(%client, messages = left.queue.len(), "messages have come too late for their session");
+        }
+        match (giver.zip(self.this.upgrade()), left) {
+            // The sender keeps the messages, on its disk if it has one.
+            (Some(((from, request), _)), Some(_)) => self.drive(|takeover, out| {
+                takeover.on_tail_unwanted(from, request, out);
+            }),
+            (Some(((from, request), this)), None) => {
+                let kept = move || {
+                    this.drive(|takeover, out| takeover.on_tail_kept(from, request, out));
+                };
+                self.context.with_sessions(|sessions| sessions.when_kept(&client, Box::new(kept)));
+            }
+            (None, Some(left)) => self.send_late_messages(client, epoch, left),
+            (None, None) => {}
+        }
+    }
+
+    /// Compares a peer's sessions with the local ones. The node with the higher epoch fetches the other's session.
+    fn compare_sessions(&self, at: NodeId, sessions: Vec<(ClientId, Stamp)>) {
+        let (mut newer, mut older) = (Vec::new(), Vec::new());
+        for (client, theirs) in sessions {
+            self.context.with_sessions(|sessions| sessions.on_seen_elsewhere(now(), &client, theirs));
+            match self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten() {
+                Some(epoch) if theirs < epoch => {
+                    let is_over =
+                        self.context.with_sessions(|sessions| sessions.has_ended_before(&client, theirs));
+                    let by = self.context.with_sessions(|sessions| sessions.owner_of(&client));
+                    let (is_over, by) = (is_over.unwrap_or_default(), by.unwrap_or_default());
+                    newer.push(Older { client, epoch, is_over, by });
+                }
+                Some(ours) => older.push((client, ours)),
+                None => {}
+            }
+        }
+        // The other node has the higher epoch, so it must fetch these sessions.
+        for frame in SessionFrame::held(older) {
+            self.context.links.send_session_frame(at, frame);
+        }
+        // Without a link, the comparison is repeated when the link returns.
+        if !newer.is_empty() && self.context.links.get(at).is_some_and(|link| link.session_sender.is_open()) {
+            self.drive(|takeover, out| takeover.on_held_here(now(), at, newer, out));
         }
     }
 

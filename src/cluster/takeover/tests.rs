@@ -322,28 +322,43 @@ fn takeover_is_not_blocked_by_another_user_on_the_same_node() {
     );
 }
 
-#[test]
-fn takeover_tail_waits_for_direct_messages_in_flight() {
-    let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
+/// Delivers a session from node 2, or without `begin` its tail. Returns the resulting actions.
+fn transfer(
+    takeover: &mut Takeover,
+    now: Instant,
+    request: u64,
+    begin: Option<Stamp>,
+    mut content: Snapshot,
+) -> Vec<Action> {
+    let mut out = Vec::new();
+    takeover.on_frame(now, node(2), SessionFrame::Begin { request, epoch: begin }, &mut out);
+    while let Some(bytes) = content.give_piece(now, usize::MAX) {
+        takeover.on_frame(now, node(2), SessionFrame::Piece { request, bytes }, &mut out);
+    }
+    takeover.on_frame(now, node(2), SessionFrame::End { request, is_last: begin.is_none() }, &mut out);
+    out
+}
+
+/// Returns a node that has installed a session from node 2 and awaits its tail, and the number of its request.
+fn awaiting_tail(now: Instant) -> (Takeover, u64) {
+    let (mut takeover, mut out) = (Takeover::new(TIMEOUT, 1), Vec::new());
     let epoch = Stamp { time: 1, node: node(1) };
     let search = |_| Search { peers: vec![node(2)], is_locating: false };
     let request = takeover.claim(now, &client(), Demand::default(), epoch, search, &mut out).request;
-    let mut send = |takeover: &mut Takeover, begin: Option<Stamp>, content: &Snapshot| {
-        takeover.on_frame(now, node(2), SessionFrame::Begin { request, epoch: begin }, &mut out);
-        let mut content = content.clone();
-        while let Some(bytes) = content.give_piece(now, usize::MAX) {
-            takeover.on_frame(now, node(2), SessionFrame::Piece { request, bytes }, &mut out);
-        }
-        takeover.on_frame(now, node(2), SessionFrame::End { request, is_last: begin.is_none() }, &mut out);
-        std::mem::take(&mut out)
-    };
-    send(&mut takeover, Some(epoch), &world::session(&[]));
-    takeover.on_installed(now, request, false, &mut Vec::new());
+    transfer(&mut takeover, now, request, Some(epoch), world::session(&[]));
+    takeover.on_installed(now, request, false, &mut out);
+    (takeover, request)
+}
+
+#[test]
+fn takeover_tail_waits_for_direct_messages_in_flight() {
+    let now = clock::now();
+    let (mut takeover, request) = awaiting_tail(now);
     let tail = world::snapshot(&["late".to_owned()]);
-    let seen = send(&mut takeover, None, &tail);
+    let seen = transfer(&mut takeover, now, request, None, tail.clone());
     assert!(matches!(seen[..], [Action::HearPeers { .. }]), "{seen:?}");
     // The tail is resent meanwhile.
-    assert!(send(&mut takeover, None, &tail).is_empty());
+    assert!(transfer(&mut takeover, now, request, None, tail).is_empty());
     let mut out = Vec::new();
     takeover.on_heard(now, node(2), request, &mut out);
     let is_added = matches!(&out[..], [Action::AddTail { tail, .. }, Action::EndArrival { is_whole: true, .. }, Action::Tell { .. }] if tail.queue.len() == 1);
@@ -733,19 +748,12 @@ fn a_claim_costs_one_frame_and_one_answer_for_each_peer() {
 #[test]
 fn session_that_lacks_an_earlier_tail_is_not_whole_after_its_next_move() {
     for (sender, is_whole) in [(2, false), (3, true)] {
-        let (mut takeover, now, mut out) = (Takeover::new(TIMEOUT, 1), clock::now(), Vec::new());
-        let epoch = Stamp { time: 1, node: node(1) };
-        let search = |_| Search { peers: vec![node(2)], is_locating: false };
-        let request = takeover.claim(now, &client(), Demand::default(), epoch, search, &mut out).request;
-        let bytes = world::session(&[]).give_piece(now, usize::MAX).unwrap();
-        let begin = |epoch| SessionFrame::Begin { request, epoch };
-        let end = |is_last| SessionFrame::End { request, is_last };
-        for frame in [begin(Some(epoch)), SessionFrame::Piece { request, bytes }, end(false)] {
-            takeover.on_frame(now, node(2), frame, &mut out);
-        }
-        takeover.on_installed(now, request, false, &mut out);
+        let (now, mut out) = (clock::now(), Vec::new());
+        let (mut takeover, request) = awaiting_tail(now);
         takeover.on_frame(now, node(sender), SessionFrame::Lacking { request }, &mut out);
-        for frame in [begin(None), end(true)] {
+        for frame in
+            [SessionFrame::Begin { request, epoch: None }, SessionFrame::End { request, is_last: true }]
+        {
             takeover.on_frame(now, node(2), frame, &mut out);
         }
         let is_ended =

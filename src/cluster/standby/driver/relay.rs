@@ -19,6 +19,7 @@ use super::replicas::Life;
 use super::spooled_entry;
 use crate::context::Context;
 use crate::forwarding::driver::ForwardingDriver;
+use crate::forwarding::queue::spool::first_bytes;
 use crate::frame::feature_bits::FEATURE_DISK;
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
@@ -288,15 +289,8 @@ impl Relay {
             if state.is_held_back(target, *origin) {
                 return None;
             }
-            let mut bytes = 0;
-            let batch: Vec<&Spooled> = messages
-                .iter()
-                .take_while(|it| {
-                    let is_next = bytes <= bytes_max;
-                    bytes += it.message.bytes();
-                    is_next
-                })
-                .collect();
+            let batch: Vec<&Spooled> =
+                first_bytes(messages.iter(), bytes_max, |it| it.message.bytes()).collect();
             let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
             return Some((*origin, batch.last()?.place, entries));
         }

@@ -381,12 +381,14 @@ impl Spool {
         bytes_max: usize,
     ) -> impl Iterator<Item = &SpooledMessage> {
         let from = self.entries.partition_point(|entry| entry.message.position <= position).min(self.stored);
-        first_bytes(self.entries.range(from..self.stored), bytes_max)
+        let messages = self.entries.range(from..self.stored).map(|entry| &entry.message);
+        first_bytes(messages, bytes_max, SpooledMessage::cost)
     }
 
     /// The first messages that are not for shared subscriptions: about `bytes_max`, and at least one.
     pub(crate) fn unshared(&self, bytes_max: usize) -> impl Iterator<Item = &SpooledMessage> {
-        first_bytes(self.entries.iter().filter(|entry| entry.message.purpose.share().is_none()), bytes_max)
+        let messages = self.entries.iter().map(|entry| &entry.message);
+        first_bytes(messages.filter(|it| it.purpose.share().is_none()), bytes_max, SpooledMessage::cost)
     }
 
     /// Whether any message is not for a shared subscription.
@@ -531,14 +533,16 @@ impl Spool {
     }
 }
 
-fn first_bytes<'a>(
-    entries: impl Iterator<Item = &'a Entry>,
+/// The first items, through the one that takes their total size above `bytes_max`.
+pub(crate) fn first_bytes<'a, T: 'a>(
+    items: impl Iterator<Item = &'a T>,
     bytes_max: usize,
-) -> impl Iterator<Item = &'a SpooledMessage> {
-    entries.scan(0, move |bytes, entry| {
+    size: impl Fn(&T) -> usize,
+) -> impl Iterator<Item = &'a T> {
+    items.scan(0, move |bytes, item| {
         let is_next = *bytes <= bytes_max;
-        *bytes += entry.message.cost();
-        is_next.then_some(&entry.message)
+        *bytes += size(item);
+        is_next.then_some(item)
     })
 }
 

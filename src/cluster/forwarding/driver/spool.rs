@@ -97,6 +97,12 @@ impl ForwardingDriver {
         })
     }
 
+    /// Whether [`Self::spooled_for_sessions`] has any message.
+    pub(crate) fn has_spooled_for_sessions(&self, peer: NodeId) -> bool {
+        let Some(queue) = self.context.queues.get(peer) else { return false };
+        queue.read(|it| it.spool.unshared(0).next().is_some_and(|first| !self.is_held(&queue, first)))
+    }
+
     /// Removes the messages of [`Self::spooled_for_sessions`] that the adopter has stored.
     pub(crate) fn on_adopter_stored(&self, peer: NodeId, through: LogPosition) {
         if let Some(queue) = self.context.queues.get(peer) {

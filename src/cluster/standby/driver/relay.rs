@@ -65,6 +65,12 @@ struct State {
 }
 
 impl State {
+    /// The inherited messages that go to a target next, and their origin.
+    fn next_inherited(&self, target: NodeId) -> Option<(NodeId, &VecDeque<Spooled>)> {
+        let ((to, origin), messages) = self.inherited.range((target, NodeId::new(0))..).next()?;
+        (*to == target).then_some((*origin, messages))
+    }
+
     /// Whether the origin's messages for a node wait for those for the nodes that it has adopted. The former reach the
     /// adopted sessions too, and would overtake the latter.
     fn is_held_back(&self, target: NodeId, origin: NodeId) -> bool {
@@ -151,7 +157,7 @@ impl Relay {
         }
         // Also messages that are not yet ready to be sent: newer ones would overtake them.
         if self.context.queues.get(owner).is_some_and(|queue| queue.read(|it| it.spool.has_unshared()))
-            || self.next_batch(owner, 0).is_some()
+            || self.has_waiting(owner)
         {
             self.start_sending(owner);
             return Answer::Wait;
@@ -269,7 +275,7 @@ impl Relay {
             self.context.metrics.dropped(DropReason::SpoolTooOld).inc_by(too_old);
         }
         for target in targets {
-            if self.receiver(target).is_some() && self.next_batch(target, 0).is_some() {
+            if self.receiver(target).is_some() && self.has_waiting(target) {
                 self.start_sending(target);
             }
         }
@@ -281,22 +287,32 @@ impl Relay {
         self.questions.can_ask(receiver).then_some(receiver)
     }
 
-    /// The next messages for a target: their origin, the last position, and about `bytes_max` of entries.
-    fn next_batch(&self, target: NodeId, bytes_max: usize) -> Option<(NodeId, LogPosition, Vec<Entry>)> {
+    /// Whether [`Self::next_batch`] has messages for a target.
+    fn has_waiting(&self, target: NodeId) -> bool {
         let state = self.state.lock();
-        let mut inherited = state.inherited.range((target, NodeId::new(0))..);
-        if let Some(((_, origin), messages)) = inherited.next().filter(|((to, _), _)| *to == target) {
-            if state.is_held_back(target, *origin) {
+        if let Some((origin, messages)) = state.next_inherited(target) {
+            return !state.is_held_back(target, origin) && !messages.is_empty();
+        }
+        let has_adopter = state.adopters.contains_key(&target);
+        drop(state);
+        has_adopter && self.forwarding.has_spooled_for_sessions(target)
+    }
+
+    /// The next messages for a target: their origin, the last position, and about [`BATCH_BYTES`] of entries.
+    fn next_batch(&self, target: NodeId) -> Option<(NodeId, LogPosition, Vec<Entry>)> {
+        let state = self.state.lock();
+        if let Some((origin, messages)) = state.next_inherited(target) {
+            if state.is_held_back(target, origin) {
                 return None;
             }
             let batch: Vec<&Spooled> =
-                first_bytes(messages.iter(), bytes_max, |it| it.message.bytes()).collect();
+                first_bytes(messages.iter(), BATCH_BYTES, |it| it.message.bytes()).collect();
             let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
-            return Some((*origin, batch.last()?.place, entries));
+            return Some((origin, batch.last()?.place, entries));
         }
         state.adopters.get(&target)?;
         drop(state);
-        let messages = self.forwarding.spooled_for_sessions(target, bytes_max);
+        let messages = self.forwarding.spooled_for_sessions(target, BATCH_BYTES);
         let entries = messages.iter().map(|message| spooled_entry(target, message)).collect();
         Some((self.context.me(), messages.last()?.position, entries))
     }
@@ -314,7 +330,7 @@ impl Relay {
 
     async fn send_all(&self, target: NodeId) {
         while let Some(receiver) = self.receiver(target)
-            && let Some((origin, through, entries)) = self.next_batch(target, BATCH_BYTES)
+            && let Some((origin, through, entries)) = self.next_batch(target)
         {
             let batch = session_log::encode(&entries, now());
             let patience = self.forwarding.patience(batch.len());

@@ -112,7 +112,7 @@ impl Relay {
     pub(super) fn on_redirect(self: &Arc<Self>, adopter: NodeId, redirect: Redirect) -> Answer {
         let (now, Redirect { owner, position, routes, age_ms, is_done }) = (now(), redirect);
         let began = now.checked_sub(Duration::from_millis(age_ms));
-        if let Some(at) = if is_done { began.filter(|at| now < *at + FRESH_MAX) } else { Some(now) } {
+        if let Some(at) = if is_done { began.filter(|at| is_fresh(now, *at)) } else { Some(now) } {
             self.state
                 .lock()
                 .adopted_at
@@ -247,12 +247,12 @@ impl Relay {
     pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
         let (targets, too_old) = {
             let State { adopters, returned, inherited, adopted_at, .. } = &mut *self.state.lock();
-            adopted_at.retain(|_, at| now < *at + FRESH_MAX);
-            let is_fresh = !adopted_at.is_empty();
+            adopted_at.retain(|_, at| is_fresh(now, *at));
+            let has_fresh = !adopted_at.is_empty();
             returned.retain(|_, (_, at)| now < *at + RETURNED_MAX);
             // A standby that is still voting needs the record, even of an owner that has been replaced.
             adopters.retain(|owner, _| {
-                is_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()
+                has_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()
             });
             let mut too_old = 0;
             inherited.retain(|_, messages| {
@@ -390,6 +390,11 @@ impl Relay {
         incoming.on_taken(ticket, Arc::new(move |ticket, then| broker.when_written(ticket, then)));
         inbound.when_written(ticket, Box::new(move || reply(Answer::Done)));
     }
+}
+
+/// Whether a claim may still have missed the sessions of an adoption at this time.
+fn is_fresh(now: Instant, adopted_at: Instant) -> bool {
+    now < adopted_at + FRESH_MAX
 }
 
 pub(super) fn id_of(origin: NodeId, spooled: &Spooled) -> MessageId {

@@ -8,11 +8,26 @@ mod host;
 mod origins;
 mod streams;
 
+use flockmq_mqtt::log_position::LogPosition;
 pub use host::{FillStep, Filler, StandbyHost};
 pub use streams::{CopiesStatus, StandbyStatus};
 
 use super::node_id::NodeId;
 use super::stamp::Stamp;
+
+/// The order among the nodes that adopt one owner, or could. The longer replica wins, and then the higher id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AdopterRank {
+    /// The owner's incarnation, and the last batch of its log that the adopter has.
+    position: LogPosition,
+    adopter: NodeId,
+}
+
+impl AdopterRank {
+    fn new(position: LogPosition, adopter: NodeId) -> Self {
+        Self { position, adopter }
+    }
+}
 
 /// The epoch of an adopted session: just below the original's, and different for each adopter.
 ///

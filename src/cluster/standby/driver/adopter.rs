@@ -28,10 +28,10 @@ use crate::node_id::NodeId;
 use crate::raft::driver::RaftDriver;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
-use crate::standby::StandbyHost;
 use crate::standby::board::Adopted;
 use crate::standby::frame::{Answer, Question, Redirect};
 use crate::standby::origins::Origins;
+use crate::standby::{AdopterRank, StandbyHost};
 use crate::takeover::driver::TakeoverDriver;
 
 /// Sessions that are installed before other tasks get their turn.
@@ -208,8 +208,9 @@ impl Adopter {
                 self.replicas.discard(owner);
                 return false;
             }
+            let rank = |seq, node| AdopterRank::new(LogPosition { incarnation: owner.1, seq }, node);
             let is_obstacle = |(node, answer): &(NodeId, Option<Answer>)| match answer {
-                Some(Answer::Replica(other)) => (own, me) < (*other, *node),
+                Some(Answer::Replica(other)) => rank(own, me) < rank(*other, *node),
                 Some(Answer::Adopting(other)) => own <= *other,
                 Some(Answer::OwnerAlive) => true,
                 Some(_) => false,
@@ -274,7 +275,8 @@ impl Adopter {
     /// Leaves the delayed messages to another adopter of the same incarnation, if that one would have won the vote.
     pub(super) fn on_rival(&self, rival: NodeId, Redirect { owner, position, is_done, .. }: &Redirect) {
         let is_outdone = |own: LogPosition| {
-            own.incarnation == position.incarnation && (own, self.context.me()) < (*position, rival)
+            own.incarnation == position.incarnation
+                && AdopterRank::new(own, self.context.me()) < AdopterRank::new(*position, rival)
         };
         if *is_done && self.change(*owner, |adoption| adoption.position).is_some_and(is_outdone) {
             self.context.standby_host().inspect(|host| host.give_delayed_back(*owner));

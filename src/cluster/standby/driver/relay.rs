@@ -28,6 +28,7 @@ use crate::node_id::NodeId;
 use crate::retained::Arrival;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
+use crate::standby::AdopterRank;
 use crate::standby::frame::{Answer, Question, Redirect};
 
 /// Bytes of messages in one question, beside its last message.
@@ -146,7 +147,8 @@ impl Relay {
         {
             let mut state = self.state.lock();
             let is_outdone = |(other, known): &(NodeId, Redirect)| {
-                (position, adopter) < (known.position, *other) && present.contains(other)
+                AdopterRank::new(position, adopter) < AdopterRank::new(known.position, *other)
+                    && present.contains(other)
             };
             if state.adopters.get(&owner).is_some_and(is_outdone) {
                 return Answer::No;

@@ -2,6 +2,7 @@
 
 mod adopter;
 mod comeback;
+mod inquiry;
 mod questions;
 mod records;
 mod relay;
@@ -23,6 +24,7 @@ use tokio::sync::Notify;
 
 use self::adopter::Adopter;
 use self::comeback::Comeback;
+use self::inquiry::Inquiry;
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
 pub use self::records::Verdict;
@@ -50,8 +52,6 @@ use crate::takeover::driver::TakeoverDriver;
 use crate::wills::driver::WillDriver;
 
 const TICK: Duration = Duration::from_millis(20);
-/// Pauses between the questions for a session that is on its way: the first, and the longest.
-const INQUIRY_PAUSES: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(200));
 /// Longest time for which a stopping node waits until other nodes have what it alone has.
 const RETIRE_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which forgetting a node waits for its adoption.
@@ -253,18 +253,15 @@ impl StandbyDriver {
     /// Waits while a standby has the client's session and its owner is silent. Returns true if another claim would
     /// find the session.
     pub async fn await_session(&self, client: &ClientId) -> bool {
-        let (settings, began) = (&self.context.settings, now());
-        let (mut pause, mut waited_ms) = (INQUIRY_PAUSES.0, 0);
+        let (mut inquiry, began, mut waited_ms) = (self.inquiry(), now(), 0);
         loop {
-            let adopted = self.adopted.notified();
             let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
-            let answers =
-                self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
-            let has = |wanted| answers.iter().any(|(_, answer)| *answer == Some(wanted));
+            let (answers, adopted) = inquiry.ask(&question).await;
+            let has = |wanted| answers.contains(&Some(wanted));
             // An adoption that has begun is never given up on, however many sessions it has.
-            let is_adopting = answers.iter().any(|(_, answer)| matches!(answer, Some(Answer::Adopting(_))));
+            let is_adopting = answers.iter().any(|answer| matches!(answer, Some(Answer::Adopting(_))));
             // A node that is too busy to answer may be the standby.
-            let is_open = has(Answer::Wait) || answers.iter().any(|(_, answer)| answer.is_none());
+            let is_open = has(Answer::Wait) || answers.contains(&None);
             if has(Answer::Done) || !(is_adopting || is_open) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
@@ -272,8 +269,7 @@ impl StandbyDriver {
                 warn!(%client, "the session of a client has not been adopted in time: it gets a new one, and both merge");
                 return false;
             }
-            _ = tokio::time::timeout(pause, adopted).await; // Either is a reason to ask again.
-            pause = (2 * pause).min(INQUIRY_PAUSES.1);
+            inquiry.pause(adopted).await;
             waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
         }
     }
@@ -285,13 +281,11 @@ impl StandbyDriver {
         let question = Question::Copy(name.clone());
         // A claim would cancel the Will, and the client must not lose that by waiting.
         self.questions.tell(&self.questions.audience(), &Question::Connected(name, self.context.stamp()));
-        let (mut pause, mut merging_since) = (INQUIRY_PAUSES.0, now());
+        let (mut inquiry, mut merging_since) = (self.inquiry(), now());
         let until = now() + self.adoption_time().unwrap_or_default();
         while now() < until {
-            let adopted = self.adopted.notified();
-            let answers =
-                self.questions.ask(&self.questions.audience(), &question, settings.forward_timeout).await;
-            let count = |wanted| answers.iter().filter(|(_, answer)| *answer == wanted).count();
+            let (answers, adopted) = inquiry.ask(&question).await;
+            let count = |wanted| answers.iter().filter(|answer| **answer == wanted).count();
             let unused = count(Some(Answer::Unused));
             let lacks_spools = 0 < unused && self.awaited_owners().into_iter().any(|it| self.is_due(it));
             if lacks_spools || 0 < count(Some(Answer::Wait)) + count(None) {
@@ -301,9 +295,12 @@ impl StandbyDriver {
             {
                 return;
             }
-            _ = tokio::time::timeout(pause, adopted).await; // Either is a reason to ask again.
-            pause = (2 * pause).min(INQUIRY_PAUSES.1);
+            inquiry.pause(adopted).await;
         }
+    }
+
+    fn inquiry(&self) -> Inquiry<'_> {
+        Inquiry::new(&self.questions, &self.adopted, self.context.settings.forward_timeout)
     }
 
     /// Waits until the nodes that have just fallen silent are adopted. Call before a node is forgotten, which drops the

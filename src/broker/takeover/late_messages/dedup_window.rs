@@ -60,15 +60,19 @@ impl DedupWindow {
         must_widen
     }
 
-    /// Whether a duplicate session may still be waiting to be merged.
+    /// Whether a duplicate session may still be waiting to be merged. Looks at the nodes first, since the last tick
+    /// may have missed an unreachable one.
     pub(crate) fn expects_merges(&self, now: Instant) -> bool {
+        self.note_unheard(now);
+        self.unheard_at.lock().is_some_and(|at| now < at + MERGED_AFTER)
+    }
+
+    /// Records the time if some node is unreachable, or has just left a claim unanswered.
+    fn note_unheard(&self, now: Instant) {
         let is_heard = |it: &Arc<Cluster>| it.takeover().has_heard_everybody_for(now, MERGED_AFTER);
-        let is_heard = self.context.cluster.as_ref().is_none_or(is_heard);
-        let mut unheard_at = self.unheard_at.lock();
-        if !is_heard {
-            *unheard_at = Some(now);
+        if !self.context.cluster.as_ref().is_none_or(is_heard) {
+            *self.unheard_at.lock() = Some(now);
         }
-        unheard_at.is_some_and(|at| now < at + MERGED_AFTER)
     }
 
     /// Records that some session has widened its window.
@@ -87,8 +91,8 @@ impl DedupWindow {
             DedupPhase::OverSince(at) => Some(SETTLED_AFTER <= now.saturating_duration_since(at)),
         };
         if self.must_widen(now) {
-            // Notes the time, for late messages that come just after the node is reachable again.
-            self.expects_merges(now);
+            // Late messages that come just after the node is reachable again need this time.
+            self.note_unheard(now);
             return;
         }
         let next = match is_over {

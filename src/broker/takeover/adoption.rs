@@ -157,9 +157,9 @@ impl Takeover {
     pub(crate) fn end_unused(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         let Some(client) = self.clients.find(client) else { return };
         let _transaction = self.context.transaction();
-        let is_unused =
+        let may_end =
             |state: &ClientState| state.epoch == epoch && state.is_at_rest() && !state.is_connected();
-        if let Some(generation) = client.with_state(|state| is_unused(state).then_some(state.generation)) {
+        if let Some(generation) = client.with_state(|state| may_end(state).then_some(state.generation)) {
             let mut burst = Burst::default();
             self.lifecycle.end_session(now, &client, generation, &mut burst);
             burst.flush(&self.context);

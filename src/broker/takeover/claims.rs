@@ -75,10 +75,11 @@ impl Wanted {
 
 /// Whether the client's session, or a copy of it, may be on another node.
 fn may_be_elsewhere(cluster: &Cluster, clients: &Clients, client: &ClientId) -> bool {
-    let is_unused = |it: Arc<Client>| !it.with_state(|state| state.has_been_connected());
+    // This is wider than `has_unused`: a session that was recovered or has moved here may lack a copy too.
+    let has_had_no_connection = |it: Arc<Client>| !it.with_state(|state| state.has_been_connected());
     let may_lack_a_copy = || {
         cluster.standby().is_used()
-            && clients.find(client).is_some_and(is_unused)
+            && clients.find(client).is_some_and(has_had_no_connection)
             && cluster.standby().expects_two_copies()
     };
     !clients.has_session(client) || may_lack_a_copy()

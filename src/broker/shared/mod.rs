@@ -220,11 +220,16 @@ impl Dispatcher {
             (taken, left, has_spilled)
         };
         let (messages, left, has_spilled) = client.with_state(take);
-        burst.spend(messages.len() * DISPATCH_WORK);
-        self.redispatch(now, messages, burst);
+        self.redispatch_piece(now, messages, burst);
         if 0 < left || has_spilled {
             self.redispatch_later(client, Some(share), left);
         }
+    }
+
+    /// Redispatches a piece of a member's queue, and counts the work against the burst.
+    fn redispatch_piece(&self, now: Instant, messages: Vec<Returned>, burst: &mut Burst) {
+        burst.spend(messages.len() * DISPATCH_WORK);
+        self.redispatch(now, messages, burst);
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::Departure;
 
-use super::{DISPATCH_WORK, Dispatcher, RETURNED_AT_ONCE};
+use super::{Dispatcher, RETURNED_AT_ONCE};
 use crate::clients::{Burst, Client, ReadSlot};
 
 /// Size of one disk read, in queue bytes.
@@ -104,8 +104,7 @@ impl Dispatcher {
             state.queue_metrics.account().remove(Departure::Returned, messages.len());
             (messages, goes_on)
         });
-        burst.spend(messages.len() * DISPATCH_WORK);
-        self.redispatch(now, messages, burst);
+        self.redispatch_piece(now, messages, burst);
         goes_on
     }
 }

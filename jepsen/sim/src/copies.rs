@@ -26,7 +26,7 @@ use self::messenger::{Manner, Messenger, SILENCE};
 use self::visits::{DELAY_MAX, Visits};
 use crate::entropy;
 use crate::history::NodeAt;
-use crate::host::MESH_PORT;
+use crate::wiring::MESH_PORT;
 use crate::world::{Outcome, name};
 
 /// The lengths of a step of the network, of which a seed takes one. Most of a run's cost is in its steps.

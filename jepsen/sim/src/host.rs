@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use flockmq_broker::{self as broker, Broker};
-use flockmq_cluster::{self as cluster, Cluster, Identity, Inbound, NodeId, Secret, Sessions, Stamp};
+use flockmq_broker::Broker;
+use flockmq_cluster::{Cluster, Identity, Inbound, NodeId, Sessions, Stamp};
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::metrics::{DropReason, Metrics, ReasonLabel};
@@ -25,19 +25,16 @@ use crate::roamer::Roamers;
 use crate::stream::ServerEnd;
 use crate::users;
 use crate::visit::{self, Visit, note_takers};
+use crate::wiring::{self, MESH_PORT};
 
 /// Interval for polling the node's clients.
 pub const CLIENT_STEP: Duration = Duration::from_millis(2);
-/// Interval of the broker's timers.
-pub const BROKER_TICK: Duration = Duration::from_millis(200);
 /// Time that a leaving node waits for its links to flush, as in production.
 pub const LEAVE_GRACE: Duration = Duration::from_secs(5);
 /// Connections that wait until a node accepts them.
 const BACKLOG_MAX: usize = 128;
 /// The address of all devices, as their nodes see it.
 pub const DEVICES_ADDRESS: ([u8; 4], u16) = ([10, 0, 0, 1], 1_883);
-/// The port for gossip and links between nodes.
-pub const MESH_PORT: u16 = 7946;
 
 /// A command from the schedule to one node's clients or operator.
 #[derive(Debug)]
@@ -244,31 +241,17 @@ async fn live(slot: Arc<Slot>, process: Arc<simulated::Node>) -> turmoil::Result
     let number = slot.lives.fetch_add(1, Ordering::Relaxed) + 1;
     let life = Life { node: slot.node, incarnation: number };
     let incarnation = if slot.has_incarnations { number } else { 1 };
-    let settings = cluster::Settings {
-        name: "simulated".to_owned(),
-        listen: (std::net::Ipv4Addr::UNSPECIFIED, MESH_PORT).into(),
-        advertise: Some(format!("{}:{MESH_PORT}", slot.ip)),
-        node_address: slot.seeds.clone(),
-        secret: Some(Secret::new("feathers")?),
-        ..cluster::Settings::default()
-    };
+    let settings = wiring::cluster_settings(format!("{}:{MESH_PORT}", slot.ip), &slot.seeds)?;
     let identity = Identity { id: id_of(slot.node), incarnation, name: format!("node{}", slot.node) };
     let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
     let cluster = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await?;
     // Simulated clients use no shared subscriptions.
     let sessions = Arc::new(session::Settings { shared_available: false, ..session::Settings::default() });
     let authenticator = users::authenticator();
-    let settings = broker::Settings { sys_interval: Duration::ZERO, ..broker::Settings::default() };
+    let settings = wiring::broker_settings();
     let broker = Broker::new(settings, authenticator, Arc::clone(&metrics), Some(Arc::clone(&cluster)));
     let broker = Arc::new(broker);
-    cluster.start(Arc::clone(&broker) as Arc<dyn Inbound>);
-    let ticking = Arc::clone(&broker);
-    tasks.spawn("broker", async move {
-        loop {
-            tokio::time::sleep(BROKER_TICK).await;
-            while ticking.on_tick(clock::now()) {}
-        }
-    });
+    wiring::start(&cluster, &broker, &tasks);
     let running = Running { life, cluster, broker: Arc::clone(&broker), tasks, metrics, process };
     *slot.running.lock() = Some(running.clone());
     attend(&slot, &running, &sessions).await;

@@ -11,8 +11,9 @@ use turmoil::{Protocol, Segment};
 
 use crate::air::Air;
 use crate::history::{History, NodeAt, View};
-use crate::host::{Act, Command, MESH_PORT, Slot, run as run_host};
+use crate::host::{Act, Command, Slot, run as run_host};
 use crate::roamer::Roamers;
+use crate::wiring::MESH_PORT;
 use crate::world::name;
 use crate::{check, entropy};
 

@@ -15,6 +15,7 @@ mod roamer;
 mod stream;
 mod users;
 mod visit;
+mod wiring;
 mod world;
 
 use std::collections::BTreeMap;

@@ -22,8 +22,9 @@ use crate::check;
 use crate::device::Devices;
 use crate::entropy;
 use crate::history::{History, Life, NodeAt};
-use crate::host::{Act, Command, MESH_PORT, Slot, run as run_host};
+use crate::host::{Act, Command, Slot, run as run_host};
 use crate::roamer::Roamers;
+use crate::wiring::MESH_PORT;
 
 /// Share of runs that end with a two-way partition long enough for all nodes to detect.
 const DIVIDED: f64 = 0.3;

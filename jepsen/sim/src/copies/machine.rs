@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_auth::Authenticator;
-use flockmq_broker::{self as broker, Broker};
+use flockmq_broker::Broker;
 use flockmq_cluster::{
-    self as cluster, Cluster, Consistency, Identity, Inbound, Isolated, NodeId, RaftSettings, RaftStatus,
-    Secret,
+    self as cluster, Cluster, Consistency, Identity, Isolated, NodeId, RaftSettings, RaftStatus,
 };
 use flockmq_mqtt::session;
 use flockmq_runtime::metrics::Metrics;
@@ -22,8 +21,9 @@ use tracing::{Instrument as _, error_span};
 
 use super::raft_disk::SimulatedDisk;
 use crate::history::NodeAt;
-use crate::host::{BROKER_TICK, CLIENT_STEP, DEVICES_ADDRESS, LEAVE_GRACE, MESH_PORT};
+use crate::host::{CLIENT_STEP, DEVICES_ADDRESS, LEAVE_GRACE};
 use crate::stream::{ServerEnd, Stream};
+use crate::wiring::{self, BROKER_TICK};
 
 /// The time of one commit. A crash loses the writes since the last one.
 const COMMIT_TIME: Duration = Duration::from_millis(7);
@@ -270,17 +270,12 @@ impl Machine {
     async fn live(&self, process: Arc<simulated::Node>) -> turmoil::Result {
         let incarnation = clock::unix_ms();
         let settings = cluster::Settings {
-            name: "simulated".to_owned(),
-            listen: (std::net::Ipv4Addr::UNSPECIFIED, MESH_PORT).into(),
-            advertise: Some(self.seeds[self.node].clone()),
-            node_address: self.seeds.clone(),
-            secret: Some(Secret::new("feathers")?),
             copies: self.copies,
             keeps_sessions: self.has_disk,
             data_of: std::mem::replace(&mut self.state.lock().data_of, incarnation),
             consistency: if self.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
             raft: self.raft.clone().unwrap_or_default(),
-            ..cluster::Settings::default()
+            ..wiring::cluster_settings(self.seeds[self.node].clone(), &self.seeds)?
         };
         let identity = Identity { id: self.id(), incarnation, name: format!("node{}", self.node) };
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
@@ -288,7 +283,7 @@ impl Machine {
         cluster.raft().inspect(|raft| raft.set_disk(self.raft_disk()));
         let (store, mut recovered) = self.open_store(&tasks, &metrics)?;
         let broker = Arc::new(Broker::with_store(
-            broker::Settings { sys_interval: Duration::ZERO, ..broker::Settings::default() },
+            wiring::broker_settings(),
             Authenticator::with_credentials(true, None),
             Arc::clone(&metrics),
             Some(Arc::clone(&cluster)),
@@ -297,14 +292,7 @@ impl Machine {
         ));
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
-        cluster.start(Arc::clone(&broker) as Arc<dyn Inbound>);
-        let ticking = Arc::clone(&broker);
-        tasks.spawn("broker", async move {
-            loop {
-                sleep(BROKER_TICK).await;
-                while ticking.on_tick(clock::now()) {}
-            }
-        });
+        wiring::start(&cluster, &broker, &tasks);
         let shared = server::Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &tasks);
         let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::default());
         broker.caught_up().await;

@@ -1,6 +1,6 @@
 //! The context of all features: identity, settings, metrics, tasks, the clock of stamps, and the links. It calls no feature.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::warn;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::forwarding::peer_queue::QueueLimits;
@@ -30,6 +31,10 @@ const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 /// Maximum time that a starting node waits for retained messages before it reports ready anyway.
 const JOIN_MAX: Duration = Duration::from_secs(30);
+
+/// Longest time between two checks of an awaited condition. Some conditions come true without a wake-up, by the
+/// passing of time or a change in another driver.
+const RECHECK_PAUSE: Duration = Duration::from_millis(5);
 
 /// Clock skew above which a warning is logged.
 const SKEW_MAX: Duration = Duration::from_secs(60);
@@ -234,9 +239,70 @@ impl Context {
     }
 }
 
-/// Polls until the condition holds.
-pub(super) async fn come_true(is_so: impl Fn() -> bool) {
-    while !is_so() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
+/// Wakes the tasks that wait for a condition on one driver's state.
+#[derive(Default)]
+pub(super) struct Wakeup {
+    notify: Notify,
+    /// Whether a task may be waiting. Without one, a wake-up costs a single load.
+    is_awaited: AtomicBool,
+}
+
+impl Wakeup {
+    /// Makes the waiting tasks check their conditions. Call after the change.
+    pub(super) fn wake(&self) {
+        if self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst) {
+            self.notify.notify_waiters();
+        }
+    }
+
+    /// Waits until the condition holds. Checks it after each wake-up, and after [`RECHECK_PAUSE`] without one. A
+    /// check that fails must not call [`Self::wake`], or the task would never yield. Cancel safe.
+    pub(super) async fn come_true(&self, is_so: impl Fn() -> bool) {
+        loop {
+            // Listening begins before the check, so that a change just after the check is not missed.
+            let woken = self.notify.notified();
+            self.is_awaited.store(true, Ordering::SeqCst);
+            if is_so() {
+                return;
+            }
+            _ = tokio::time::timeout(RECHECK_PAUSE, woken).await; // Either is a reason to check again.
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::pin::{Pin, pin};
+    use std::task::{self, Waker};
+
+    use super::*;
+
+    /// Polls once. No timer fires between two calls, since the test's runtime has one thread.
+    fn is_ready(future: Pin<&mut impl Future>) -> bool {
+        future.poll(&mut task::Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[tokio::test]
+    async fn wakeup_ends_all_waits_whose_condition_holds() {
+        let (wakeup, level) = (Wakeup::default(), Cell::new(0));
+        let mut low = pin!(wakeup.come_true(|| 1 <= level.get()));
+        let mut high = pin!(wakeup.come_true(|| 2 <= level.get()));
+        assert!(!is_ready(low.as_mut()) && !is_ready(high.as_mut()));
+        level.set(1);
+        wakeup.wake();
+        assert!(!is_ready(high.as_mut()) && is_ready(low));
+        level.set(2);
+        wakeup.wake();
+        assert!(is_ready(high));
+    }
+
+    #[tokio::test]
+    async fn wait_ends_without_a_wakeup() {
+        let (wakeup, is_so) = (Wakeup::default(), Cell::new(false));
+        let mut wait = pin!(wakeup.come_true(|| is_so.get()));
+        assert!(!is_ready(wait.as_mut()));
+        is_so.set(true);
+        tokio::time::timeout(Duration::from_secs(10), wait).await.unwrap();
     }
 }

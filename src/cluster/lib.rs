@@ -66,7 +66,6 @@ use self::bans::driver::BanDriver;
 pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
 use self::connections::Connections;
 pub use self::context::Context;
-use self::context::come_true;
 pub use self::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
 use self::feature::Feature;
 use self::forwarding::driver::ForwardingDriver;
@@ -432,7 +431,7 @@ impl Cluster {
         let is_parting = || {
             self.membership.is_forgotten() || self.membership.is_draining() || self.membership.is_leaving()
         };
-        come_true(|| self.has_retained() || is_parting()).await;
+        self.membership.readiness_changed.come_true(|| self.has_retained() || is_parting()).await;
     }
 
     /// Leaves gracefully within `grace`: finishes outgoing session transfers, says goodbye on every link and
@@ -450,10 +449,11 @@ impl Cluster {
         // After the goodbye, peers admit this node's former clients, so those clients' last publishes and
         // Wills must arrive first.
         let checkpoint = self.publish_order.make_checkpoint();
-        come_true(|| parting <= now() || self.publish_order.has_reached(checkpoint)).await;
+        let is_received = || parting <= now() || self.publish_order.has_reached(checkpoint);
+        self.publish_order.acked.come_true(is_received).await;
         // The standbys adopt at the goodbye. On a timeout they lack only what was never acknowledged.
         _ = tokio::time::timeout_at(parting.into(), self.standby.hand_over()).await;
-        come_true(|| self.takeover.start_leaving(parting <= now())).await;
+        self.takeover.stepped.come_true(|| self.takeover.start_leaving(parting <= now())).await;
         self.say_everything(deadline).await;
         _ = tokio::time::timeout_at(deadline.into(), self.standby.await_own_adoption()).await;
         self.gossip.stop().await;
@@ -467,7 +467,14 @@ impl Cluster {
 
     /// Waits until the links are flushed. Returns false on timeout.
     async fn say_everything(&self, deadline: Instant) -> bool {
-        let said = come_true(|| self.has_said_everything());
+        // No peer acknowledges the goodbye, so no wake-up could show that it has been read. The pause keeps this node
+        // from closing its sockets in the moment of the write.
+        const PAUSE: Duration = Duration::from_millis(5);
+        let said = async {
+            while !self.has_said_everything() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
         tokio::time::timeout_at(deadline.into(), said).await.is_ok()
     }
 

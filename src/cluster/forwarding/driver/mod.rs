@@ -19,7 +19,7 @@ use super::frame::{ForwardData, Kept};
 use super::peer_queue::PeerQueue;
 use super::queue::spool::Gone;
 use super::queue::{Claim, Queue};
-use crate::context::{Context, come_true};
+use crate::context::{Context, Wakeup};
 use crate::feature::Feature;
 use crate::frame::Kinds;
 use crate::intake::Intake;
@@ -41,6 +41,8 @@ pub struct ForwardingDriver {
     routing: Arc<RoutingDriver>,
     /// Sequence counter for spooled messages.
     spooled_seq: AtomicU64,
+    /// Woken when a congested queue has room again.
+    relieved: Wakeup,
 }
 
 impl ForwardingDriver {
@@ -54,6 +56,7 @@ impl ForwardingDriver {
             membership: Arc::clone(membership),
             routing: Arc::clone(routing),
             spooled_seq: AtomicU64::default(),
+            relieved: Wakeup::default(),
         })
     }
 
@@ -110,7 +113,9 @@ impl ForwardingDriver {
 
     /// Waits until such a message would enter no congested queue.
     pub async fn decongested(&self, topic: TopicRef<'_>, qos: Qos, retain: bool) {
-        come_true(|| !self.is_congested() || self.congested(topic, qos, retain).is_none()).await;
+        self.relieved
+            .come_true(|| !self.is_congested() || self.congested(topic, qos, retain).is_none())
+            .await;
     }
 
     /// The next bytes for the link's data connection.
@@ -155,6 +160,7 @@ impl ForwardingDriver {
                 && let Some(inbound) = self.context.inbound()
             {
                 inbound.on_relief(now(), queue.peer, publishers_max);
+                self.relieved.wake();
             }
         }
         if !steps.is_empty() {

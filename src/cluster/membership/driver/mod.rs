@@ -23,7 +23,7 @@ use super::gossip::{Member, Membership};
 use super::past::Past;
 use super::peers::{Peer, PeerEvent, PeerState, Peers};
 use super::twins::Renewal;
-use crate::context::Context;
+use crate::context::{Context, Wakeup};
 use crate::feature::Feature;
 use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
@@ -57,6 +57,8 @@ pub struct MembershipDriver {
     /// Whether the cluster has forgotten this incarnation.
     is_forgotten: AtomicBool,
     was_ready: AtomicBool,
+    /// Woken when this node has been found ready, or begins to drain or leave.
+    pub(crate) readiness_changed: Wakeup,
 }
 
 impl MembershipDriver {
@@ -83,6 +85,7 @@ impl MembershipDriver {
             is_leaving: AtomicBool::default(),
             is_forgotten: AtomicBool::default(),
             was_ready: AtomicBool::default(),
+            readiness_changed: Wakeup::default(),
         })
     }
 

@@ -76,6 +76,8 @@ impl MembershipDriver {
             || (grace_is_over && state.peers.none_awaited(now()));
         if is_ready {
             self.was_ready.store(true, Ordering::Release);
+            drop(state);
+            self.readiness_changed.wake();
         }
         is_ready
     }
@@ -87,6 +89,7 @@ impl MembershipDriver {
 
     pub(crate) fn set_draining(&self) {
         self.is_draining.store(true, Ordering::Release);
+        self.readiness_changed.wake();
     }
 
     /// Whether this node is being drained.
@@ -97,6 +100,7 @@ impl MembershipDriver {
 
     pub(crate) fn set_leaving(&self) {
         self.is_leaving.store(true, Ordering::Release);
+        self.readiness_changed.wake();
     }
 
     pub(crate) fn is_leaving(&self) -> bool {

@@ -34,7 +34,7 @@ use self::sender::LogSender;
 use self::tails::Tails;
 use super::CopiesStatus;
 use super::frame::{Answer, FEATURE_STANDBY, Progress, Question, StandbyFrame};
-use crate::context::{Context, come_true};
+use crate::context::{Context, Wakeup};
 use crate::feature::{ControlWriter, Feature};
 use crate::forwarding::driver::ForwardingDriver;
 use crate::forwarding::queue::spool::SpooledMessage;
@@ -76,6 +76,8 @@ pub struct StandbyDriver {
     tails: Tails,
     /// Wakes the clients that wait for their sessions when an adoption is complete.
     adopted: Notify,
+    /// Woken after each frame about standbys, such as a confirmation of the log or the end of an adoption.
+    heard: Wakeup,
     /// Whether any peer has ever wanted standbys. Until then claims and ticks cost nothing.
     is_used: AtomicBool,
     is_retiring: AtomicBool,
@@ -137,6 +139,7 @@ impl StandbyDriver {
                 comeback,
                 tails,
                 adopted: Notify::new(),
+                heard: Wakeup::default(),
                 is_used: AtomicBool::new(false),
                 is_retiring: AtomicBool::new(false),
                 stays_for_adoption: AtomicBool::new(false),
@@ -307,7 +310,8 @@ impl StandbyDriver {
     /// messages that wait for it.
     pub async fn await_adoptions(&self) {
         // The operator's command must not time out, so it proceeds in any case.
-        _ = tokio::time::timeout(FORGET_WAIT_MAX, come_true(|| self.awaited_owners().is_empty())).await;
+        let adopted = self.heard.come_true(|| self.awaited_owners().is_empty());
+        _ = tokio::time::timeout(FORGET_WAIT_MAX, adopted).await;
     }
 
     /// Whether a client should wait for a silent owner's adoption. One that this node has never met may have died long
@@ -400,7 +404,7 @@ impl StandbyDriver {
                 && !self.relay.is_passing_on(None)
                 && self.sender.is_complete()
         };
-        if tokio::time::timeout(RETIRE_MAX, come_true(is_spare)).await.is_err() {
+        if tokio::time::timeout(RETIRE_MAX, self.heard.come_true(is_spare)).await.is_err() {
             warn!("stopping although some sessions lack a copy without this node");
         }
     }
@@ -412,7 +416,7 @@ impl StandbyDriver {
         }
         self.sender.make_final();
         self.forwarding.store_spools();
-        come_true(|| self.sender.flush()).await;
+        self.heard.come_true(|| self.sender.flush()).await;
     }
 }
 
@@ -491,6 +495,7 @@ impl Feature for StandbyDriver {
             StandbyFrame::Question(piece) => self.questions.on_piece(link, piece)?,
             StandbyFrame::Answer(number, answer) => self.questions.on_answer(from.node, number, answer),
         }
+        self.heard.wake();
         Ok(())
     }
 

@@ -34,6 +34,7 @@ impl TakeoverDriver {
         for action in actions {
             self.perform(action);
         }
+        self.stepped.wake();
     }
 
     pub(super) fn perform(&self, action: Action) {

@@ -21,7 +21,7 @@ use super::session_registry::Start;
 use super::session_registry::driver::RegistryDriver;
 use super::sessions::Claimant;
 use super::{Claimed, Demand, OLD_MIN, Search, Takeover, Ticket};
-use crate::context::Context;
+use crate::context::{Context, Wakeup};
 use crate::feature::{ControlWriter, Feature};
 use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
@@ -55,6 +55,8 @@ pub struct TakeoverDriver {
     claimants: Mutex<BTreeMap<Ticket, oneshot::Sender<Claimed>>>,
     /// The last time that a claim timed out waiting for a peer.
     unanswered_at: Mutex<Option<Instant>>,
+    /// Woken after each step of the state machine, which may have ended a departure.
+    pub(crate) stepped: Wakeup,
 }
 
 impl TakeoverDriver {
@@ -83,6 +85,7 @@ impl TakeoverDriver {
             pulse: Mutex::new(Pulse::new(now())),
             claimants: Mutex::default(),
             unanswered_at: Mutex::default(),
+            stepped: Wakeup::default(),
         })
     }
 

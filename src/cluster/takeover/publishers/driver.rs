@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Done, LinkProgress, Progress, Publishers};
-use crate::context::Context;
+use crate::context::{Context, Wakeup};
 use crate::feature::Feature;
 use crate::link::Link;
 use crate::node_id::NodeId;
@@ -32,6 +32,8 @@ pub struct PublishOrder {
     is_awaited: AtomicBool,
     /// Notified when a waiter may be ready but the current caller cannot run it.
     changed: Notify,
+    /// Woken when a peer has acknowledged data frames.
+    pub(crate) acked: Wakeup,
 }
 
 impl PublishOrder {
@@ -44,6 +46,7 @@ impl PublishOrder {
             publishers: Mutex::default(),
             is_awaited: AtomicBool::default(),
             changed: Notify::default(),
+            acked: Wakeup::default(),
         })
     }
 
@@ -173,6 +176,7 @@ impl PublishOrder {
 impl Feature for PublishOrder {
     fn on_data_acked(&self) {
         self.look_at_awaited_publishes();
+        self.acked.wake();
     }
 }
 

@@ -19,6 +19,7 @@ use super::replicas::Life;
 use super::spooled_entry;
 use crate::context::Context;
 use crate::forwarding::driver::ForwardingDriver;
+use crate::forwarding::queue::spool::first_bytes;
 use crate::frame::feature_bits::FEATURE_DISK;
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
@@ -27,6 +28,7 @@ use crate::node_id::NodeId;
 use crate::retained::Arrival;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
+use crate::standby::AdopterRank;
 use crate::standby::frame::{Answer, Question, Redirect};
 
 /// Bytes of messages in one question, beside its last message.
@@ -64,6 +66,12 @@ struct State {
 }
 
 impl State {
+    /// The inherited messages that go to a target next, and their origin.
+    fn next_inherited(&self, target: NodeId) -> Option<(NodeId, &VecDeque<Spooled>)> {
+        let ((to, origin), messages) = self.inherited.range((target, NodeId::new(0))..).next()?;
+        (*to == target).then_some((*origin, messages))
+    }
+
     /// Whether the origin's messages for a node wait for those for the nodes that it has adopted. The former reach the
     /// adopted sessions too, and would overtake the latter.
     fn is_held_back(&self, target: NodeId, origin: NodeId) -> bool {
@@ -105,7 +113,7 @@ impl Relay {
     pub(super) fn on_redirect(self: &Arc<Self>, adopter: NodeId, redirect: Redirect) -> Answer {
         let (now, Redirect { owner, position, routes, age_ms, is_done }) = (now(), redirect);
         let began = now.checked_sub(Duration::from_millis(age_ms));
-        if let Some(at) = if is_done { began.filter(|at| now < *at + FRESH_MAX) } else { Some(now) } {
+        if let Some(at) = if is_done { began.filter(|at| is_fresh(now, *at)) } else { Some(now) } {
             self.state
                 .lock()
                 .adopted_at
@@ -139,7 +147,8 @@ impl Relay {
         {
             let mut state = self.state.lock();
             let is_outdone = |(other, known): &(NodeId, Redirect)| {
-                (position, adopter) < (known.position, *other) && present.contains(other)
+                AdopterRank::new(position, adopter) < AdopterRank::new(known.position, *other)
+                    && present.contains(other)
             };
             if state.adopters.get(&owner).is_some_and(is_outdone) {
                 return Answer::No;
@@ -150,7 +159,7 @@ impl Relay {
         }
         // Also messages that are not yet ready to be sent: newer ones would overtake them.
         if self.context.queues.get(owner).is_some_and(|queue| queue.read(|it| it.spool.has_unshared()))
-            || self.next_batch(owner, 0).is_some()
+            || self.has_waiting(owner)
         {
             self.start_sending(owner);
             return Answer::Wait;
@@ -240,12 +249,12 @@ impl Relay {
     pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
         let (targets, too_old) = {
             let State { adopters, returned, inherited, adopted_at, .. } = &mut *self.state.lock();
-            adopted_at.retain(|_, at| now < *at + FRESH_MAX);
-            let is_fresh = !adopted_at.is_empty();
+            adopted_at.retain(|_, at| is_fresh(now, *at));
+            let has_fresh = !adopted_at.is_empty();
             returned.retain(|_, (_, at)| now < *at + RETURNED_MAX);
             // A standby that is still voting needs the record, even of an owner that has been replaced.
             adopters.retain(|owner, _| {
-                is_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()
+                has_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()
             });
             let mut too_old = 0;
             inherited.retain(|_, messages| {
@@ -268,7 +277,7 @@ impl Relay {
             self.context.metrics.dropped(DropReason::SpoolTooOld).inc_by(too_old);
         }
         for target in targets {
-            if self.receiver(target).is_some() && self.next_batch(target, 0).is_some() {
+            if self.receiver(target).is_some() && self.has_waiting(target) {
                 self.start_sending(target);
             }
         }
@@ -280,29 +289,32 @@ impl Relay {
         self.questions.can_ask(receiver).then_some(receiver)
     }
 
-    /// The next messages for a target: their origin, the last position, and about `bytes_max` of entries.
-    fn next_batch(&self, target: NodeId, bytes_max: usize) -> Option<(NodeId, LogPosition, Vec<Entry>)> {
+    /// Whether [`Self::next_batch`] has messages for a target.
+    fn has_waiting(&self, target: NodeId) -> bool {
         let state = self.state.lock();
-        let mut inherited = state.inherited.range((target, NodeId::new(0))..);
-        if let Some(((_, origin), messages)) = inherited.next().filter(|((to, _), _)| *to == target) {
-            if state.is_held_back(target, *origin) {
+        if let Some((origin, messages)) = state.next_inherited(target) {
+            return !state.is_held_back(target, origin) && !messages.is_empty();
+        }
+        let has_adopter = state.adopters.contains_key(&target);
+        drop(state);
+        has_adopter && self.forwarding.has_spooled_for_sessions(target)
+    }
+
+    /// The next messages for a target: their origin, the last position, and about [`BATCH_BYTES`] of entries.
+    fn next_batch(&self, target: NodeId) -> Option<(NodeId, LogPosition, Vec<Entry>)> {
+        let state = self.state.lock();
+        if let Some((origin, messages)) = state.next_inherited(target) {
+            if state.is_held_back(target, origin) {
                 return None;
             }
-            let mut bytes = 0;
-            let batch: Vec<&Spooled> = messages
-                .iter()
-                .take_while(|it| {
-                    let is_next = bytes <= bytes_max;
-                    bytes += it.message.bytes();
-                    is_next
-                })
-                .collect();
+            let batch: Vec<&Spooled> =
+                first_bytes(messages.iter(), BATCH_BYTES, |it| it.message.bytes()).collect();
             let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
-            return Some((*origin, batch.last()?.place, entries));
+            return Some((origin, batch.last()?.place, entries));
         }
         state.adopters.get(&target)?;
         drop(state);
-        let messages = self.forwarding.spooled_for_sessions(target, bytes_max);
+        let messages = self.forwarding.spooled_for_sessions(target, BATCH_BYTES);
         let entries = messages.iter().map(|message| spooled_entry(target, message)).collect();
         Some((self.context.me(), messages.last()?.position, entries))
     }
@@ -320,7 +332,7 @@ impl Relay {
 
     async fn send_all(&self, target: NodeId) {
         while let Some(receiver) = self.receiver(target)
-            && let Some((origin, through, entries)) = self.next_batch(target, BATCH_BYTES)
+            && let Some((origin, through, entries)) = self.next_batch(target)
         {
             let batch = session_log::encode(&entries, now());
             let patience = self.forwarding.patience(batch.len());
@@ -380,6 +392,11 @@ impl Relay {
         incoming.on_taken(ticket, Arc::new(move |ticket, then| broker.when_written(ticket, then)));
         inbound.when_written(ticket, Box::new(move || reply(Answer::Done)));
     }
+}
+
+/// Whether a claim may still have missed the sessions of an adoption at this time.
+fn is_fresh(now: Instant, adopted_at: Instant) -> bool {
+    now < adopted_at + FRESH_MAX
 }
 
 pub(super) fn id_of(origin: NodeId, spooled: &Spooled) -> MessageId {

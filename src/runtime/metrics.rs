@@ -6,10 +6,10 @@
 
 mod backlogs;
 mod catalog;
+mod compat;
 mod drop_reason;
 mod ledger;
 mod level;
-mod released;
 mod spans;
 mod tls;
 
@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicU64;
 
 pub use backlogs::BacklogMetrics;
 use catalog::Catalog;
+pub use compat::{CopiesMetrics, RaftMetrics, ReleasedMetrics};
 pub use drop_reason::{DROP_REASONS, DropReason};
 pub use ledger::{Account, Arrival, Departure, Ledger, PageReport, Place};
 pub use level::{Fullness, Level};
@@ -30,7 +31,6 @@ pub use prometheus_client::metrics::family::Family;
 pub use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Metric;
-pub use released::{CopiesMetrics, RaftMetrics, ReleasedMetrics};
 pub use spans::{Spans, Traced};
 pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
 

@@ -11,6 +11,8 @@ mod admin;
 mod bans;
 mod clients;
 mod clock_jump;
+#[doc(hidden)]
+pub mod compat;
 mod connect;
 mod context;
 mod counters;
@@ -294,7 +296,7 @@ impl Broker {
     #[must_use]
     pub fn start_drain(&self, cluster: Arc<Cluster>, now: Instant) -> Drain {
         self.gatekeeper.start_draining();
-        Drain::start(&self.context, &self.clients, &self.delayed, cluster, now)
+        Drain::begin(&self.context, &self.clients, &self.delayed, cluster, now)
     }
 
     /// Waits until this node may accept clients. Messages published before it knows its peers' routes would

@@ -10,6 +10,8 @@
 pub mod access;
 pub mod admin;
 pub mod bans;
+#[doc(hidden)]
+pub mod compat;
 mod connections;
 mod context;
 mod counters;

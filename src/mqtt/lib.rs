@@ -4,6 +4,8 @@
 //! dependencies.
 
 pub mod codec;
+#[doc(hidden)]
+pub mod compat;
 pub mod hashing;
 pub mod log_position;
 pub mod message;

@@ -5,6 +5,8 @@
 
 mod acceptor;
 mod bucket;
+#[doc(hidden)]
+pub mod compat;
 mod connect_queue;
 mod connection;
 mod conversation;

@@ -8,6 +8,8 @@ mod access_file;
 mod backlog;
 mod batch;
 mod bodies;
+#[doc(hidden)]
+pub mod compat;
 mod copy;
 mod counters;
 mod disk;

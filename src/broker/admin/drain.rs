@@ -131,7 +131,7 @@ pub struct Drain {
 }
 
 impl Drain {
-    pub(crate) fn start(
+    pub(crate) fn begin(
         context: &Context,
         clients: &Arc<Clients>,
         delayed: &Arc<DelayedMessages>,

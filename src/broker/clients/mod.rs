@@ -50,7 +50,7 @@ pub struct Clients {
     by_id: DashMap<ClientId, Arc<Client>, RandomState>,
     settings: ArcSwap<SessionsSettings>,
     /// The limits for sessions whose clients have never connected to this node.
-    away_limits: Arc<session::Settings>,
+    away_limits: ArcSwap<session::Settings>,
     timers: Mutex<Timers>,
     holds: Holds,
     is_stopping: AtomicBool,
@@ -70,7 +70,7 @@ impl Clients {
             context: context.clone(),
             by_id: DashMap::default(),
             settings: ArcSwap::from_pointee(settings),
-            away_limits: Arc::new(away_limits),
+            away_limits: ArcSwap::from_pointee(away_limits),
             timers: Mutex::default(),
             holds: Holds::default(),
             is_stopping: AtomicBool::new(false),
@@ -151,8 +151,13 @@ impl Clients {
     }
 
     /// The limits of sessions whose clients have not been connected since the node started, or since the sessions came here.
-    pub(super) fn away_limits(&self) -> &Arc<session::Settings> {
-        &self.away_limits
+    pub(super) fn away_limits(&self) -> Arc<session::Settings> {
+        self.away_limits.load_full()
+    }
+
+    /// Replaces those limits for the sessions that come later.
+    pub(super) fn set_away_limits(&self, limits: session::Settings) {
+        self.away_limits.store(Arc::new(limits));
     }
 
     #[cfg(test)]

@@ -309,7 +309,7 @@ impl Sessions for Takeover {
                 if matches!(state.moving.as_deref(), Some(Moving::Arriving { .. })) {
                     state.moving = None;
                     if !state.has_been_connected() {
-                        state.session.set_limits(self.clients.away_limits());
+                        state.session.set_limits(&self.clients.away_limits());
                     }
                 }
                 if !is_whole {

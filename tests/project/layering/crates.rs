@@ -11,7 +11,7 @@ use super::Source;
 /// Crates that hold several modules of the table.
 const GROUPS: [&str; 2] = ["mqtt", "runtime"];
 /// Crates that are one module of the table.
-const MODULES: [&str; 7] = ["auth", "broker", "cluster", "http", "server", "spans", "storage"];
+pub(super) const MODULES: [&str; 7] = ["auth", "broker", "cluster", "http", "server", "spans", "storage"];
 /// Libraries that take long to build, each with the only crate that may use it.
 const HEAVY: [(&str, &str); 6] = [
     ("axum", "http"),

@@ -1,10 +1,12 @@
 //! The `impl` blocks of one type stand in at most three files.
 //!
 //! A call between methods of one type needs no import, so the tables of arrows cannot see it. A type that is spread over
-//! many files hides the dependencies between them.
+//! many files hides the dependencies between them. The `compat.rs` of a crate does not count: it holds the old names of
+//! methods, which no code of the broker calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::crates::MODULES;
 use super::imports::{Scan, scan};
 use super::tokens::{Token, tokens};
 
@@ -56,7 +58,7 @@ fn modules_by_type(files: &[File<'_>]) -> BTreeMap<String, BTreeSet<String>> {
         }
     }
     let mut modules: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for file in files {
+    for file in files.iter().filter(|file| !file.is_compat()) {
         for name in file.positions_of(&["impl"]).filter_map(|at| implemented_type(file.tokens, at)) {
             if let Some(home) = definitions.get(name).and_then(|homes| file.resolve(name, homes)) {
                 modules
@@ -70,6 +72,15 @@ fn modules_by_type(files: &[File<'_>]) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 impl File<'_> {
+    /// Whether this is the `compat.rs` at the top of a crate.
+    fn is_compat(&self) -> bool {
+        match &self.module[..] {
+            [name] => name == "compat",
+            [folder, name] => name == "compat" && MODULES.contains(&folder.as_str()),
+            _ => false,
+        }
+    }
+
     /// The positions of these keywords outside tests.
     fn positions_of(&self, keywords: &[&str]) -> impl Iterator<Item = usize> {
         (0..self.tokens.len())
@@ -138,6 +149,20 @@ fn impl_blocks_of_tests_and_of_other_types_do_not_count() {
         ["#[cfg(test)] impl T {}", "struct T; impl T {}", "impl From<T> for U {}", "fn f() -> impl T {}"]
     {
         check(text, &[], None);
+    }
+}
+
+#[test]
+fn only_the_compat_file_of_a_crate_does_not_count() {
+    for (path, is_compat) in [
+        ("compat", true),
+        ("broker::compat", true),
+        ("session::compat", false),
+        ("broker::bans::compat", false),
+        ("broker", false),
+    ] {
+        let module = path.split("::").map(str::to_owned).collect();
+        assert_eq!(File { module, tokens: &[], scan: &Scan::default() }.is_compat(), is_compat, "{path}");
     }
 }
 

@@ -56,7 +56,7 @@ pub struct Snapshot {
     /// The number under which that node's disk has the session.
     stored_as: u64,
     /// The ids of recently acknowledged messages.
-    pub(super) history: History,
+    pub(crate) history: History,
     /// Guards that keep these messages on the old node's disk until they are durable elsewhere or given up.
     pub remains: Vec<Arc<dyn Remains>>,
     /// Encoding: bytes not yet handed out. Decoding: the start of an incomplete record.

@@ -206,7 +206,7 @@ impl World {
                     (read.val.clone(), witnesses.into_iter().collect())
                 })
                 .collect();
-            assert_eq!(table.listing().collect::<BTreeMap<_, _>>(), expected, "table of {}", table.me());
+            assert_eq!(table.all_routes().collect::<BTreeMap<_, _>>(), expected, "table of {}", table.me());
             for (owner, digest) in table.digests() {
                 assert_eq!(Some(digest), table.snapshot(owner).map(|snapshot| snapshot.digest()));
             }

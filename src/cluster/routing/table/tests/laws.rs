@@ -45,7 +45,7 @@ fn replica(seed: u64) -> Routes {
 type State = (Vec<(NodeId, Digest)>, Vec<(RouteKey, Vec<NodeId>)>);
 
 fn state(routes: &Routes) -> State {
-    (routes.digests(), routes.listing().collect())
+    (routes.digests(), routes.all_routes().collect())
 }
 
 fn merged(left: &Routes, right: &Routes) -> Routes {

@@ -400,7 +400,7 @@ fn the_listing_is_in_order_and_names_every_owner() {
     routes.advertise(&key("b"));
     routes.advertise(&key("!b"));
     routes.advertise(&key("g:b"));
-    let listing: Vec<_> = routes.listing().collect();
+    let listing: Vec<_> = routes.all_routes().collect();
     let expected = [("a", vec![B]), ("b", vec![A, B]), ("!b", vec![A]), ("g:b", vec![A])];
     assert_eq!(listing, expected.map(|(text, owners)| (key(text), owners)));
     assert_eq!(routes.len(), 5);
@@ -438,7 +438,7 @@ fn a_route_costs_little_memory() {
 
 impl Routes {
     /// Every route with its owners, own and masked ones included, in order.
-    fn listing(&self) -> impl Iterator<Item = (RouteKey, Vec<NodeId>)> {
+    fn all_routes(&self) -> impl Iterator<Item = (RouteKey, Vec<NodeId>)> {
         let (mut walk, mut listing) = (Walk::default(), BTreeMap::new());
         while self.list(&mut walk, |key, owners| _ = listing.insert(key, owners)) {}
         listing.into_iter()

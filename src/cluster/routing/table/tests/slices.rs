@@ -133,7 +133,7 @@ proptest! {
             change(&mut routes, n);
             change(&mut history, n);
             prop_assert_eq!(sorted(routes.snapshot(B)), sorted(history.snapshot(B)));
-            prop_assert_eq!(routes.listing().count(), routes.len());
+            prop_assert_eq!(routes.all_routes().count(), routes.len());
         }
         routes.load(&mut load, rest);
         let applied = routes.finish_load(load);

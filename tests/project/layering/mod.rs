@@ -6,6 +6,7 @@
 mod broker;
 mod cluster;
 mod crates;
+mod exports;
 mod folders;
 mod impls;
 mod imports;
@@ -124,6 +125,7 @@ fn violations(sources: &[Source], impl_exceptions: &[(&str, usize)]) -> Vec<Stri
             files.push(impls::File { module, tokens, scan });
         }
     }
+    broken.extend(exports::violations(&files));
     broken.extend(impls::violations(&files, impl_exceptions));
     broken
 }

@@ -55,7 +55,40 @@ pub(crate) const RECORDED: &[&str] = &["Step", "Steps", "Summary", "Tag", "TagEr
 /// From the top down: a row may name rows below it only.
 pub(crate) const TABLE: &[Row] = &[
     row("main", &[all("cli")], false),
-    row("lib", &[], false),
+    row("lib", &[all("exports")], false),
+    // The public paths of the library. Only `lib` imports them.
+    row(
+        "exports",
+        &[
+            all("http"),
+            all("server"),
+            all("spans"),
+            all("trace"),
+            all("broker"),
+            all("auth"),
+            all("cluster"),
+            all("storage"),
+            all("compat"),
+            all("session_log"),
+            all("session"),
+            all("tls"),
+            all("metrics"),
+            all("black_box"),
+            all("message"),
+            all("log_position"),
+            all("topic"),
+            all("codec"),
+            all("net"),
+            all("incidents"),
+            all("visible"),
+            all("hashing"),
+            all("tasks"),
+            all("logs"),
+            all("seeded_bugs"),
+            all("simulated"),
+        ],
+        false,
+    ),
     // Its own MQTT client tools (pub, sub, bench) speak the protocol without a broker, and `passwd` changes the
     // file of credentials without a node.
     row(
@@ -174,6 +207,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "cluster",
         &[
+            only("compat", &["DotOf"]),
             all("session_log"),
             only("session", &["ClientId", "Snapshot"]),
             all("message"),
@@ -197,6 +231,8 @@ pub(crate) const TABLE: &[Row] = &[
         ],
         true,
     ),
+    // The names that earlier versions had in the crate `mqtt`.
+    row("compat", &[all("session"), all("message"), all("log_position")], false),
     row(
         "session_log",
         &[all("session"), all("message"), all("topic"), all("codec"), all("log_position")],
@@ -236,6 +272,7 @@ pub(crate) const LEAVES_OF_TESTS: &[&str] =
 /// Sans-io modules, including all their submodules except the `driver` of a cluster feature.
 pub(crate) const SANS_IO: &[&str] = &[
     "codec",
+    "compat",
     "topic",
     "message",
     "session",

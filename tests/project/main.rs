@@ -2,6 +2,7 @@
 
 mod guarantees;
 mod layering;
+mod library;
 mod markdown_links;
 mod pages;
 mod spec_coverage;

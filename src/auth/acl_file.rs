@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::FilterError;
 
 use super::rules::{Action, Permission, RuleSettings};
@@ -145,7 +146,7 @@ fn first_word(text: &str) -> Option<(&str, &str)> {
 }
 
 fn denials_first(mut rules: Vec<AclRule>) -> Arc<[AclRule]> {
-    rules.sort_by_key(|it| it.rule.permission == Permission::Allow);
+    rules.sort_cold_by_key(|it| it.rule.permission == Permission::Allow);
     rules.into()
 }
 

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::{AskError, Method};
 use flockmq_runtime::net::clock::now;
 use serde::Deserialize;
@@ -265,7 +266,7 @@ async fn routes(address: &str, json: bool) -> Result<(), Failure> {
     let mut value = get(address, "/api/v1/cluster/routes").await?;
     if let Some(routes) = value["routes"].as_array_mut() {
         // A large table is streamed unsorted.
-        routes.sort_by_cached_key(|it| [&it["filter"], &it["share"], &it["durable"]].map(Value::to_string));
+        routes.sort_cold_by_key(|it| [&it["filter"], &it["share"], &it["durable"]].map(Value::to_string));
     }
     if json {
         return say_json(&value);

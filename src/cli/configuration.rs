@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -105,7 +106,7 @@ async fn show(address: &str, json: bool) -> Result<(), Failure> {
 async fn diff(address: &str, all: bool, json: bool) -> Result<(), Failure> {
     let answer = get(address, "/api/v1/config").await?;
     let Answer { mut nodes, unreachable } = parse(address, answer.clone())?;
-    nodes.sort_by(|a, b| (&a.node, &a.node_id).cmp(&(&b.node, &b.node_id)));
+    nodes.sort_cold_by(|a, b| (&a.node, &a.node_id).cmp(&(&b.node, &b.node_id)));
     let differences = differences(&nodes, all);
     if json {
         let differences: Vec<Value> = differences.iter().map(|it| difference_json(&nodes, it)).collect();

@@ -1,5 +1,6 @@
 //! `flockmq explain`: asks every node which clients would receive a message, and shows one table.
 
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::encode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -267,7 +268,7 @@ impl Flock {
         let failed: Vec<&Row> = rows.iter().filter(|row| row.is_failed()).collect();
         if !failed.is_empty() {
             let mut reasons: Vec<String> = failed.iter().map(|row| row.reason.replace('_', " ")).collect();
-            reasons.sort_unstable();
+            reasons.sort_cold();
             reasons.dedup();
             let failures = count(failed.iter().map(|row| (&row.node, &row.client)));
             text += &format!("; {failures} would not: {}", reasons.join(", "));

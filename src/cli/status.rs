@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -83,7 +84,7 @@ pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
         say(format_args!("{}", visible(&line)))?;
     }
     say(format_args!(""))?;
-    status.nodes.sort_by_cached_key(|node| (!node.is_self, node.name.clone()));
+    status.nodes.sort_cold_by_key(|node| (!node.is_self, node.name.clone()));
     let header = ["node", "address", "state", "link", "routes", "lag", "agrees", "seen", "unacked", "reason"];
     say_table(
         &header,

@@ -13,18 +13,6 @@ use flockmq_mqtt::message::{DurabilityWait, Message, MessageId, Publication, Qos
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicFilter, TopicRef, Walk};
 
-use crate::frame::feature_bits::FEATURE_GROUPS;
-use crate::routing::table::{Routes, Writer};
-use crate::shared::States;
-use crate::takeover::{self, Takeover};
-use crate::wills::frame::WillFrame;
-use crate::wills::{self, Wills};
-use crate::{
-    Answer, Applicant, Claim, Cluster, Demand, ForgetError, GroupSnapshot, Hop, JoinError, NodeId, NodeName,
-    QueryHandler, Reach, RemoteGroup, RemoteQuery, RouteKey, RouteListing, RoutePage, RouteViews,
-    SharedDelivery, SpooledMessage, Stamp, Status, TakeoverReply, TakeoverRequest, Touched, WillReplica,
-};
-
 // Enums and traits are re-exported, because an alias can neither name a trait nor import a variant.
 #[deprecated(since = "0.2.0", note = "use `cluster::QueryHandler`")]
 pub use crate::QueryHandler as Answerer;
@@ -32,8 +20,19 @@ pub use crate::QueryHandler as Answerer;
 pub use crate::SpoolStore as Keeper;
 #[deprecated(since = "0.2.0", note = "use `cluster::TakeoverReply`")]
 pub use crate::TakeoverReply as Yielded;
+use crate::frame::feature_bits::FEATURE_GROUPS;
+use crate::routing::table::{Routes, Writer};
+use crate::shared::States;
+use crate::takeover::{self, Takeover};
 #[deprecated(since = "0.2.0", note = "use `cluster::wills::WillOutcome`")]
 pub use crate::wills::WillOutcome as Fate;
+use crate::wills::frame::WillFrame;
+use crate::wills::{self, Wills};
+use crate::{
+    Answer, Applicant, Claim, Cluster, Demand, ForgetError, GroupSnapshot, Hop, JoinError, NodeId, NodeName,
+    QueryHandler, Reach, RemoteGroup, RemoteQuery, RouteKey, RouteListing, RoutePage, RouteViews,
+    SharedDelivery, SpooledMessage, Stamp, Status, TakeoverReply, TakeoverRequest, Touched, WillReplica,
+};
 #[deprecated(since = "0.2.0", note = "use `cluster::RouteView`")]
 pub type Belief = crate::RouteView;
 #[deprecated(since = "0.2.0", note = "use `cluster::RouteViews`")]
@@ -500,6 +499,8 @@ pub mod membership {
 pub mod frame {
     use flockmq_mqtt::log_position::LogPosition;
 
+    #[deprecated(since = "0.2.0", note = "use `cluster::admin::remote_query::frame::QueryFrame`")]
+    pub use crate::admin::remote_query::frame::QueryFrame as QuestionFrame;
     use crate::bans::frame::BanFrame;
     use crate::forwarding::frame::ForwardData;
     use crate::frame::heartbeat::Heartbeat;
@@ -508,14 +509,10 @@ pub mod frame {
     use crate::membership::frame::MemberFrame;
     use crate::retained::frame::{RetainedData, RetainedFrame};
     use crate::routing::frame::RouteFrame;
-    use crate::routing::table::{Delta, Digest};
-    use crate::shared::frame::{SharedData, SharedFrame};
-    use crate::{Ban, NodeId};
-
-    #[deprecated(since = "0.2.0", note = "use `cluster::admin::remote_query::frame::QueryFrame`")]
-    pub use crate::admin::remote_query::frame::QueryFrame as QuestionFrame;
     #[deprecated(since = "0.2.0", note = "use `cluster::routing::snapshot::AssemblyError`")]
     pub use crate::routing::snapshot::AssemblyError;
+    use crate::routing::table::{Delta, Digest};
+    use crate::shared::frame::{SharedData, SharedFrame};
     #[deprecated(since = "0.2.0", note = "use `cluster::takeover::frame::SessionFrame`")]
     pub use crate::takeover::frame::SessionFrame;
     #[deprecated(
@@ -527,6 +524,7 @@ pub mod frame {
     pub use crate::wills::frame::PublishVote as FireStep;
     #[deprecated(since = "0.2.0", note = "use `cluster::wills::frame::WillFrame`")]
     pub use crate::wills::frame::WillFrame;
+    use crate::{Ban, NodeId};
     #[deprecated(since = "0.2.0", note = "use `cluster::routing::snapshot::Assembly`")]
     pub type Assembly = crate::routing::snapshot::Assembly;
     #[deprecated(since = "0.2.0", note = "use `cluster::forwarding::frame::Entrust`")]

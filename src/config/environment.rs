@@ -1,5 +1,7 @@
 //! Environment variables: `FLOCKMQ__SECTION__KEY`, `FLOCKMQ__KEY`, `FLOCKMQ__LISTENER__0__KEY`.
 
+use flockmq_mqtt::sorting::SortCold as _;
+
 use super::error::{ConfigError, Origin};
 use super::tree::{Table, overlay};
 
@@ -46,7 +48,7 @@ pub(super) fn overlay_environment(
         ours.push((path, text, origin));
     }
     // The environment's order is arbitrary, and array entries must be appended in index order.
-    ours.sort_by_cached_key(|(path, _, _)| {
+    ours.sort_cold_by_key(|(path, _, _)| {
         path.iter()
             .map(|segment| (segment.parse::<usize>().unwrap_or(usize::MAX), segment.clone()))
             .collect::<Vec<_>>()

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use flockmq_cluster::NodeId;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::incidents::{Change, JournalEntry, Kind, remedy};
 use flockmq_runtime::net::ask::{Method, encode_segment};
 use flockmq_runtime::net::clock;
@@ -229,7 +230,7 @@ fn add_sighting(events: &mut Vec<ClientEvent>, Sighting { node_id, node, at_ms, 
 /// Sorts the events of all nodes, and names the node from which each connect came.
 fn in_order(mut events: Vec<ClientEvent>) -> Vec<ClientEvent> {
     // The sort is stable, so events of one node and one millisecond keep their order.
-    events.sort_by_key(|event| event.at_ms);
+    events.sort_cold_by_key(|event| event.at_ms);
     // The new node reads the time of a takeover before the old node closes its connection.
     for at in 1..events.len() {
         let (first, second) = (&events[at - 1], &events[at]);

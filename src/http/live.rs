@@ -12,6 +12,7 @@ use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
 use flockmq_broker::{PayloadListing, TapQuery, Tapped};
 use flockmq_cluster::{NodeStatus, QueryMethod};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::encode;
 use flockmq_runtime::net::clock;
 use futures_util::future::join_all;
@@ -247,7 +248,7 @@ impl Watcher {
             // A steady flow would otherwise be shown in one lump each second.
             room = room.min((SHOWN_MAX as f32 * self.pause.as_secs_f32()).ceil() as usize);
         }
-        messages.sort_by_key(|message| message.at_ms);
+        messages.sort_cold_by_key(|message| message.at_ms);
         let count = messages.len().min(room);
         for number in 0..count {
             write_event(out, "message", &messages[number * messages.len() / count]);

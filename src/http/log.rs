@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, Method, StatusCode};
 use flockmq_cluster::NodeId;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::info;
 use flockmq_runtime::logs::levels::{self, Levels, Override};
 use flockmq_runtime::logs::{LINES_DROPPED, file};
@@ -192,7 +193,7 @@ fn answer(
             _ => unreachable.push(Unreachable::lacking(&reply, "show or change its log level")),
         }
     }
-    nodes.sort_by(|a, b| a["node"].as_str().cmp(&b["node"].as_str()));
+    nodes.sort_cold_by(|a, b| a["node"].as_str().cmp(&b["node"].as_str()));
     let (id, name) = (state.identity.id, state.identity.name.clone());
     Json(LogLevels { id, name, nodes, modules: levels::MODULES.to_vec(), unreachable })
 }

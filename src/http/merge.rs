@@ -1,5 +1,6 @@
 //! Merges the pages of several nodes into one.
 
+use flockmq_mqtt::sorting::SortCold as _;
 use serde_json::Value;
 
 /// One node's page.
@@ -24,7 +25,7 @@ pub(super) fn merge(
     let rows = parts.into_iter().flat_map(|part| part.rows);
     let mut keyed: Vec<(String, Value)> = rows.map(|row| (key(&row), row)).collect();
     // Stable: rows of one key stay in the order of the parts.
-    keyed.sort_by(|(a, _), (b, _)| a.cmp(b));
+    keyed.sort_cold_by(|(a, _), (b, _)| a.cmp(b));
     if let Some(end) = &end {
         keyed.truncate(keyed.partition_point(|(key, _)| key <= end));
     }

@@ -7,6 +7,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
 use flockmq_cluster::NodeId;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use flockmq_runtime::black_box::records::{FoundMessage, NodeRecords, Selection};
 use flockmq_runtime::black_box::verdict::{MessageVerdict, Trails};
@@ -93,7 +94,7 @@ async fn list_messages(
         .await;
     let mut found: Vec<FoundMessage> = flock.nodes.iter().flat_map(|node| &node.found).copied().collect();
     let has_more = flock.nodes.iter().any(|node| search.limit <= node.found.len());
-    found.sort_unstable_by(|a, b| b.cmp(a));
+    found.sort_cold_by(|a, b| b.cmp(a));
     let mut tags = BTreeSet::new();
     found.retain(|it| tags.insert(it.id));
     let has_more = has_more || search.limit < found.len();
@@ -111,7 +112,7 @@ async fn list_messages(
     let mut listed = BTreeSet::new();
     let new = found.iter().filter(|it| !was_listed(it.id) && listed.insert(trails.first_tag(it.id)));
     let mut messages: Vec<MessageVerdict> = new.filter_map(|it| trails.verdict(it.id)).collect();
-    messages.sort_by(|a, b| b.at_ms.unwrap_or(0.0).total_cmp(&a.at_ms.unwrap_or(0.0)));
+    messages.sort_cold_by(|a, b| b.at_ms.unwrap_or(0.0).total_cmp(&a.at_ms.unwrap_or(0.0)));
     let next = found.last().filter(|_| has_more).map(|last| format!("{}-{}", last.at_us, last.id));
     Ok(Json(flock.into_list(messages, next)))
 }

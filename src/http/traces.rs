@@ -12,6 +12,7 @@ use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use flockmq_cluster::{NodeId, NodeStatus, QueryMethod};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::trace::merge::Offset;
@@ -147,7 +148,7 @@ impl TraceInfo {
         self.steps = self.steps.saturating_add(other.steps);
         self.overwritten = self.overwritten.saturating_add(other.overwritten);
         self.nodes.extend(other.nodes);
-        self.nodes.sort();
+        self.nodes.sort_cold();
         self
     }
 }
@@ -207,11 +208,11 @@ async fn list(
             Err(_) => unreachable.push(Unreachable::lacking(&reply, "trace")),
         }
     }
-    parts.sort_by(|a, b| a.id.cmp(&b.id));
+    parts.sort_cold_by(|a, b| a.id.cmp(&b.id));
     let whole =
         parts.chunk_by(|a, b| a.id == b.id).filter_map(|parts| parts.iter().cloned().reduce(TraceInfo::join));
     let mut traces: Vec<TraceInfo> = whole.collect();
-    traces.sort_by_key(|trace| std::cmp::Reverse(trace.started_ms));
+    traces.sort_cold_by_key(|trace| std::cmp::Reverse(trace.started_ms));
     Ok(Json(TraceList { traces, unreachable }))
 }
 

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::visible::visible;
 
 use super::host::Host;
@@ -118,7 +119,7 @@ pub(super) fn read(host: &dyn Host, file: &Path, directory: &Path) -> Result<Vec
             listed.map_err(|error| line.error(format!("cannot read {}: {error}", folder.display())))?;
         files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
         // mosquitto sorts letter by letter, with each capital directly before its small letter.
-        files.sort_by_cached_key(|file| {
+        files.sort_cold_by_key(|file| {
             let bytes = file.as_os_str().as_encoded_bytes().iter();
             bytes.map(|byte| (byte.to_ascii_uppercase(), *byte)).collect::<Vec<_>>()
         });

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use flockmq_auth::AclFile;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::visible::visible;
 
 use super::host::Host;
@@ -75,7 +76,7 @@ impl Translation {
         });
         draft.write(&mut setup)?;
         let Draft { mut notes, files, text, .. } = draft;
-        notes.sort_by(|a, b| (&a.place, &a.text).cmp(&(&b.place, &b.text)));
+        notes.sort_cold_by(|a, b| (&a.place, &a.text).cmp(&(&b.place, &b.text)));
         notes.dedup();
         let mut config =
             format!("# Written by `flockmq import mosquitto` from {}\n", visible(&file.to_string_lossy()));
@@ -284,7 +285,7 @@ impl Draft<'_> {
             Some("localhost") => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
             Some(name) => name.parse().map_or_else(|_| self.host.resolve(name), |address| vec![address]),
         };
-        addresses.sort_unstable();
+        addresses.sort_cold();
         addresses.dedup();
         addresses.retain(|address| listener.is_ipv6.is_none_or(|is_ipv6| is_ipv6 == address.is_ipv6()));
         if addresses.iter().any(IpAddr::is_ipv4) && !self.host.has_ipv6() {

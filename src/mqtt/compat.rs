@@ -3,10 +3,9 @@
 //! The package `flockmq` exports them at their old paths. No code of the broker uses them.
 
 use crate::log_position::LogPosition;
-use crate::session::{History, Session, Snapshot};
-
 #[deprecated(since = "0.2.0", note = "use `message::DeliveryOutcome`")]
 pub use crate::message::DeliveryOutcome as Settled;
+use crate::session::{History, Session, Snapshot};
 #[deprecated(since = "0.2.0", note = "use `message::DurabilityWait`")]
 pub type Pledge = crate::message::DurabilityWait;
 

@@ -12,6 +12,7 @@ pub mod message;
 pub mod seeded_bugs;
 pub mod session;
 pub mod session_log;
+pub mod sorting;
 #[cfg(test)]
 mod test_clock;
 pub mod topic;

@@ -1,6 +1,7 @@
 //! The credentials with which a node proves itself to its peers: read at the start, replaced by a reload.
 
 use flockmq_cluster::Keyring;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::info;
 use flockmq_runtime::tls::Loaded;
 
@@ -32,6 +33,6 @@ pub(super) fn apply(
         info!(keys = changed.join(" "), "cluster secrets replaced");
     }
     applied.extend(changed.into_iter().map(str::to_owned));
-    applied.sort();
+    applied.sort_cold();
     applied.dedup();
 }

@@ -15,6 +15,7 @@ use flockmq_auth::managed::{
 use flockmq_broker::Broker;
 use flockmq_cluster::{AccessEntry, AccessRegistry, NodeId, Stamp};
 use flockmq_http::Accounts;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{error, info};
@@ -137,7 +138,7 @@ impl InForce {
         }
         if changed.has_rules {
             let mut rules: Vec<_> = self.rules.iter().collect();
-            rules.sort_by_key(|(_, (order, _))| *order);
+            rules.sort_cold_by_key(|(_, (order, _))| *order);
             let rules = rules.into_iter().map(|(id, (_, rule))| (*id, rule.clone())).collect();
             recheck_clients(&self.broker, self.broker.admin().access_reload.set_managed_rules(rules)).await;
         }

@@ -6,6 +6,8 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use flockmq_mqtt::sorting::SortCold as _;
+
 const CHUNK_BYTES: usize = 1 << 16;
 
 pub(super) struct Journal {
@@ -33,7 +35,7 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<Journal>> {
             }
         }
     }
-    journals.sort_unstable_by_key(|journal| journal.number);
+    journals.sort_cold_by_key(|journal| journal.number);
     Ok(journals)
 }
 

@@ -14,6 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::block::decoder::ParsedItem as _;
 use lsm_tree::table::{Block, DataBlock, Table, Writer};
@@ -151,7 +152,7 @@ impl Keyspace {
                 Some((Reverse(table.get_highest_seqno()), *number, range.min().clone(), range.max().clone()))
             })
             .collect();
-        tables.sort_unstable_by_key(|(age, ..)| *age);
+        tables.sort_cold_by_key(|(age, ..)| *age);
         let mut runs: Vec<Vec<(Slice, Slice, u64)>> = Vec::new();
         for (_, number, min, max) in tables {
             let is_free = |run: &&mut Vec<(Slice, Slice, u64)>| {
@@ -162,7 +163,7 @@ impl Keyspace {
                 None => runs.push(vec![(min, max, number)]),
             }
         }
-        runs.iter_mut().for_each(|run| run.sort_unstable());
+        runs.iter_mut().for_each(|run| run.sort_cold());
         runs.into_iter().map(|run| run.into_iter().map(|(_, _, number)| number).collect()).collect()
     }
 }

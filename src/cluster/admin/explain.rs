@@ -1,6 +1,7 @@
 //! Explains which nodes a message would be forwarded to, and why. A read-only diagnostic.
 
 use flockmq_mqtt::message::Qos;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::TopicRef;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -75,7 +76,7 @@ impl Admin {
         peers
             .map(|node| {
                 let mut matches = self.matches(node.id, topic);
-                matches.routes.sort_unstable();
+                matches.routes.sort_cold();
                 let topic_len = topic.as_str().len();
                 let is_awaited = groups.iter().any(|group| group.away == Some(node.id));
                 if is_awaited && matches.routes.iter().all(|route| route.share.is_some()) {

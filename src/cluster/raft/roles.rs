@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use flockmq_mqtt::sorting::SortCold as _;
+
 use super::command::RaftId;
 use super::log::Member;
 use super::table::NodeState;
@@ -61,7 +63,7 @@ pub(super) fn next_change(members: &[Candidate], listed: &[String]) -> Option<Ch
     let mut chosen: Vec<&Candidate> = members.iter().filter(is_eligible).collect();
     let count = voter_count(chosen.len(), listed);
     // A voter that is away keeps its vote unless the number of voters shrinks.
-    chosen.sort_by_key(|it| {
+    chosen.sort_cold_by_key(|it| {
         (
             Reverse((it.preference == Some(true), it.is_leader, it.is_voter, it.is_present, it.is_caught_up)),
             it.id,

@@ -2,6 +2,7 @@
 //! the sessions on its disk are still its own.
 
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::{Deserialize, Serialize};
 
 use crate::node_id::NodeId;
@@ -97,7 +98,7 @@ impl Board {
         let before = self.adopted.clone();
         self.adopted.retain(|known| known.owner != adopted.owner);
         self.adopted.push(adopted);
-        self.adopted.sort_by_key(|it| std::cmp::Reverse((it.unix_seconds, it.owner)));
+        self.adopted.sort_cold_by_key(|it| std::cmp::Reverse((it.unix_seconds, it.owner)));
         self.adopted = Self::decode(&self.encode(Vec::new())).adopted;
         self.adopted != before
     }

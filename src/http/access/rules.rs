@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::HeaderMap;
 use flockmq_auth::managed::{ManagedRule, RULE, RULES_MAX, RuleAction, RuleId, RulePermission, entry_key};
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -82,7 +83,7 @@ async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
         let rules =
             entries(&registry, RULE, "").map(|(id, text, it)| (ManagedRule::shown(&text), it.since, id));
         let mut rules: Vec<_> = rules.collect();
-        rules.sort_by_key(|(rule, since, _)| (rule.priority, *since));
+        rules.sort_cold_by_key(|(rule, since, _)| (rule.priority, *since));
         rules.into_iter().map(|(rule, since, id)| row(id, since.unix_ms(), rule)).collect()
     });
     let configured = state.broker.admin().access_reload.configured();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use flockmq_cluster::NodeId;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -69,7 +70,7 @@ impl AlarmList {
                 && merged.contains_key(&("node_down".to_owned(), it.node_id, String::new()))
         };
         let mut alarms: Vec<Alarm> = merged.values().filter(|it| !is_superseded(it)).cloned().collect();
-        alarms.sort_by_key(|alarm| (alarm.severity != "critical", alarm.since_ms));
+        alarms.sort_cold_by_key(|alarm| (alarm.severity != "critical", alarm.since_ms));
         let (id, name) = (state.identity.id, state.identity.name.clone());
         Self { id, name, now_ms: clock::unix_ms(), alarms, unreachable }
     }

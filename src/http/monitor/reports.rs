@@ -9,6 +9,7 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::StatusCode;
 use flockmq_cluster::{NodeId, NodeStatus, QueryMethod, Status};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -188,7 +189,7 @@ pub(super) fn fetch(state: &State, status: &Status, occasion: Occasion) {
         }
     }
     if occasion == Occasion::Routine {
-        due.sort_by_key(|(is_at_rest, asked_at, _)| (*is_at_rest, *asked_at));
+        due.sort_cold_by_key(|(is_at_rest, asked_at, _)| (*is_at_rest, *asked_at));
         due.truncate(ROUTINE_PEERS_MAX);
     }
     for (_, _, node) in due {

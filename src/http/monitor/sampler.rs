@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_cluster::Status;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::metrics::{DROP_REASONS, Metrics};
 use flockmq_runtime::net::clock;
 use serde_json::json;
@@ -176,7 +177,7 @@ impl Flock {
         let departed = self.peers.iter().filter(|(id, _)| status.nodes.iter().all(|node| node.id != **id));
         let mut departed: Vec<_> =
             departed.map(|(id, it)| (it.record.minutes.newest().map(|it| it.time), *id)).collect();
-        departed.sort_unstable_by(|a, b| b.cmp(a));
+        departed.sort_cold_by(|a, b| b.cmp(a));
         for (rank, (newest, id)) in departed.into_iter().enumerate() {
             if newest.is_none() || DEPARTED_MAX <= rank {
                 self.peers.remove(&id);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -193,7 +194,7 @@ fn node_id(peer: u128) -> String {
 fn in_order(copies: Copies) -> impl Iterator<Item = CopyRecord> {
     copies.into_iter().flat_map(|(id, copies)| {
         copies.into_iter().map(move |(to, mut steps)| {
-            steps.sort_by_key(|step| step.at_us);
+            steps.sort_cold_by_key(|step| step.at_us);
             steps.drain(..steps.len().saturating_sub(STEPS_MAX));
             CopyRecord { id, to, steps }
         })

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use flockmq_mqtt::sorting::SortCold as _;
 use messages::{Followed, Records};
 use parking_lot::Mutex;
 pub use step::{TraceStep, shortened};
@@ -275,7 +276,7 @@ impl Tracer {
             let (mut steps, lost) = trace.take_packets(settled, time);
             steps.extend(trace.followed.lock().steps(&trace.target, &batch, &self.black_box));
             // The sort is stable, so a packet stays before the steps of its message.
-            steps.sort_by_key(|step| step.time_us);
+            steps.sort_cold_by_key(|step| step.time_us);
             let mut buffer = trace.buffer.lock();
             let times = time(trace.started)..=time(buffer.until);
             steps.into_iter().filter(|step| times.contains(&step.time_us)).for_each(|step| buffer.push(step));

@@ -242,7 +242,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),
     row("tls", &[all("net")], true),
     row("metrics", &[all("black_box"), all("incidents"), all("logs")], false),
-    row("black_box", &[only("net", &["clock"]), only("message", RECORDED)], false),
+    row("black_box", &[all("sorting"), only("net", &["clock"]), only("message", RECORDED)], false),
     row("message", &[all("topic"), all("codec")], false),
     row("log_position", &[], false),
     row("topic", &[all("hashing")], false),
@@ -251,6 +251,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("incidents", &[all("logs")], false),
     row("files", &[], false),
     row("visible", &[], false),
+    row("sorting", &[], false),
     row("hashing", &[], false),
     row("tasks", &[all("logs"), all("simulated")], false),
     row("logs", &[], false),
@@ -265,7 +266,7 @@ pub(crate) const FOLDERS: &[Folders] = &[super::broker::BROKER, super::cluster::
 
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] =
-    &["black_box", "files", "hashing", "incidents", "logs", "metrics", "tasks", "visible"];
+    &["black_box", "files", "hashing", "incidents", "logs", "metrics", "sorting", "tasks", "visible"];
 
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] =

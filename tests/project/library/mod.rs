@@ -82,14 +82,11 @@ fn has_row(page: &str, path: &str) -> bool {
 }
 
 #[test]
-fn every_lost_path_has_its_successor_on_the_page() {
-    let page = include_str!("../../../docs/library.md");
+fn every_lost_path_has_its_successor_in_the_changelog() {
+    let page = include_str!("../../../CHANGELOG.md");
     let lost = include_str!("lost.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let missing: Vec<&str> = lost.filter(|path| !has_row(page, path)).collect();
-    assert!(missing.is_empty(), "docs/library.md has no row for {missing:?}");
-    assert!(
-        include_str!("../../../CHANGELOG.md").contains("docs/library.md#paths-of-010-that-no-longer-work")
-    );
+    assert!(missing.is_empty(), "CHANGELOG.md has no row for {missing:?}");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
 use flockmq_mqtt::message::{Message, Publication};
 use flockmq_mqtt::session::{Ahead, Backlog, Outlook, Room, Wait, queued_bytes};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::SubscriptionFilter;
 
 use super::report::{CopyReport, GroupReport, Outcome};
@@ -40,7 +41,7 @@ pub(super) fn predict(
         }
     }
     let mut copies = recorder.copies;
-    copies.sort_by(|a, b| (&a.client, &a.filters, a.outcome).cmp(&(&b.client, &b.filters, b.outcome)));
+    copies.sort_cold_by(|a, b| (&a.client, &a.filters, a.outcome).cmp(&(&b.client, &b.filters, b.outcome)));
     copies
 }
 

@@ -1,6 +1,7 @@
 //! The answer to a question about a topic, as it is written in JSON.
 
 use flockmq_cluster::{Hop, NodeId};
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -216,7 +217,7 @@ impl Explanation {
         let count = |wanted: &dyn Fn(&CopyReport) -> bool| {
             let mut clients: Vec<&str> =
                 self.copies.iter().filter(|copy| wanted(copy)).map(|copy| copy.client.as_str()).collect();
-            clients.sort_unstable();
+            clients.sort_cold();
             clients.dedup();
             clients.len()
         };
@@ -233,7 +234,7 @@ impl Explanation {
             _ => format!("{got} clients here would get it"),
         };
         let mut reasons: Vec<&str> = refused.iter().map(|copy| copy.reason).collect();
-        reasons.sort_unstable();
+        reasons.sort_cold();
         reasons.dedup();
         if !refused.is_empty() {
             text += &format!("; {} would not: {}", refused.len(), reasons.join(", "));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 use utoipa::ToSchema;
@@ -357,7 +358,7 @@ fn nodes(member: &Member) -> Vec<RaftNode> {
             nodes.push(line(*id, &record.name, Some(record)));
         }
     }
-    nodes.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
+    nodes.sort_cold_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
     nodes
 }
 
@@ -365,7 +366,7 @@ fn nodes(member: &Member) -> Vec<RaftNode> {
 fn find(member: &Member, name: &str) -> Result<RaftNode, RaftError> {
     let mut nodes = nodes(member);
     nodes.retain(|it| it.name == name || it.id.to_string() == name || it.id.short() == name);
-    nodes.sort_by_key(|it| (it.id, !it.is_linked));
+    nodes.sort_cold_by_key(|it| (it.id, !it.is_linked));
     nodes.dedup_by_key(|it| it.id);
     match nodes.pop() {
         Some(node) if nodes.is_empty() => Ok(node),

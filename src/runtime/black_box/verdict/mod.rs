@@ -7,6 +7,7 @@ mod subscribers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flockmq_mqtt::sorting::SortCold as _;
 pub use nodes::{NodeState, NodeVerdict};
 use serde::Serialize;
 pub use subscribers::{CopyState, CopyStep, SubscriberVerdict};
@@ -107,7 +108,7 @@ impl<'a> Trails<'a> {
                 all.trail(copy.id).peers.entry(&copy.to).or_default().push((node, copy));
             }
         }
-        all.trails.values_mut().for_each(|trail| trail.messages.sort_by_key(|(_, it)| it.step.at_us));
+        all.trails.values_mut().for_each(|trail| trail.messages.sort_cold_by_key(|(_, it)| it.step.at_us));
         all
     }
 
@@ -152,7 +153,7 @@ impl<'a> Trails<'a> {
         let is_cut = self.nodes.iter().any(|node| node.truncated);
         let complete = origin.is_some() && are_covered && !is_cut && counts.unknown == 0;
         let truncated = is_cut || SUBSCRIBERS_MAX < subscribers.len();
-        subscribers.sort_by_key(|subscriber| subscriber.state);
+        subscribers.sort_cold_by_key(|subscriber| subscriber.state);
         subscribers.truncate(SUBSCRIBERS_MAX);
         Some(MessageVerdict {
             id,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -67,7 +68,7 @@ type Placed<'a> = (&'a NodeRecords, TimedStep);
 pub(super) fn verdict(client: &str, copies: &[(&NodeRecords, &CopyRecord)]) -> Option<SubscriberVerdict> {
     let mut steps: Vec<Placed<'_>> =
         copies.iter().flat_map(|(node, copy)| copy.steps.iter().map(|step| (*node, *step))).collect();
-    steps.sort_by_key(|(_, step)| step.at_us);
+    steps.sort_cold_by_key(|(_, step)| step.at_us);
     let count = |wanted: Step| steps.iter().filter(|(_, it)| it.step == wanted).count();
     let (moves, arrivals) = (count(Step::Moved), count(Step::Arrived));
     let sends = count(Step::Sent) + count(Step::SentAgain) + count(Step::SentAtMostOnce);

@@ -20,7 +20,14 @@ fn common_sys_topics_have_plausible_values() {
     // Values are published every second; those that are expected come sooner or later.
     let is_complete = |values: &BTreeMap<String, String>| {
         let has = |name: &str, value: &str| values.get(name).is_some_and(|seen| seen == value);
+        // A round may be read in part, so these can still be values from before the clients came.
+        let exceeds = |name: &str, least| {
+            values.get(name).is_some_and(|seen| seen.parse().is_ok_and(|it: f64| least < it))
+        };
         values.len() >= 12
+            && exceeds("$SYS/broker/bytes/received", 100.0)
+            && exceeds("$SYS/broker/bytes/sent", 20.0)
+            && exceeds("$SYS/broker/load/sockets/1min", 0.0)
             && has("$SYS/broker/clients/connected", "2")
             && has("$SYS/broker/clients/disconnected", "1")
             && has("$SYS/broker/clients/total", "3")

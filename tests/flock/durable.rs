@@ -133,8 +133,9 @@ fn a_delayed_message_comes_in_time_when_the_clock_was_behind_at_the_start() {
     flock.nodes[at].wait_ready();
     let mqtt = flock.nodes[at].mqtt();
     let mut publisher = Client::connect(mqtt, &Options::new(Version::V311, "publisher"));
-    publisher.publish(&format!("$delayed/{}/late", DELAY.as_secs()), b"x", 1);
+    // The delay begins when the node has the message, which is before its PUBACK.
     let sent = Instant::now();
+    publisher.publish(&format!("$delayed/{}/late", DELAY.as_secs()), b"x", 1);
     flock.nodes[at].kill();
     clock.set("-1h");
     flock.nodes[at].restart();

@@ -72,8 +72,9 @@ releases! {
         written_at: 1_798_404_242,
         node_id: "4879cca7f4a14c9f977193de9a669997",
         omissions: &[
-            &["secret =", "accepted_secret =", "user = \"ann\"", "password_file = \"secret\""],
-            &["secret_file =", "accepted_secret_file =", "token_file ="],
+            &["secret =", "accepted_secret =", "tls.", "user = \"ann\"", "password_file = \"secret\""],
+            &["secret_file =", "accepted_secret_file =", "tls.", "token_file ="],
+            &["secret", "accepted_secret", "token_file ="],
         ],
     },
 }
@@ -195,6 +196,7 @@ fn every_config_key_is_accepted(release: &Release) {
     };
     write("secret", SECRET);
     write("next-secret", &SECRET.to_uppercase());
+    write("token", "a-made-up-token-of-enough-length-0123456789");
     for empty in ["passwords", "acl", "api-users"] {
         write(empty, "");
     }

@@ -42,7 +42,8 @@ pub(crate) const BROKER: Folders = Folders {
         folder("strategy", &[]),
         folder("clock_jump", &[]),
         folder("context", &[]),
+        folder("counters", &[]),
         folder("settings", &[]),
     ],
-    open: &["clients", "clock_jump", "context", "settings"],
+    open: &["clients", "clock_jump", "context", "counters", "settings"],
 };

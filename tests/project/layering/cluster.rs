@@ -11,6 +11,7 @@ pub(crate) const CLUSTER: Folders = Folders {
         "context",
         "inbound",
         "link",
+        "counters",
         "frame",
         "keyring",
         "settings",
@@ -145,6 +146,7 @@ const ROWS: &[Folder] = &[
     folder("forwarding", &[]),
     folder("routing", &[]),
     // Values.
+    folder("counters", &[]),
     folder("frame", &[]),
     folder("keyring", &[]),
     folder("settings", &[]),

@@ -415,3 +415,15 @@ fn unavailable_node_exits_with_its_code_in_both_modes() {
         assert_eq!(flock.nodes[0].wait_exit().code(), Some(7), "{mode}");
     }
 }
+
+#[cfg(not(feature = "raft"))]
+#[test]
+fn raft_mode_is_refused_without_the_feature() {
+    for lines in ["[cluster]\nconsistency = 'raft'", "[cluster.raft]\nisolated = 'close'"] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), lines).unwrap();
+        let output = crate::support::node::flockmq(&["check-config", file.path().to_str().unwrap()]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains("--features raft"), "{said}");
+    }
+}

@@ -514,9 +514,13 @@ impl Client {
 pub(super) fn write_all(wire: &dyn Wire, packets: &Packets) -> (usize, io::Result<()>) {
     let mut written = 0;
     while written < packets.len() {
-        let outcome = match packets.next_slices(written).as_slice() {
-            [bytes] => wire.try_write(bytes),
-            pieces => wire.try_write_pieces(pieces),
+        // The array of slices takes a kilobyte, and the usual write needs none.
+        let outcome = match packets.as_one_chunk() {
+            Some(bytes) => wire.try_write(&bytes[written..]),
+            None => match packets.next_slices(written).as_slice() {
+                [bytes] => wire.try_write(bytes),
+                pieces => wire.try_write_pieces(pieces),
+            },
         };
         match outcome {
             Ok(0) => return (written, Err(io::ErrorKind::WriteZero.into())),

@@ -46,6 +46,7 @@ pub const TOPIC_BYTES_MAX: usize = 65_535;
 pub const LEVELS_MAX: usize = 128;
 
 /// First level of `text` and what follows its separator; `None` when it was the last level.
+#[inline]
 fn split_level(text: &str) -> (&str, Option<&str>) {
     match memchr::memchr(b'/', text.as_bytes()) {
         Some(end) => (&text[..end], Some(&text[end + 1..])),

@@ -85,6 +85,14 @@ impl Packets {
         }
     }
 
+    /// Returns all bytes if they lie in one chunk, as they do unless there is a backlog or a large payload.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn as_one_chunk(&self) -> Option<&[u8]> {
+        self.front.is_none().then_some(&self.end)
+    }
+
     /// Returns the bytes after the first `skipped` as slices: all of them, or as many as one write takes.
     #[must_use]
     pub fn next_slices(&self, skipped: usize) -> Slices<'_> {

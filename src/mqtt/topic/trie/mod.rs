@@ -197,32 +197,31 @@ impl<V> Trie<V> {
         while let Some((key, at)) = pending.pop() {
             let node = &self.nodes[key as usize];
             let (level, tail) = split_level(&text[at..]);
-            let mut follow = |link: Link| match link.child() {
-                None => {}
-                Some(Child::Leaf(leaf)) => {
-                    let leaf = &self.leaves[leaf as usize];
-                    if levels_match(leaf.tail(), tail) {
-                        found(&leaf.filter, &leaf.value);
-                    }
-                }
-                Some(Child::Node(next)) if tail.is_some() => pending.push((next, at + level.len() + 1)),
-                Some(Child::Node(next)) => {
-                    // The name ends here; `#` stands for its parent level too [MQTT5-4.7.1-1].
-                    let node = &self.nodes[next as usize];
-                    for link in [node.hash, node.end] {
-                        self.report(link, found);
-                    }
-                }
-            };
-            if node.named > 0 {
-                follow(self.find_edge(key, level));
-            }
             // [MQTT-4.7.2-1] [MQTT5-4.7.2-1]
-            if key == ROOT && name.is_dollar() {
-                continue;
+            let takes_wildcards = key != ROOT || !name.is_dollar();
+            let named = if node.named > 0 { self.find_edge(key, level) } else { Link::NONE };
+            for link in [named, if takes_wildcards { node.plus } else { Link::NONE }] {
+                match link.child() {
+                    None => {}
+                    Some(Child::Leaf(leaf)) => {
+                        let leaf = &self.leaves[leaf as usize];
+                        if levels_match(leaf.tail(), tail) {
+                            found(&leaf.filter, &leaf.value);
+                        }
+                    }
+                    Some(Child::Node(next)) if tail.is_some() => pending.push((next, at + level.len() + 1)),
+                    Some(Child::Node(next)) => {
+                        // The name ends here; `#` stands for its parent level too [MQTT5-4.7.1-1].
+                        let node = &self.nodes[next as usize];
+                        for link in [node.hash, node.end] {
+                            self.report(link, found);
+                        }
+                    }
+                }
             }
-            follow(node.plus);
-            self.report(node.hash, found);
+            if takes_wildcards {
+                self.report(node.hash, found);
+            }
         }
     }
 
@@ -386,6 +385,7 @@ impl<V> Trie<V> {
         self.nodes[place.node as usize].named_xor ^= old.0 ^ link.0;
     }
 
+    #[inline(always)]
     fn find_edge(&self, node: u32, level: &str) -> Link {
         let tag = self.tag(node, level);
         self.edges
@@ -405,6 +405,7 @@ impl<V> Trie<V> {
 }
 
 /// Whether `edge` leaves `node` with `level`.
+#[inline]
 fn is_edge<V>(
     nodes: &Slab<Node>,
     leaves: &Slab<Leaf<V>>,

@@ -133,6 +133,9 @@ fn imported_configurations_behave_as_before() {
 
 #[test]
 fn devices_notice_nothing_but_a_reconnect() {
+    let found =
+        Command::new("sh").args(["-c", "PATH=$PATH:/usr/sbin; command -v mosquitto"]).output().unwrap();
+    assert!(found.status.success(), "mosquitto is missing: run scripts/setup-tests first");
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/take-over-mosquitto");
     let output = Command::new(script).args([PROGRAM, "--devices", "40", "--seconds", "0"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

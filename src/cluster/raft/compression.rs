@@ -11,7 +11,6 @@ pub(super) fn compress(method: Compression, bytes: &[u8]) -> io::Result<Vec<u8>>
     let (tag, body) = match method {
         Compression::None => (0, bytes.to_vec()),
         Compression::Zstd => (1, zstd::encode_all(bytes, 1)?),
-        #[cfg(feature = "raft")]
         Compression::Lz4 => (2, lz4_flex::compress_prepend_size(bytes)),
         #[cfg(feature = "raft")]
         Compression::Zlib => {
@@ -30,12 +29,10 @@ pub(super) fn compress(method: Compression, bytes: &[u8]) -> io::Result<Vec<u8>>
 /// Returns `None` for malformed bytes, and for contents above [`SNAPSHOT_BYTES_MAX`].
 pub(super) fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
     let (tag, body) = bytes.split_first()?;
-    #[cfg(feature = "raft")]
     let fits = |len: &usize| *len <= SNAPSHOT_BYTES_MAX;
     match tag {
         0 => Some(body.to_vec()),
         1 => read_all(zstd::Decoder::new(body).ok()?),
-        #[cfg(feature = "raft")]
         2 => {
             let (len, block) = lz4_flex::block::uncompressed_size(body).ok().filter(|(len, _)| fits(len))?;
             lz4_flex::decompress(block, len).ok()

@@ -11,15 +11,21 @@ use super::Source;
 /// Crates that hold several modules of the table.
 const GROUPS: [&str; 2] = ["mqtt", "runtime"];
 /// Crates that are one module of the table.
-pub(super) const MODULES: [&str; 7] = ["auth", "broker", "cluster", "http", "server", "spans", "storage"];
+pub(super) const MODULES: [&str; 8] =
+    ["auth", "broker", "cluster", "http", "identity", "server", "spans", "storage"];
 /// Libraries that take long to build, each with the only crate that may use it.
-const HEAVY: [(&str, &str); 6] = [
+const HEAVY: [(&str, &str); 11] = [
     ("axum", "http"),
     ("chitchat", "cluster"),
     ("fjall", "storage"),
+    ("jsonwebtoken", "identity"),
+    ("ldap3", "identity"),
+    ("mysql_async", "identity"),
     ("openraft", "cluster"),
     ("opentelemetry", "spans"),
     ("quinn", "server"),
+    ("redis", "identity"),
+    ("tokio-postgres", "identity"),
 ];
 
 /// Rewrites a file below src/ as if all crates were the modules of one. Returns `None` for the list of a group's modules.

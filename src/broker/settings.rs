@@ -202,6 +202,8 @@ impl Default for FlappingSettings {
 pub struct SessionsSettings {
     /// Maximum number of sessions, connected or offline.
     pub sessions_max: usize,
+    /// Maximum number of connections of all listeners together; 0 means no limit.
+    pub connections_max: usize,
     /// Maximum bytes of memory for Wills that wait for their delay.
     pub will_bytes_max: usize,
     /// Maximum queued messages of all clients, in memory or on disk.
@@ -226,6 +228,7 @@ impl Default for SessionsSettings {
     fn default() -> Self {
         Self {
             sessions_max: 1_000_000,
+            connections_max: 0,
             will_bytes_max: 256 << 20,
             queued_max: 10_000_000,
             queued_bytes_max: 64 << 30,

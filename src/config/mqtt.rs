@@ -7,12 +7,14 @@ use flockmq_broker::{Overlapping, RetainedMode, Settings as BrokerSettings, Shar
 use flockmq_mqtt::session::Settings;
 
 use super::error::ConfigError;
-use super::kind::{Fit, boolean, bytes, duration, duration_or_never, integer, text, word};
+use super::kind::{Fit, boolean, bytes, duration, duration_or_never, entries, integer, text, word};
 use super::section::{Reader, Section};
 use super::tree::Node;
 
 /// The name of the section; a listener's own limits stand in a section of the same name below it.
 pub(super) const SECTION: &str = "mqtt";
+/// Longest `assigned_id_prefix`: with its 32 digits, an identifier then fits the default of `max_client_id_len`.
+const ASSIGNED_PREFIX_BYTES_MAX: usize = 224;
 
 /// Reads the section over the defaults in `settings`.
 pub(super) fn read(reader: &mut Reader, mut settings: Settings) -> Result<Settings, ConfigError> {
@@ -72,6 +74,21 @@ pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(),
     section.fill("exclusive_available", boolean, &mut settings.exclusive_available)?;
     section.fill("wildcard_available", boolean, &mut settings.wildcard_available)?;
     section.fill("subscription_ids_available", boolean, &mut settings.subscription_ids_available)?;
+    fill_restrictions(section, settings)
+}
+
+/// Applies the keys that restrict versions, payloads and Client Identifiers.
+fn fill_restrictions(section: &mut Section, settings: &mut Settings) -> Result<(), ConfigError> {
+    section.fill("versions", entries(word(Settings::VERSION_WORDS)), &mut settings.versions)?;
+    let sizes = 0..=Settings::PACKET_SIZE_MAX as usize;
+    section.fill("max_payload_size", bytes(sizes), &mut settings.payload_size_max)?;
+    section.fill("use_username_as_clientid", boolean, &mut settings.user_name_is_client_id)?;
+    section.fill("allow_zero_length_clientid", boolean, &mut settings.empty_client_id_allowed)?;
+    section.fill("client_id_prefix", mqtt_text, &mut settings.client_id_prefix)?;
+    let place = section.fill("assigned_id_prefix", mqtt_text, &mut settings.assigned_id_prefix)?;
+    if ASSIGNED_PREFIX_BYTES_MAX < settings.assigned_id_prefix.len() {
+        return Err(place.error(format!("expected at most {ASSIGNED_PREFIX_BYTES_MAX} bytes")));
+    }
     Ok(())
 }
 
@@ -102,6 +119,7 @@ pub(super) fn read_broker(
     let sessions = &mut settings.sessions;
     let mut section = reader.section("sessions")?;
     section.fill_count("max_sessions", 1..=u32::MAX, &mut sessions.sessions_max)?;
+    section.fill("max_connections", count(0..=u32::MAX), &mut sessions.connections_max)?;
     section.fill_size("max_will_bytes", 0..=1 << 40, &mut sessions.will_bytes_max)?;
     section.fill_count("max_queued", 0..=u32::MAX, &mut sessions.queued_max)?;
     section.fill_size("max_queued_bytes", 0..=1 << 50, &mut sessions.queued_bytes_max)?;

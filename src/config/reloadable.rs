@@ -20,6 +20,7 @@ const RELOADABLE: &[&str] = &[
     "retained.max_messages",
     "retained.max_payload",
     "rewrite.",
+    "sessions.max_connections",
     "sessions.max_outbox_memory",
     "sessions.max_queued",
     "sessions.max_queued_bytes",
@@ -150,6 +151,7 @@ fn adopt_broker(own: &mut flockmq_broker::Settings, new: &flockmq_broker::Settin
     own.retained.messages_max = new.retained.messages_max;
     own.retained.payload_max = new.retained.payload_max;
     own.rewrite.clone_from(&new.rewrite);
+    own.sessions.connections_max = new.sessions.connections_max;
     own.sessions.outbox_memory_max = new.sessions.outbox_memory_max;
     own.sessions.queued_max = new.sessions.queued_max;
     own.sessions.queued_bytes_max = new.sessions.queued_bytes_max;

@@ -149,14 +149,17 @@ impl Acceptor {
         let InForce { settings, session, .. } = &**current.in_force;
         let now = clock::now();
         let silence_max = u32::try_from(settings.connect_timeout.as_millis()).unwrap_or(u32::MAX);
+        let is_node_full = !shared.broker.clients().has_room_beside(shared.open.load(Ordering::Relaxed));
         // At the connection limit, too, a new connection may evict a silent handshake.
-        let is_full = settings.connections_max <= counters.own.load(Ordering::Relaxed)
+        let is_full = is_node_full
+            || settings.connections_max <= counters.own.load(Ordering::Relaxed)
             || shared.open_max <= shared.open.load(Ordering::Relaxed);
         let connection =
             Arc::new(Connection::new(socket, Place::take(counters), shared.ms(now), silence_max));
         let newcomer = places::Newcomer { must_replace: is_full, ..places::Newcomer::from(address.ip()) };
         let Some((handshake, displaced)) = handshakes.take(now, newcomer, Arc::downgrade(&connection)) else {
-            shared.refuse_unknown(address, if is_full { "connections_max" } else { "handshakes_max" });
+            let limit = if is_node_full { "node_connections_max" } else { "connections_max" };
+            shared.refuse_unknown(address, if is_full { limit } else { "handshakes_max" });
             return;
         };
         if let Some(displaced) = displaced {

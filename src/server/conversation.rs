@@ -4,6 +4,7 @@
 mod admitted;
 mod last_packets;
 mod refusals;
+mod screening;
 
 use std::cell::OnceCell;
 use std::cell::RefCell;
@@ -643,6 +644,8 @@ impl Conversation {
         }
         let mut security = Security::default();
         self.connection.socket().describe(&mut security).map_err(|error| self.on_transport_error(&error))?;
+        let certified = security.user_name.clone();
+        let connect = &self.screen(connect, certified.as_deref())?;
         let address = self.entrance.as_ref().map(|entrance| entrance.address.ip());
         let (gatekeeper, random) = (self.shared.broker.gatekeeper(), rand::random());
         let admission = match &security.user_name {

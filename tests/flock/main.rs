@@ -64,6 +64,7 @@ mod raft;
 mod refusals;
 mod released;
 mod reloading;
+mod restrictions;
 mod retained;
 mod rolling;
 mod rotation;

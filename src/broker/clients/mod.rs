@@ -144,6 +144,13 @@ impl Clients {
         self.settings.load_full()
     }
 
+    /// Whether `sessions.max_connections` leaves room for a connection beside the `open` ones.
+    #[must_use]
+    pub fn has_room_beside(&self, open: usize) -> bool {
+        let max = self.settings.load().connections_max;
+        max == 0 || open < max
+    }
+
     /// Replaces the limits. Sessions and messages beyond a lowered limit stay.
     pub(super) fn renew(&self, settings: SessionsSettings) {
         limit_totals(&self.context, &settings);

@@ -77,6 +77,9 @@ impl PublishHandler {
     ) {
         let mut publication = incoming.publication(client.id().as_str());
         burst.on_received(publication.payload.len());
+        if incoming.is_too_large {
+            return self.refuse_too_large(now, client, generation, incoming);
+        }
         if LARGE_BYTES < publication.payload.len() {
             let detail = format_args!("{} bytes to {}", publication.payload.len(), publication.topic);
             client.tell(Kind::LargeMessage, "large_message", &detail);
@@ -145,6 +148,28 @@ impl PublishHandler {
                 if !reason.is_error() {
                     client.hold(state, ticket, durability_wait);
                 }
+            });
+        }
+    }
+
+    /// Drops a message whose payload exceeds `mqtt.max_payload_size`. The client stays connected.
+    #[cold]
+    fn refuse_too_large(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        incoming: &Incoming<'_>,
+    ) {
+        let publication = incoming.publication(client.id().as_str());
+        self.context.metrics.dropped(DropReason::PacketTooLarge).inc();
+        self.context.record(now, None, Step::PacketTooLarge, &publication);
+        let detail = format_args!("{} bytes to {}", publication.payload.len(), publication.topic);
+        client.tell(Kind::MessageRefused, "payload_too_large", &detail);
+        if let Some(id) = incoming.packet_id {
+            // The standard does not allow Packet Too Large in an acknowledgement.
+            client.with_connection(generation, |session, out| {
+                session.on_published(id, incoming.qos, ReasonCode::QuotaExceeded, out);
             });
         }
     }

@@ -224,6 +224,7 @@ impl Conditions {
             |reason| metrics.connections_refused.get(&ReasonLabel { reason }).map_or(0, |it| it.get());
         for (key, count, things) in [
             ("listener.max_connections", refused("connections_max"), "connections"),
+            ("sessions.max_connections", refused("node_connections_max"), "connections"),
             ("listener.max_connect_rate", refused("ServerBusy"), "clients that came too fast"),
             ("retained.max_messages", metrics.retained_refused.get(), "retained messages of other nodes"),
         ] {

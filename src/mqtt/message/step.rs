@@ -36,7 +36,7 @@ steps! {
     Returned, "returned", "passed on to another member of the shared subscription";
     QueueFull, "queue_full", "the queue of the session was full";
     OutboxFull, "outbox_full", "the client read too slowly for QoS 0";
-    PacketTooLarge, "packet_too_large", "larger than the client accepts";
+    PacketTooLarge, "packet_too_large", "larger than its receiver accepts";
     Expired, "expired", "its Message Expiry Interval had passed";
     SessionEnded, "session_ended", "the session had ended";
     Doubled, "doubled", "a duplicate of a copy in another session of the client";

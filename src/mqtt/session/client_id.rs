@@ -3,6 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+/// The default beginning of an identifier that the node makes.
+pub(super) const ASSIGNED_PREFIX: &str = "auto-";
+
 /// A Client Identifier [MQTT5-3.1.3.1]: not empty, and no longer than the limit it was parsed with.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(Arc<str>);
@@ -42,7 +45,11 @@ impl ClientId {
     /// number comes from the caller.
     #[must_use]
     pub fn assigned(random: u128) -> Self {
-        Self(format!("auto-{random:032x}").into())
+        Self::assigned_with(ASSIGNED_PREFIX, random)
+    }
+
+    pub(super) fn assigned_with(prefix: &str, random: u128) -> Self {
+        Self(format!("{prefix}{random:032x}").into())
     }
 
     /// The text as the client sent it.

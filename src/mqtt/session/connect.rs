@@ -106,6 +106,7 @@ pub struct Negotiated {
     /// Response Information, if the client requested it [MQTT5-3.1.2-28].
     response_information: Option<String>,
     exchange: Option<Exchange>,
+    /// The CONNECT had no Client Identifier, so the CONNACK names one.
     assigned: bool,
     keep_alive_changed: bool,
     expiry_changed: bool,
@@ -128,6 +129,7 @@ impl Negotiated {
     pub fn new(connect: &Connect<'_>, settings: &Arc<Settings>, random: u128) -> Result<Self, ReasonCode> {
         let properties = &connect.properties;
         let (client_id, assigned) = client_id(connect, settings, random)?;
+        let client_id = settings.replaced_client_id(connect).unwrap_or(client_id);
         let will = connect.will.as_ref();
         let retained_will = will.is_some_and(|will| will.retain) && connect.version == ProtocolVersion::V5;
         if retained_will && !settings.retain_available {
@@ -149,8 +151,7 @@ impl Negotiated {
             ProtocolVersion::V31 | ProtocolVersion::V311 => connect.keep_alive,
         };
         let asks = properties.request_response_information == Some(true);
-        let information = settings.response_information.as_deref().filter(|_| asks);
-        let response_information = information.map(|text| text.replace("%c", client_id.as_str()));
+        let response_information = asks.then(|| response_information(settings, &client_id)).flatten();
         Ok(Self {
             version: connect.version,
             is_bridge: connect.is_bridge,
@@ -180,6 +181,13 @@ impl Negotiated {
         if let Some(will) = &mut self.will {
             will.set_author(Arc::clone(&user));
         }
+        // The proven name may differ from the User Name of the CONNECT, as with SCRAM.
+        if let Some(id) = self.settings.client_id_of_user(&user) {
+            if self.response_information.is_some() {
+                self.response_information = response_information(&self.settings, &id);
+            }
+            self.client_id = id;
+        }
         Self { user: Some(user), ..self }
     }
 
@@ -193,7 +201,7 @@ impl Negotiated {
     /// Whether this node has made up the Client Identifier.
     #[must_use]
     pub fn is_assigned(&self) -> bool {
-        self.assigned
+        self.assigned && !self.settings.user_name_is_client_id
     }
 
     /// Encodes the packets for a connection that lost to a newer one on another node before it got its
@@ -312,12 +320,20 @@ impl fmt::Debug for Exchange {
     }
 }
 
+fn response_information(settings: &Settings, client: &ClientId) -> Option<String> {
+    settings.response_information.as_deref().map(|text| text.replace("%c", client.as_str()))
+}
+
 /// The Client Identifier by the rules of each version, and whether this node made it.
 fn client_id(
     connect: &Connect<'_>,
     settings: &Settings,
     random: u128,
 ) -> Result<(ClientId, bool), ReasonCode> {
+    let replacement = connect.user_name.filter(|_| settings.user_name_is_client_id);
+    if replacement.is_some_and(|name| settings.client_id_len_max < name.len()) {
+        return Err(ReasonCode::ClientIdentifierNotValid);
+    }
     match ClientId::parse(connect.client_id, settings.client_id_len_max) {
         Ok(id) => Ok((id, false)),
         Err(ClientIdError::TooLong { .. }) => Err(ReasonCode::ClientIdentifierNotValid),
@@ -331,7 +347,7 @@ fn client_id(
             if !may_be_empty {
                 return Err(ReasonCode::ClientIdentifierNotValid);
             }
-            Ok((ClientId::assigned(random), true))
+            Ok((ClientId::assigned_with(&settings.assigned_id_prefix, random), true))
         }
     }
 }

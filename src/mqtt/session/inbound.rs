@@ -22,6 +22,8 @@ pub struct Incoming<'a> {
     pub qos: Qos,
     /// Set for QoS 1 and 2; used to report the outcome to the session.
     pub packet_id: Option<PacketId>,
+    /// Whether the payload exceeds the listener's limit, so that the message must be refused.
+    pub is_too_large: bool,
 }
 
 /// A Topic Name from the packet, or the result of a Topic Alias or a mountpoint.
@@ -183,6 +185,7 @@ impl Inbound {
             expires_at: expiry.and_then(|expiry| now.checked_add(expiry)),
             qos: publish.qos,
             packet_id: publish.packet_id,
+            is_too_large: !settings.takes_payload(publish.payload),
         }))
     }
 

@@ -4,8 +4,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::client_id::{ASSIGNED_PREFIX, ClientId};
 use super::mountpoint::Mountpoint;
-use crate::codec::{Qos, ReasonCode};
+use crate::codec::{Connect, ProtocolVersion, Qos, ReasonCode};
 use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
 
 /// Limits of one session. All sizes are in bytes.
@@ -61,6 +62,18 @@ pub struct Settings {
     pub topic_len_max: usize,
     /// Bytes of a Client Identifier.
     pub client_id_len_max: usize,
+    /// The text with which every Client Identifier must begin.
+    pub client_id_prefix: String,
+    /// The text with which the Client Identifiers that this node makes begin.
+    pub assigned_id_prefix: String,
+    /// Whether a client may leave the choice of its Client Identifier to this node.
+    pub empty_client_id_allowed: bool,
+    /// Whether the User Name replaces the Client Identifier.
+    pub user_name_is_client_id: bool,
+    /// The versions of MQTT that clients may speak.
+    pub versions: Vec<ProtocolVersion>,
+    /// Largest payload of a PUBLISH or a Will; 0 means no limit.
+    pub payload_size_max: usize,
     /// Maximum PUBLISH packets per second from a client, which is also the burst size; 0 means no limit.
     /// Reading from a faster client pauses until its rate allows more.
     pub message_rate_max: u32,
@@ -109,6 +122,12 @@ impl Default for Settings {
             // The standard's maximum. Byte limits bound memory everywhere except in subscriptions.
             topic_len_max: 65_535,
             client_id_len_max: 256,
+            client_id_prefix: String::new(),
+            assigned_id_prefix: ASSIGNED_PREFIX.to_owned(),
+            empty_client_id_allowed: true,
+            user_name_is_client_id: false,
+            versions: vec![ProtocolVersion::V31, ProtocolVersion::V311, ProtocolVersion::V5],
+            payload_size_max: 0,
             message_rate_max: 0,
             byte_rate_max: 0,
             qos_max: Qos::ExactlyOnce,
@@ -127,6 +146,14 @@ const REMAINING_LEN_MAX: u32 = 268_435_455;
 impl Settings {
     /// The largest packet that MQTT can express, with its fixed header.
     pub const PACKET_SIZE_MAX: u32 = REMAINING_LEN_MAX + 5;
+
+    /// The names of the versions in a configuration.
+    pub const VERSION_WORDS: &[(&str, ProtocolVersion)] = &[
+        ("3.1", ProtocolVersion::V31),
+        ("3.1.1", ProtocolVersion::V311),
+        ("5", ProtocolVersion::V5),
+        ("5.0", ProtocolVersion::V5),
+    ];
 
     /// Sets the largest packet that is taken. More than the largest Remaining Length means that the node has no limit of its
     /// own.
@@ -150,6 +177,22 @@ impl Settings {
         topic.len() <= self.topic_len_max
             && levels <= self.topic_levels_max
             && !(self.control_characters_refused && topic.chars().any(char::is_control))
+    }
+
+    /// Whether a payload is within `payload_size_max`.
+    pub(super) fn takes_payload(&self, payload: &[u8]) -> bool {
+        self.payload_size_max == 0 || payload.len() <= self.payload_size_max
+    }
+
+    /// The name of the client's session, if it is not the Client Identifier of its CONNECT.
+    #[must_use]
+    pub fn replaced_client_id(&self, connect: &Connect<'_>) -> Option<ClientId> {
+        self.client_id_of_user(connect.user_name?)
+    }
+
+    /// The Client Identifier of all clients of this user, if User Names replace the identifiers.
+    pub(super) fn client_id_of_user(&self, user: &str) -> Option<ClientId> {
+        self.user_name_is_client_id.then(|| ClientId::parse(user, usize::MAX).ok()).flatten()
     }
 
     /// Puts the mountpoint in front of a client's Topic Name; `None` if there is no mountpoint.

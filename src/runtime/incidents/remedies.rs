@@ -45,6 +45,20 @@ pub fn remedy(reason: &str) -> &'static str {
         "other_user" => {
             "the client identifier is another user's: give the client its own, or see auth.bind_sessions"
         }
+        "other_tenant" => {
+            "a client of another mountpoint has this identifier: give the client its own, or set mqtt.mount_client_ids"
+        }
+        "reserved_client_id" => {
+            "identifiers of the form tenant:MOUNTPOINT+NAME are the node's own: give the client another"
+        }
+        "version_not_allowed" => {
+            "set the client to a version of MQTT that is in mqtt.versions, or add its version there"
+        }
+        "empty_client_id" => "give the client an identifier, or set mqtt.allow_zero_length_clientid = true",
+        "client_id_prefix" => "give the client an identifier that begins with mqtt.client_id_prefix",
+        "user_name_missing" => "give the client a user name: mqtt.use_username_as_clientid needs one",
+        "will_too_large" | "payload_too_large" => "send a smaller payload, or raise mqtt.max_payload_size",
+        "node_connections_max" => "raise sessions.max_connections, which counts all listeners together",
         "will_not_allowed" => {
             "the rules do not let the client publish its Will: `flockmq explain` names the rule"
         }
@@ -101,7 +115,9 @@ pub fn remedy(reason: &str) -> &'static str {
             "the client reads too slowly or is away for too long: raise mqtt.max_queue or mqtt.max_queue_bytes"
         }
         "outbox_full" => "the client reads too slowly for QoS 0",
-        "packet_too_large" => "the client takes no larger packets: its Maximum Packet Size",
+        "packet_too_large" => {
+            "the client takes no larger packets: its Maximum Packet Size; for a refused publisher, see mqtt.max_payload_size"
+        }
         "unreadable" => "the data directory is damaged: `flockmq store check`",
         _ => "",
     }

@@ -1,0 +1,44 @@
+//! The restrictions of a listener that a CONNECT must meet before its credentials are checked.
+
+use super::settings::Settings;
+use crate::codec::{Connect, ProtocolVersion, ReasonCode};
+
+/// A restriction that a CONNECT breaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BrokenRestriction {
+    /// The code for the CONNACK, which is the one that mosquitto sends.
+    pub reason: ReasonCode,
+    /// The name in the log, under which the remedy is found.
+    pub cause: &'static str,
+}
+
+impl Settings {
+    /// Checks a CONNECT. Restrictions of the Client Identifier apply to the one that was sent, even if the User Name
+    /// replaces it.
+    ///
+    /// # Errors
+    /// The first restriction that it breaks.
+    pub fn screen(&self, connect: &Connect<'_>) -> Result<(), BrokenRestriction> {
+        let broken = |reason, cause| Err(BrokenRestriction { reason, cause });
+        let by_version = |v5, v3| if connect.version == ProtocolVersion::V5 { v5 } else { v3 };
+        if !self.versions.contains(&connect.version) {
+            return broken(ReasonCode::UnsupportedProtocolVersion, "version_not_allowed");
+        }
+        if connect.client_id.is_empty() && !self.empty_client_id_allowed {
+            let reason = by_version(ReasonCode::UnspecifiedError, ReasonCode::ClientIdentifierNotValid);
+            return broken(reason, "empty_client_id");
+        }
+        let id = if connect.client_id.is_empty() { &self.assigned_id_prefix } else { connect.client_id };
+        if !id.starts_with(&self.client_id_prefix) {
+            return broken(ReasonCode::NotAuthorized, "client_id_prefix");
+        }
+        if connect.will.as_ref().is_some_and(|will| !self.takes_payload(will.payload)) {
+            let reason = by_version(ReasonCode::PacketTooLarge, ReasonCode::NotAuthorized);
+            return broken(reason, "will_too_large");
+        }
+        if self.user_name_is_client_id && connect.user_name.is_none_or(str::is_empty) {
+            return broken(ReasonCode::NotAuthorized, "user_name_missing");
+        }
+        Ok(())
+    }
+}

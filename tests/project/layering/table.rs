@@ -210,7 +210,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             only("compat", &["DotOf"]),
             all("session_log"),
-            only("session", &["ClientId", "Snapshot"]),
+            only("session", &["ClientId", "Mountpoint", "Snapshot"]),
             all("message"),
             all("topic"),
             all("tls"),

@@ -321,7 +321,7 @@ impl Authorizer {
         is_own: impl Fn(&RuleSettings, &Names) -> bool,
     ) -> Option<Rights> {
         let rules = Arc::clone(self.0.as_ref()?);
-        let client = Names::new(client_id.clone(), user.cloned());
+        let client = Names::new(client_id.unmounted(), user.cloned());
         let own = (0_u16..).zip(&rules.rules).filter(|(_, rule)| is_own(rule, &client));
         let own = own.map(|(number, _)| number).collect();
         let listed = rules.acl_file.as_ref().map(|file| file.rules_for(&client)).unwrap_or_default();

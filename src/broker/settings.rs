@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use flockmq_mqtt::codec::{Qos, RetainHandling, SubscribeOptions};
+use flockmq_mqtt::session::Mountpoint;
 use flockmq_mqtt::topic::{FilterTemplate, REWRITES_MAX, Rewrite, RewriteAction, RewriteError, Rewrites};
 
 /// Limits and choices of the broker.
@@ -222,6 +223,8 @@ pub struct SessionsSettings {
     pub copies: usize,
     /// Maximum bytes of memory for the sessions that this node keeps for others.
     pub copy_bytes_max: usize,
+    /// The mountpoints of this node's listeners. Each is a tenant, whose sessions are kept from the others.
+    pub mountpoints: Vec<Mountpoint>,
 }
 
 impl Default for SessionsSettings {
@@ -237,6 +240,7 @@ impl Default for SessionsSettings {
             will_after_restart: Duration::from_secs(10),
             copies: 1,
             copy_bytes_max: 1 << 30,
+            mountpoints: Vec::new(),
         }
     }
 }

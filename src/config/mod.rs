@@ -411,6 +411,9 @@ impl Draft {
             );
         }
         let retained_memory_max = self.broker.retained.memory_max;
+        let mut broker = self.broker;
+        broker.sessions.mountpoints =
+            server.listeners.iter().filter_map(|it| it.mountpoint.clone()).collect();
         Ok(Config {
             data_dir: self.data_dir.map(|data_dir| data_dir.value),
             storage: flockmq_storage::Settings { retained_memory_max, ..self.storage },
@@ -418,7 +421,7 @@ impl Draft {
             cluster,
             server,
             session: self.session,
-            broker: self.broker,
+            broker,
             auth,
             http,
             log: self.log.0,

@@ -84,6 +84,7 @@ fn fill_restrictions(section: &mut Section, settings: &mut Settings) -> Result<(
     section.fill("max_payload_size", bytes(sizes), &mut settings.payload_size_max)?;
     section.fill("use_username_as_clientid", boolean, &mut settings.user_name_is_client_id)?;
     section.fill("allow_zero_length_clientid", boolean, &mut settings.empty_client_id_allowed)?;
+    section.fill("mount_client_ids", boolean, &mut settings.mounts_client_ids)?;
     section.fill("client_id_prefix", mqtt_text, &mut settings.client_id_prefix)?;
     let place = section.fill("assigned_id_prefix", mqtt_text, &mut settings.assigned_id_prefix)?;
     if ASSIGNED_PREFIX_BYTES_MAX < settings.assigned_id_prefix.len() {

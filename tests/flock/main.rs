@@ -84,6 +84,7 @@ mod storm;
 mod strangers;
 mod takeover;
 mod tasks;
+mod tenants;
 mod terminal;
 mod tls;
 mod traces;

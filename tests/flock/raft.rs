@@ -41,7 +41,7 @@ fn wait_group(flock: &Flock, nodes: impl IntoIterator<Item = usize> + Clone, vot
     });
 }
 
-fn start(nodes: usize, mut adapt: impl FnMut(usize, &mut Spec)) -> Flock {
+pub(crate) fn start(nodes: usize, mut adapt: impl FnMut(usize, &mut Spec)) -> Flock {
     let flock = Flock::start_with(nodes, |number, spec| {
         in_raft_mode(spec);
         adapt(number, spec);

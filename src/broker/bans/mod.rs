@@ -2,6 +2,7 @@
 
 mod flapping;
 mod table;
+mod tenants;
 mod who;
 
 use std::net::IpAddr;
@@ -151,7 +152,11 @@ impl Bans {
             return;
         }
         let Negotiated { client_id: client, user, address, .. } = negotiated;
-        let who = Banned::one(client.as_str(), user.as_deref(), *address);
+        let who = Banned::one(
+            tenants::full_name(client, negotiated.mountpoint()).as_str(),
+            user.as_deref(),
+            *address,
+        );
         if !self.flapping.lock().on_connect(now, &who, &settings) {
             return;
         }
@@ -224,7 +229,7 @@ impl Bans {
         let clients: Vec<Arc<Client>> = match who {
             Banned::Client(id)
             | Banned::ClientOf { client: id, .. }
-            | Banned::ClientAt { client: id, .. } => self.clients.get(id).into_iter().collect(),
+            | Banned::ClientAt { client: id, .. } => self.clients_named(id),
             Banned::User(_) | Banned::Address(_) => self.clients.all(),
         };
         let is_meant = |client: &&Arc<Client>| {

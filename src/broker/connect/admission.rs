@@ -159,6 +159,7 @@ impl Gatekeeper {
     /// authorization of the Will.
     fn settle_will(&self, negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
         self.bans.check(negotiated.client_id.as_str(), negotiated.user.as_deref(), negotiated.address)?;
+        self.bans.check_within_tenant(&negotiated)?;
         self.access.check_owner(&negotiated)?;
         let negotiated = self.topics.rewrite_will(negotiated)?;
         self.access.authorize_will(&negotiated)?;
@@ -264,6 +265,9 @@ impl Gatekeeper {
     pub fn why_not_authorized(&self, settings: &Settings, client: &str, user: Option<&str>) -> &'static str {
         if user.is_none() && !self.access.authenticator().of(settings.listener.as_deref()).takes_anonymous() {
             return "anonymous";
+        }
+        if self.access.is_name_of_another_tenant(client, settings.mountpoint.as_ref()) {
+            return "other_tenant";
         }
         let is_anothers = |client: &Arc<Client>| {
             client.with_state(|state| self.access.is_kept_from(state.session.user(), user))

@@ -29,7 +29,7 @@ use super::wills::Wills;
 pub enum NotYet {
     /// The session has just started moving to another node and must be claimed.
     OnItsWay,
-    /// The session belongs to another user.
+    /// The session belongs to another user or tenant.
     NotTheirs,
     /// The client has another connection whose last packets are not handled: see [`Clients::last_packets`].
     Unheard,
@@ -215,7 +215,9 @@ impl Connector {
                     address,
                     !negotiated.is_assigned(),
                 );
-                self.wills.void_last_will(&negotiated.client_id);
+                if !self.wills.is_last_will_of_another(&negotiated.client_id, negotiated.mountpoint()) {
+                    self.wills.void_last_will(&negotiated.client_id);
+                }
                 if let Some(cluster) = &self.context.cluster {
                     let epoch = attached.client.with_state(|state| state.epoch);
                     cluster.takeover().note_connected(&negotiated.client_id, epoch);

@@ -114,7 +114,7 @@ impl Takeover {
 
     /// Whether the session continues an older one, which had this epoch.
     fn continues(&self, state: &ClientState, epoch: Stamp, older: &Snapshot) -> bool {
-        !state.has_ended_before(epoch) && self.is_same_user(state, older)
+        !state.has_ended_before(epoch) && self.access.may_merge(&state.session, older)
     }
 
     fn merge_into_known(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) {

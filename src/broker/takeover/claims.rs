@@ -243,7 +243,7 @@ impl Claims {
     #[must_use]
     pub fn claim_for(&self, negotiated: &Negotiated, claimant: Claimant) -> Option<Claim> {
         let cluster = self.context.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;
-        let by = self.access.applicant(negotiated.user.as_ref());
+        let by = self.access.applicant(negotiated.user.as_ref()).at(negotiated.mountpoint());
         let (client, demand) = (negotiated.client_id.clone(), Demand { clean: negotiated.clean_start, by });
         let wanted = Wanted {
             cluster: Arc::clone(cluster),

@@ -73,14 +73,18 @@ impl Sessions for Takeover {
         let known = self.clients.get(request.client.as_str());
         let is_anothers = |client: &Arc<Client>| {
             client.with_state(|state| {
-                state.is_here() && self.access.is_kept_from_applicant(state.session.user(), &request.by)
+                state.is_here() && self.access.is_kept_from_applicant(&state.session, &request.by)
             })
         };
         if known.as_ref().is_some_and(is_anothers) {
-            debug!(client = %request.client, to = %request.id.to.short(), "the session belongs to another user: it stays");
+            debug!(client = %request.client, to = %request.id.to.short(), "the session belongs to another user or tenant: it stays");
+            // The nodes that hold the Will's replicas may have taken the claim for the client's return.
+            self.wills.replicate(now, &request.client);
             return TakeoverReply::NotTheirs;
         }
-        self.wills.void_last_will_before(now, &request.client, request.epoch);
+        if !self.wills.is_last_will_of_another(&request.client, request.by.mountpoint()) {
+            self.wills.void_last_will_before(now, &request.client, request.epoch);
+        }
         let Some(client) = self.clients.get(request.client.as_str()) else { return TakeoverReply::Nothing };
         let _last_publishes = self.clients.last_publishes(&client);
         let _transaction = self.context.transaction();
@@ -242,7 +246,8 @@ impl Sessions for Takeover {
             self.clients.get(client.as_str()).filter(|client| client.with_state(|state| state.is_here()));
         let (client, mut position) = match known {
             Some(client) => {
-                let is_foreign = |other: &Snapshot| client.with_state(|it| !self.is_same_user(it, other));
+                let is_foreign =
+                    |other: &Snapshot| client.with_state(|it| !self.access.may_merge(&it.session, other));
                 if snapshots.as_slice().iter().any(is_foreign) {
                     return Err(NotInstalled); // The session stays with the sending node.
                 }
@@ -281,7 +286,7 @@ impl Sessions for Takeover {
             return None;
         }
         let _transaction = self.context.transaction();
-        let is_theirs = |state: &ClientState| state.is_here() && self.is_same_user(state, &tail);
+        let is_theirs = |state: &ClientState| state.is_here() && self.access.may_merge(&state.session, &tail);
         let is_ready = |client: &Arc<Client>| {
             client.with_state(|state| is_theirs(state)) && !self.awaits_history(now, client)
         };
@@ -421,11 +426,6 @@ impl Takeover {
             })
         };
         clients.iter().filter_map(epoch).collect()
-    }
-
-    /// Whether the session's user may have the messages of the other one.
-    fn is_same_user(&self, state: &ClientState, other: &Snapshot) -> bool {
-        !self.access.is_kept_from(other.user.as_ref(), state.session.user().map(|user| &**user))
     }
 
     /// Whether late messages must wait. The client may have acknowledged them in an older session that has not been

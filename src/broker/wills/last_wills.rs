@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use flockmq_cluster::{Stamp, WillReplica};
-use flockmq_mqtt::session::{ClientId, Snapshot, Will};
+use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot, Will};
 use flockmq_runtime::debug;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_storage::{LastWill, Store, WillWrite, Write};
@@ -85,6 +85,13 @@ impl Wills {
         let clients: Vec<ClientId> = waiting.keys().cloned().collect();
         drop(waiting);
         clients.iter().for_each(|client| self.replicate(now, client));
+    }
+
+    /// Whether a recovered Will of this name waits, and is of another tenant than `mountpoint`.
+    pub(crate) fn is_last_will_of_another(&self, client: &ClientId, mountpoint: Option<&Mountpoint>) -> bool {
+        let differs = |it: &RecoveredWill| Mountpoint::differ(it.will.mountpoint(), mountpoint);
+        !self.last_wills.is_over.load(Ordering::Acquire)
+            && self.last_wills.waiting.lock().get(client).is_some_and(differs)
     }
 
     /// Cancels a recovered Will because its client has reconnected to this node.

@@ -141,7 +141,7 @@ impl Takeover {
             && let Some(departure) = self.departures.get_mut(&id)
         {
             let known = &departure.takeover_request;
-            let is_anothers = known.by.user().is_some() && known.by.is_another_than(&takeover_request.by);
+            let is_anothers = known.by.excludes(&takeover_request.by);
             if id.to != takeover_request.id.to || is_anothers {
                 let has_left = matches!(departure.state, State::Sent);
                 if has_left && is_anothers {

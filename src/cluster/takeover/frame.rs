@@ -1,10 +1,9 @@
 //! Session takeover frames: requests, the session in chunks, and the transfer of ownership.
 
-use std::sync::Arc;
-
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, Mountpoint};
 use serde::{Deserialize, Serialize};
 
+pub use super::applicant::Applicant;
 use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::{
     CLIENT_ID_BYTES_MAX, CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append,
@@ -17,12 +16,16 @@ use crate::stamp::Stamp;
 const FEATURE_OWNERS: u64 = 1 << 17;
 /// Feature bit: the node reads [`SessionFrame::Lacking`].
 pub(super) const FEATURE_LACKING: u64 = 1 << 20;
+/// Feature bit: session requests state the client's mountpoint too.
+const FEATURE_TENANTS: u64 = 1 << 24;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(REQ..=FENCED, "session").needing(FEATURE_SESSIONS),
     Kinds::control(OFFER..=MOVED, "session").needing(FEATURE_SESSIONS),
-    Kinds::control(REQ_BY..=NOT_THEIRS, "session").needing(FEATURE_SESSIONS).announced_by(FEATURE_OWNERS),
+    Kinds::control(REQ_BY..=NOT_THEIRS, "session")
+        .needing(FEATURE_SESSIONS)
+        .announced_by(FEATURE_OWNERS | FEATURE_TENANTS),
     Kinds::control(LACKING..=LACKING, "session").needing(FEATURE_SESSIONS).announced_by(FEATURE_LACKING),
 ];
 
@@ -47,35 +50,6 @@ const MOVED: u8 = 0x29;
 const REQ_BY: u8 = 0x2a;
 const NOT_THEIRS: u8 = 0x2b;
 const LACKING: u8 = 0x2d;
-
-/// The identity of the client that requests a session.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Applicant {
-    /// Not stated: the node runs an earlier release, or takes over a session without a client.
-    #[default]
-    Unsaid,
-    /// An unauthenticated client.
-    Anonymous,
-    /// A client authenticated as this user.
-    User(Arc<str>),
-}
-
-impl Applicant {
-    /// Whether both identities are stated and differ.
-    #[must_use]
-    pub fn is_another_than(&self, other: &Self) -> bool {
-        *self != Self::Unsaid && *other != Self::Unsaid && self != other
-    }
-
-    /// The authenticated user, if any.
-    #[must_use]
-    pub fn user(&self) -> Option<&Arc<str>> {
-        match self {
-            Self::User(user) => Some(user),
-            Self::Unsaid | Self::Anonymous => None,
-        }
-    }
-}
 
 /// A session takeover frame. The requesting node assigns the request number, and the answers repeat it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -208,12 +182,41 @@ struct WireReqBy<'a> {
     user: Option<&'a str>,
 }
 
+impl WireReqBy<'_> {
+    fn login(&self) -> Applicant {
+        self.user.map_or(Applicant::Anonymous, |user| Applicant::User(user.into()))
+    }
+}
+
+/// The longer form of [`WireReqBy`], for a client with a mountpoint.
+#[derive(Serialize, Deserialize)]
+struct WireReqAt<'a> {
+    #[serde(borrow)]
+    by: WireReqBy<'a>,
+    mountpoint: &'a str,
+    is_user_stated: bool,
+}
+
+fn decode_req_by(body: &[u8]) -> Result<SessionFrame, FrameError> {
+    let Ok(WireReqAt { by, mountpoint, is_user_stated }) = get(body) else {
+        let by: WireReqBy<'_> = get(body)?;
+        let login = by.login();
+        return by.req.by(login);
+    };
+    let mountpoint = Mountpoint::parse(mountpoint).map_err(|_| FrameError::Body("mountpoint"))?;
+    let login = if is_user_stated { by.login() } else { Applicant::Unsaid };
+    by.req.by(login.at(Some(&mountpoint)))
+}
+
 impl SessionFrame {
     /// The frame in a form that the peer understands. `has` tells the peer's feature bits.
     pub(crate) fn downgraded(self, has: impl Fn(u64) -> bool) -> Self {
         match self {
             Self::Req { request, client, clean, joins, epoch, .. } if !has(FEATURE_OWNERS) => {
                 Self::Req { request, client, clean, joins, epoch, by: Applicant::Unsaid }
+            }
+            Self::Req { request, client, clean, joins, epoch, by } if !has(FEATURE_TENANTS) => {
+                Self::Req { request, client, clean, joins, epoch, by: by.login().clone() }
             }
             frame => frame,
         }
@@ -230,6 +233,11 @@ impl ControlFrame for SessionFrame {
                     Applicant::Unsaid => put(out, REQ, &req),
                     Applicant::Anonymous => put(out, REQ_BY, &WireReqBy { req, user: None }),
                     Applicant::User(user) => put(out, REQ_BY, &WireReqBy { req, user: Some(&**user) }),
+                    Applicant::Tenant(mountpoint, login) => {
+                        let by = WireReqBy { req, user: login.user().map(|user| &**user) };
+                        let is_user_stated = **login != Applicant::Unsaid;
+                        put(out, REQ_BY, &WireReqAt { by, mountpoint: mountpoint.as_str(), is_user_stated })
+                    }
                 }
             }
             Self::NotTheirs { request } => put(out, NOT_THEIRS, request),
@@ -257,10 +265,7 @@ impl ControlFrame for SessionFrame {
     fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
         Ok(match kind {
             REQ => get::<WireReq<'_>>(body)?.by(Applicant::Unsaid)?,
-            REQ_BY => {
-                let WireReqBy { req, user } = get(body)?;
-                req.by(user.map_or(Applicant::Anonymous, |user| Applicant::User(user.into())))?
-            }
+            REQ_BY => decode_req_by(body)?,
             LACKING => Self::Lacking { request: get(body)? },
             NOT_THEIRS => Self::NotTheirs { request: get(body)? },
             UNKNOWN => Self::Unknown { request: get(body)? },

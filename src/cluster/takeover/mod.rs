@@ -8,6 +8,7 @@
 //! collected messages follow as the *tail*. Between concurrent claims the higher epoch wins, and the loser
 //! hands over what it has received.
 
+mod applicant;
 mod claim;
 mod departure;
 pub mod driver;

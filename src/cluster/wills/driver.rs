@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, Mountpoint};
 use flockmq_runtime::info;
 use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::clock::now;
@@ -67,9 +67,16 @@ impl WillDriver {
         self.drive(|wills, _| wills.recover_spent(spent));
     }
 
-    /// The node `at` claims the client's session under this epoch: an older Will that is held for the client is void.
-    pub(crate) fn on_claim(&self, client: &ClientId, epoch: Stamp, at: NodeId) {
-        self.drive(|wills, _| wills.on_claim(now(), client, epoch, at));
+    /// The node `at` claims the client's session under this epoch: an older Will that is held for the client is void,
+    /// unless it has another mountpoint than the claim.
+    pub(crate) fn on_claim(
+        &self,
+        client: &ClientId,
+        epoch: Stamp,
+        at: NodeId,
+        mountpoint: Option<&Mountpoint>,
+    ) {
+        self.drive(|wills, _| wills.on_claim_by(now(), client, epoch, at, mountpoint));
     }
 
     /// A peer is down.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot};
 
 use super::frame::PublishVote;
 use super::{ANSWER_MAX, Action, RETRY_PAUSE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills};
@@ -76,6 +76,12 @@ impl Held {
         self.due.filter(|due| is_same && *due + TURN_MAX <= next.told_at + next.wait)
     }
 
+    /// The mountpoint of the Will's client, if the replica names one.
+    fn mountpoint(&self, now: Instant) -> Option<Mountpoint> {
+        let mut snapshot = Snapshot::default();
+        snapshot.take_piece(now, &self.bytes).ok().and(snapshot.mountpoint)
+    }
+
     /// The owner was last heard of at `since`.
     fn on_owner_gone(&mut self, now: Instant, since: Instant) {
         let begin = if self.is_away { self.told_at } else { since };
@@ -143,9 +149,23 @@ impl Wills {
 
     /// A client connects at this node, or another one claims its session.
     pub fn on_claim(&mut self, now: Instant, client: &ClientId, epoch: Stamp, at: NodeId) {
+        self.on_claim_by(now, client, epoch, at, None);
+    }
+
+    /// Handles the claim of a client with this mountpoint, which leaves the Wills of other tenants alone.
+    pub(super) fn on_claim_by(
+        &mut self,
+        now: Instant,
+        client: &ClientId,
+        epoch: Stamp,
+        at: NodeId,
+        mountpoint: Option<&Mountpoint>,
+    ) {
         let from = (client.clone(), NodeId::new(0));
         for ((_, owner), held) in self.held.range_mut(from..).take_while(|((id, _), _)| id == client) {
-            if *owner != at || held.is_orphan {
+            let is_anothers =
+                mountpoint.is_some() && Mountpoint::differ(mountpoint, held.mountpoint(now).as_ref());
+            if (*owner != at || held.is_orphan) && !is_anothers {
                 held.is_back |= held.epoch < epoch || held.due.is_some();
                 held.claimed_at = Some(now);
             }

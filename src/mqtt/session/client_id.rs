@@ -3,6 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::mountpoint::Mountpoint;
+use crate::topic::{MOUNTED_ID_PREFIX, unmounted_id};
+
 /// The default beginning of an identifier that the node makes.
 pub(super) const ASSIGNED_PREFIX: &str = "auto-";
 
@@ -52,7 +55,20 @@ impl ClientId {
         Self(format!("{prefix}{random:032x}").into())
     }
 
-    /// The text as the client sent it.
+    /// The identifier as a name within one tenant: `tenant:site/+lamp` for `lamp` at the mountpoint `site/`.
+    #[must_use]
+    pub fn mounted(&self, mountpoint: &Mountpoint) -> Self {
+        Self(format!("{MOUNTED_ID_PREFIX}{}+{self}", mountpoint.as_str()).into())
+    }
+
+    /// The identifier as its client knows it, without a mountpoint.
+    #[must_use]
+    pub fn unmounted(&self) -> Self {
+        let name = unmounted_id(&self.0);
+        if name.len() == self.0.len() { self.clone() } else { Self(name.into()) }
+    }
+
+    /// The whole text, with the mountpoint of a mounted identifier.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

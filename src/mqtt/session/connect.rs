@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::client_id::{ClientId, ClientIdError};
+use super::mountpoint::Mountpoint;
 use super::outbox::Outbox;
 use super::settings::Settings;
 use super::will::Will;
 use crate::codec::{
     ConnAck, ConnAckProperties, Connect, Disconnect, Packet, ProtocolVersion, Qos, ReasonCode, UserProperties,
 };
-use crate::topic::TopicName;
+use crate::topic::{TopicName, unmounted_id};
 
 /// The Session Expiry Interval value that means "never" [MQTT5-3.1.2.11.2].
 const NEVER_EXPIRES: u32 = u32::MAX;
@@ -129,7 +130,12 @@ impl Negotiated {
     pub fn new(connect: &Connect<'_>, settings: &Arc<Settings>, random: u128) -> Result<Self, ReasonCode> {
         let properties = &connect.properties;
         let (client_id, assigned) = client_id(connect, settings, random)?;
-        let client_id = settings.replaced_client_id(connect).unwrap_or(client_id);
+        let client_id =
+            settings.replaced_client_id(connect).unwrap_or_else(|| settings.mount_client_id(client_id));
+        // Peers take no identifier that is longer than a text of MQTT.
+        if usize::from(u16::MAX) < client_id.as_str().len() {
+            return Err(ReasonCode::ClientIdentifierNotValid);
+        }
         let will = connect.will.as_ref();
         let retained_will = will.is_some_and(|will| will.retain) && connect.version == ProtocolVersion::V5;
         if retained_will && !settings.retain_available {
@@ -241,6 +247,12 @@ impl Negotiated {
         &self.settings
     }
 
+    /// The mountpoint of the client's listener.
+    #[must_use]
+    pub fn mountpoint(&self) -> Option<&Mountpoint> {
+        self.settings.mountpoint.as_ref()
+    }
+
     /// Replaces the Will Topic, if there is a Will.
     pub fn set_will_topic(&mut self, topic: TopicName) {
         if let Some(will) = &mut self.will {
@@ -297,7 +309,7 @@ impl Negotiated {
                 session_expiry: self.expiry_changed.then(|| self.expiry.seconds()),
                 receive_maximum,
                 packet_size_max: settings.packet_size_announced(),
-                assigned_client_id: self.assigned.then(|| self.client_id.as_str()),
+                assigned_client_id: self.assigned.then(|| unmounted_id(self.client_id.as_str())),
                 topic_alias_maximum: Some(settings.topic_alias_maximum).filter(|max| *max != 0),
                 server_keep_alive: self.keep_alive_changed.then_some(self.keep_alive),
                 maximum_qos: Some(settings.qos_max).filter(|max| *max != Qos::ExactlyOnce),
@@ -321,7 +333,7 @@ impl fmt::Debug for Exchange {
 }
 
 fn response_information(settings: &Settings, client: &ClientId) -> Option<String> {
-    settings.response_information.as_deref().map(|text| text.replace("%c", client.as_str()))
+    settings.response_information.as_deref().map(|text| text.replace("%c", unmounted_id(client.as_str())))
 }
 
 /// The Client Identifier by the rules of each version, and whether this node made it.

@@ -146,6 +146,8 @@ struct Connected {
 pub struct Session {
     client_id: ClientId,
     user: Option<Arc<str>>,
+    /// The mountpoint of the current or last connection. Unlike the settings, it is stored and moves with the session.
+    mountpoint: Option<Mountpoint>,
     /// The settings of the client's current or last listener.
     settings: Arc<Settings>,
     connected: Option<Connected>,
@@ -163,6 +165,7 @@ impl Session {
         Self {
             client_id: negotiated.client_id.clone(),
             user: negotiated.user.clone(),
+            mountpoint: negotiated.mountpoint().cloned(),
             settings: Arc::clone(&negotiated.settings),
             connected: None,
             expiry: negotiated.expiry,
@@ -181,6 +184,7 @@ impl Session {
         out.push(version, &Packet::ConnAck(negotiated.connack(present)));
         self.settings = Arc::clone(&negotiated.settings);
         self.user.clone_from(&negotiated.user);
+        self.mountpoint = negotiated.mountpoint().cloned();
         self.expiry = negotiated.expiry;
         let is_persistent = self.is_persistent();
         if let Some(outbound) = self.outbound.if_needed(is_persistent) {
@@ -225,6 +229,12 @@ impl Session {
     #[must_use]
     pub fn user(&self) -> Option<&Arc<str>> {
         self.user.as_ref()
+    }
+
+    /// The mountpoint of the current or last connection; `None` also if an earlier release has not noted it.
+    #[must_use]
+    pub fn mountpoint(&self) -> Option<&Mountpoint> {
+        self.mountpoint.as_ref()
     }
 
     /// The limits of the client's listener.

@@ -23,6 +23,24 @@ impl Mountpoint {
         is_valid.then(|| Self(Arc::new(text.to_owned()))).ok_or(MountpointError)
     }
 
+    /// The prefix, with its last `/`.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether a Topic Name or a Topic Filter is below this mountpoint.
+    #[must_use]
+    pub fn contains(&self, topic: &str) -> bool {
+        self.hidden_len(topic).is_some()
+    }
+
+    /// Whether two clients are of different tenants. A client without a mountpoint is no tenant.
+    #[must_use]
+    pub fn differ(one: Option<&Self>, other: Option<&Self>) -> bool {
+        one.zip(other).is_some_and(|(one, other)| one != other)
+    }
+
     /// Mounts a client's Topic Name. A delay stays in front; other `$` topics stay as they are and are refused
     /// later.
     pub(super) fn name(&self, topic: TopicRef<'_>) -> Result<TopicName, ReasonCode> {

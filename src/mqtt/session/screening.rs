@@ -2,11 +2,12 @@
 
 use super::settings::Settings;
 use crate::codec::{Connect, ProtocolVersion, ReasonCode};
+use crate::topic::unmounted_id;
 
 /// A restriction that a CONNECT breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenRestriction {
-    /// The code for the CONNACK, which is the one that mosquitto sends.
+    /// The code for the CONNACK: that of mosquitto, where it has the restriction too.
     pub reason: ReasonCode,
     /// The name in the log, under which the remedy is found.
     pub cause: &'static str,
@@ -38,6 +39,10 @@ impl Settings {
         }
         if self.user_name_is_client_id && connect.user_name.is_none_or(str::is_empty) {
             return broken(ReasonCode::NotAuthorized, "user_name_missing");
+        }
+        let name = connect.user_name.filter(|_| self.user_name_is_client_id).unwrap_or(id);
+        if unmounted_id(name) != name {
+            return broken(ReasonCode::ClientIdentifierNotValid, "reserved_client_id");
         }
         Ok(())
     }

@@ -70,6 +70,8 @@ pub struct Settings {
     pub empty_client_id_allowed: bool,
     /// Whether the User Name replaces the Client Identifier.
     pub user_name_is_client_id: bool,
+    /// Whether the mountpoint is part of the names of sessions, so that tenants can use the same Client Identifiers.
+    pub mounts_client_ids: bool,
     /// The versions of MQTT that clients may speak.
     pub versions: Vec<ProtocolVersion>,
     /// Largest payload of a PUBLISH or a Will; 0 means no limit.
@@ -126,6 +128,7 @@ impl Default for Settings {
             assigned_id_prefix: ASSIGNED_PREFIX.to_owned(),
             empty_client_id_allowed: true,
             user_name_is_client_id: false,
+            mounts_client_ids: false,
             versions: vec![ProtocolVersion::V31, ProtocolVersion::V311, ProtocolVersion::V5],
             payload_size_max: 0,
             message_rate_max: 0,
@@ -187,12 +190,25 @@ impl Settings {
     /// The name of the client's session, if it is not the Client Identifier of its CONNECT.
     #[must_use]
     pub fn replaced_client_id(&self, connect: &Connect<'_>) -> Option<ClientId> {
-        self.client_id_of_user(connect.user_name?)
+        if self.user_name_is_client_id {
+            return self.client_id_of_user(connect.user_name?);
+        }
+        let sent = self.mounts_client_ids.then(|| ClientId::parse(connect.client_id, usize::MAX))?;
+        Some(self.mount_client_id(sent.ok()?))
+    }
+
+    /// Adds the mountpoint to a Client Identifier, if identifiers are mounted.
+    pub(super) fn mount_client_id(&self, id: ClientId) -> ClientId {
+        match &self.mountpoint {
+            Some(mountpoint) if self.mounts_client_ids => id.mounted(mountpoint),
+            Some(_) | None => id,
+        }
     }
 
     /// The Client Identifier of all clients of this user, if User Names replace the identifiers.
     pub(super) fn client_id_of_user(&self, user: &str) -> Option<ClientId> {
-        self.user_name_is_client_id.then(|| ClientId::parse(user, usize::MAX).ok()).flatten()
+        let id = self.user_name_is_client_id.then(|| ClientId::parse(user, usize::MAX))?;
+        Some(self.mount_client_id(id.ok()?))
     }
 
     /// Puts the mountpoint in front of a client's Topic Name; `None` if there is no mountpoint.

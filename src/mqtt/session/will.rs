@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::inbound::{check_payload_format, check_response_topic};
+use super::mountpoint::Mountpoint;
 use super::settings::Settings;
 use crate::codec::{self, ReasonCode};
 use crate::message::{Publication, Tag};
@@ -20,6 +21,7 @@ pub struct Will {
     message_expiry: Option<Duration>,
     delay: Duration,
     author: Option<Arc<str>>,
+    pub(super) mountpoint: Option<Mountpoint>,
 }
 
 /// The fields of a Will, borrowed.
@@ -37,7 +39,7 @@ pub(super) struct WillParts<'a> {
 
 impl Will {
     pub(super) fn parts(&self) -> WillParts<'_> {
-        let Self { topic, payload, qos, retain, properties, message_expiry, delay, author } = self;
+        let Self { topic, payload, qos, retain, properties, message_expiry, delay, author, .. } = self;
         let (qos, retain, message_expiry, delay) = (*qos, *retain, *message_expiry, *delay);
         let author = author.clone();
         WillParts { topic, payload, qos, retain, properties, message_expiry, delay, author }
@@ -47,7 +49,7 @@ impl Will {
     pub(super) fn from_parts(parts: WillParts<'_>) -> Self {
         let WillParts { topic, payload, qos, retain, properties, message_expiry, delay, author } = parts;
         let (topic, payload, properties) = (topic.clone(), payload.into(), properties.into());
-        Self { topic, payload, qos, retain, properties, message_expiry, delay, author }
+        Self { topic, payload, qos, retain, properties, message_expiry, delay, author, mountpoint: None }
     }
 
     /// Validates and copies the Will of a CONNECT.
@@ -73,6 +75,7 @@ impl Will {
             message_expiry: will.properties.message_expiry.map(seconds),
             delay: will.properties.delay.map(seconds).unwrap_or_default(),
             author: Some(Arc::default()),
+            mountpoint: settings.mountpoint.clone(),
         })
     }
 
@@ -80,6 +83,12 @@ impl Will {
     #[must_use]
     pub fn author(&self) -> Option<&Arc<str>> {
         self.author.as_ref()
+    }
+
+    /// The mountpoint of its client's listener, if it was noted.
+    #[must_use]
+    pub fn mountpoint(&self) -> Option<&Mountpoint> {
+        self.mountpoint.as_ref()
     }
 
     pub(super) fn set_author(&mut self, user: Arc<str>) {

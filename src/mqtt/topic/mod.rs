@@ -13,6 +13,7 @@ mod exact;
 mod filter;
 mod filter_index;
 mod mismatch;
+mod mounted_id;
 #[cfg(test)]
 mod naive;
 mod name;
@@ -29,6 +30,7 @@ pub use delay::{DELAY_PREFIX, split_delay};
 pub use filter::{FilterError, TopicFilter};
 pub use filter_index::{FilterIndex, Walk};
 pub use mismatch::Mismatch;
+pub use mounted_id::{MOUNTED_ID_PREFIX, unmounted_id};
 pub use name::{NameError, TopicName, TopicRef};
 pub use rewrite::{REWRITES_MAX, Rewrite, RewriteAction, RewriteError, RewriteRefusal, Rewrites, Rewriting};
 pub use share::{ShareName, SubscriptionFilter, SubscriptionKind};

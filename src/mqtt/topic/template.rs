@@ -118,7 +118,7 @@ impl Template {
             let text = match part {
                 Part::Text(text) => text,
                 Part::Group(number) => group(*number),
-                Part::ClientId => fit(whose.client_id, filled.is_empty())?,
+                Part::ClientId => fit(super::unmounted_id(whose.client_id), filled.is_empty())?,
                 Part::UserName => fit(whose.user.ok_or(Unfilled::Nameless)?, filled.is_empty())?,
             };
             if filled.len() + text.len() > TOPIC_BYTES_MAX {

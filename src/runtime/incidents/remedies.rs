@@ -48,6 +48,9 @@ pub fn remedy(reason: &str) -> &'static str {
         "other_tenant" => {
             "a client of another mountpoint has this identifier: give the client its own, or set mqtt.mount_client_ids"
         }
+        "other_user_or_tenant" => {
+            "another user, or a client of another mountpoint, has this identifier: give the client its own, or see auth.bind_sessions and mqtt.mount_client_ids"
+        }
         "reserved_client_id" => {
             "identifiers of the form tenant:MOUNTPOINT+NAME are the node's own: give the client another"
         }

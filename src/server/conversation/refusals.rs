@@ -121,6 +121,8 @@ impl Conversation {
             ("", ReasonCode::NotAuthorized, Some((client, user))) => {
                 self.shared.broker.gatekeeper().why_not_authorized(&self.settings, client, user.as_deref())
             }
+            // A peer does not say which of the two keeps the session from the client.
+            ("other_user", ..) if self.settings.mountpoint.is_some() => "other_user_or_tenant",
             ("", ..) => reason.name(),
             (because, ..) => because,
         };

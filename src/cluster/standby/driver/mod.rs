@@ -449,7 +449,7 @@ impl Respondent for StandbyDriver {
             Question::Copy(text) => reply(client(&text).map_or(Answer::No, |it| self.adopter.find_copy(&it))),
             Question::Connected(text, epoch) => {
                 if let Some(client) = client(&text).filter(|_| self.context.observe(from, epoch)) {
-                    self.wills.on_claim(&client, epoch, from);
+                    self.wills.on_claim(&client, epoch, from, None);
                 }
             }
             Question::Adopter { life, watermarks } => {

@@ -11,7 +11,7 @@ impl Takeover {
     /// another user's, which must neither get its session nor change its epoch.
     pub(super) fn known_claim(&self, client: &ClientId, by: &Applicant) -> Option<u64> {
         let last = *self.connecting.get(client)?;
-        let is_kept_from = |claim: &Claim| claim.by.user().is_some() && claim.by.is_another_than(by);
+        let is_kept_from = |claim: &Claim| claim.by.excludes(by);
         if !self.claims.get(&last).is_some_and(is_kept_from) {
             return Some(last);
         }
@@ -78,13 +78,11 @@ impl Takeover {
             let MoveId { to, request } = takeover_request.id;
             claim.has_met_another_user = true;
             // The owner is unknown unless the session is already arriving for the local claim's user.
-            if takeover_request.epoch < claim.epoch
-                && (claim.by.user().is_none() || claim.arrivals.is_empty())
-            {
+            if takeover_request.epoch < claim.epoch && (!claim.by.excludes(by) || claim.arrivals.is_empty()) {
                 out.push(Action::Send { to, frame: SessionFrame::Unknown { request } });
                 return true;
             }
-            if claim.by.user().is_some() {
+            if claim.by.excludes(by) {
                 out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } });
                 return true;
             }

@@ -146,7 +146,8 @@ impl TakeoverDriver {
 
     /// Cancels any Will replica held for a client that has connected here or whose session has moved here.
     pub fn note_connected(&self, client: &ClientId, epoch: Stamp) {
-        self.wills.on_claim(client, epoch, self.context.me());
+        let by = self.context.with_sessions(|sessions| sessions.owner_of(client)).unwrap_or_default();
+        self.wills.on_claim(client, epoch, self.context.me(), by.mountpoint());
         self.drive(|takeover, out| takeover.on_connected(now(), client, epoch, out));
     }
 
@@ -327,8 +328,8 @@ impl TakeoverDriver {
                 if !self.observe_epochs(from, &frame) {
                     return self.turn_down(from, &frame);
                 }
-                if let SessionFrame::Req { client, epoch, joins: false, .. } = &frame {
-                    self.wills.on_claim(client, *epoch, from);
+                if let SessionFrame::Req { client, epoch, joins: false, by, .. } = &frame {
+                    self.wills.on_claim(client, *epoch, from, by.mountpoint());
                 }
                 let is_request = matches!(frame, SessionFrame::Req { .. });
                 // Its standby adopts the sessions of a leaving node, which must not fetch them back.

@@ -86,14 +86,18 @@ impl Takeover {
         }
     }
 
-    /// Takes a client's late messages for its newer session, unless they belong to another user.
+    /// Takes a client's late messages for its newer session, unless they belong to another user or tenant.
     pub(super) fn take_late_messages(
         &mut self,
         client: &ClientId,
         by: &Applicant,
     ) -> Option<(Stamp, Box<Snapshot>)> {
-        let of = &self.late_messages.get(client)?.of;
-        let is_anothers = matches!(of, Applicant::User(_)) && *by != Applicant::Unsaid && of != by;
+        let LateMessages { of, messages, .. } = self.late_messages.get(client)?;
+        // Late messages seldom name their tenant, but their topics do.
+        let are_outside = by.mountpoint().is_some_and(|mountpoint| {
+            !messages.queue.iter().any(|it| mountpoint.contains(it.message.topic().as_str()))
+        });
+        let is_anothers = are_outside || of.excludes(by);
         let taken = if is_anothers { None } else { self.late_messages.remove(client) };
         taken.map(|it| (it.epoch, it.messages))
     }

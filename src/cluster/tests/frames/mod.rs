@@ -158,6 +158,11 @@ fn session_frames_have_these_bytes() {
     let by = |by| SessionFrame::Req { request, client: client(), clean: true, joins: false, epoch, by };
     check(by(Applicant::Anonymous), "0000001a 01 2a  07 01 63 01 00 ac02 OWNER 00");
     check(by(Applicant::User("u".into())), "0000001c 01 2a  07 01 63 01 00 ac02 OWNER 01 01 75");
+    let mountpoint = flockmq_mqtt::session::Mountpoint::parse("a/").ok();
+    let tenant = by(Applicant::User("u".into()).at(mountpoint.as_ref()));
+    check(tenant.clone(), "00000020 01 2a  07 01 63 01 00 ac02 OWNER 01 01 75 02 612f 01");
+    // Release 0.2.0 has the bits up to 23.
+    assert_eq!(tenant.downgraded(|bit| bit <= 1 << 23), by(Applicant::User("u".into())));
     check(SessionFrame::NotTheirs { request }, "00000003 01 2b  07");
     check(SessionFrame::Lacking { request }, "00000003 01 2d  07");
     check(SessionFrame::Unknown { request }, "00000003 01 11  07");

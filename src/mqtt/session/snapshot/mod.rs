@@ -20,7 +20,7 @@ use super::outbound::{Spilled, queued_bytes};
 use super::outbox::Outbox;
 use super::settings::Settings;
 use super::will::Will;
-use super::{ClientId, Session, Subscription};
+use super::{ClientId, Mountpoint, Session, Subscription};
 use crate::codec::{PacketId, Qos};
 use crate::message::{Message, MessageId};
 use crate::seeded_bugs::{self, Bug};
@@ -33,6 +33,8 @@ use crate::topic::{SubscriptionFilter, TopicName};
 pub struct Snapshot {
     /// The authenticated user name.
     pub user: Option<Arc<str>>,
+    /// The mountpoint of the client's last listener, if it was noted.
+    pub mountpoint: Option<Mountpoint>,
     /// The Session Expiry Interval.
     pub expiry: Expiry,
     /// Time until the session expires; `None` if it was connected or never expires.
@@ -199,7 +201,12 @@ impl Snapshot {
     #[must_use]
     pub fn of_will(will: &Will) -> Self {
         let user = will.author().cloned();
-        Self { user, will: Some((Box::new(will.clone()), Duration::ZERO)), ..Self::default() }
+        Self {
+            user,
+            mountpoint: will.mountpoint.clone(),
+            will: Some((Box::new(will.clone()), Duration::ZERO)),
+            ..Self::default()
+        }
     }
 
     /// Encodes only a Will; [`Snapshot::take_piece`] has it in the Snapshot's `will`.
@@ -449,6 +456,7 @@ impl Session {
     pub fn snapshot_of_self(&self) -> Snapshot {
         Snapshot {
             user: self.user.clone(),
+            mountpoint: self.mountpoint.clone(),
             expiry: self.expiry,
             history: self.outbound.history_to_store(),
             ..Snapshot::default()
@@ -461,6 +469,7 @@ impl Session {
     pub fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot {
             user: self.user.clone(),
+            mountpoint: self.mountpoint.clone(),
             expiry: self.expiry,
             subscriptions: self.subscriptions().collect(),
             unreleased: self.inbound.unreleased().collect(),
@@ -481,6 +490,7 @@ impl Session {
         Self {
             client_id,
             user: snapshot.user,
+            mountpoint: snapshot.mountpoint,
             settings: Arc::clone(settings),
             connected: None,
             expiry: snapshot.expiry,

@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::{Outstanding, Queued, Snapshot, SnapshotError, Unacknowledged};
 use crate::codec::{PacketId, Qos, RetainHandling, SubscribeOptions};
 use crate::message::{MessageId, Publication, Tag};
-use crate::session::Subscription;
 use crate::session::connect::Expiry;
 use crate::session::history::History;
 use crate::session::will::{Will, WillParts};
+use crate::session::{Mountpoint, Subscription};
 use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
 
 const LENGTH_BYTES: usize = 4;
+/// The filter of the [`Record::Outstanding`] whose `next` is the session's mountpoint. Released nodes refuse a session
+/// with an unknown record, but skip a replay without a subscription. No topic of a real replay for it is a mountpoint.
+const MOUNTPOINT: &str = "$mountpoint";
 
 /// One record. New ones are appended, none is changed.
 #[derive(Serialize, Deserialize)]
@@ -113,6 +116,7 @@ fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Err
 pub(super) fn encode_all_but_the_queue(snapshot: &mut Snapshot, now: Instant) {
     let Snapshot {
         user,
+        mountpoint,
         expiry,
         ends_in,
         will,
@@ -132,6 +136,10 @@ pub(super) fn encode_all_but_the_queue(snapshot: &mut Snapshot, now: Instant) {
         last_id: *last_id,
     };
     encode(&head, carry);
+    if let Some(mountpoint) = mountpoint {
+        let next = Some(mountpoint.as_str().into());
+        encode(&Record::Outstanding { filter: MOUNTPOINT.into(), next, until: None }, carry);
+    }
     if let Some((will, left)) = will.take() {
         let parts = will.parts();
         let record = Record::Will {
@@ -222,7 +230,7 @@ pub(super) fn decode(snapshot: &mut Snapshot, now: Instant, record: &[u8]) -> Re
             snapshot.last_id = last_id;
         }
         Record::Will { topic, payload, qos, retain, properties, expiry_ms, delay_ms, left_ms } => {
-            let will = Will::from_parts(WillParts {
+            let mut will = Will::from_parts(WillParts {
                 topic: &TopicName::parse(&topic).map_err(|_| SnapshotError("will"))?,
                 payload,
                 qos: qos_of(qos)?,
@@ -233,6 +241,7 @@ pub(super) fn decode(snapshot: &mut Snapshot, now: Instant, record: &[u8]) -> Re
                 // In a session, no user means anonymous. A Will sent alone uses an empty name for anonymous.
                 author: snapshot.user.clone().or_else(|| snapshot.is_session().then(Arc::default)),
             });
+            will.mountpoint.clone_from(&snapshot.mountpoint);
             snapshot.will = Some((Box::new(will), Duration::from_millis(left_ms)));
         }
         Record::Subscription { filter, options, id } => {
@@ -261,6 +270,11 @@ pub(super) fn decode(snapshot: &mut Snapshot, now: Instant, record: &[u8]) -> Re
         Record::Queued(copy) => snapshot.queue.push_back(copy_of(&copy, now)?),
         Record::Acknowledged { is_widened, origins, messages } => {
             snapshot.history = history_of(is_widened, &origins, &messages)?;
+        }
+        Record::Outstanding { filter, next: Some(next), .. }
+            if filter == MOUNTPOINT && next.ends_with('/') =>
+        {
+            snapshot.mountpoint = Some(Mountpoint::parse(&next).map_err(|_| SnapshotError("mountpoint"))?);
         }
         Record::Outstanding { filter, next, until } => {
             let filter = SubscriptionFilter::parse(&filter).map_err(|_| SnapshotError("filter"))?;

@@ -10,15 +10,19 @@ use std::sync::Arc;
 use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::FilterError;
 
+use super::rule_list::RuleList;
 use super::rules::{Action, Permission, RuleSettings};
 use super::scope::{Names, Scope};
+
+/// The lines for one user, or the patterns.
+pub(super) type AclRules = Arc<RuleList<AclRule>>;
 
 /// The rules of one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclFile {
-    users: HashMap<Box<str>, Arc<[AclRule]>>,
-    anonymous: Arc<[AclRule]>,
-    patterns: Arc<[AclRule]>,
+    users: HashMap<Box<str>, AclRules>,
+    anonymous: AclRules,
+    patterns: AclRules,
 }
 
 /// One `topic` or `pattern` line.
@@ -84,7 +88,7 @@ impl AclFile {
     }
 
     /// The rules for one client, in the order in which they decide: its user's, then the patterns.
-    pub(super) fn rules_for(&self, client: &Names) -> [Option<Arc<[AclRule]>>; 2] {
+    pub(super) fn rules_for(&self, client: &Names) -> [Option<AclRules>; 2] {
         let own = client.user().map_or(Some(&self.anonymous), |user| self.users.get(user));
         let has = |signs: &[char]| {
             client.client_id().contains(signs) || client.user().is_some_and(|user| user.contains(signs))
@@ -93,11 +97,17 @@ impl AclFile {
             None
         } else if has(&['/']) {
             // A scope compares level by level, but mosquitto lets a name span levels.
-            Some(self.patterns.iter().filter_map(|pattern| pattern.filled_in(client)).collect())
+            Some(Arc::new(self.patterns.iter().filter_map(|pattern| pattern.filled_in(client)).collect()))
         } else {
             Some(Arc::clone(&self.patterns))
         };
         [own.cloned(), patterns]
+    }
+}
+
+impl AsRef<RuleSettings> for AclRule {
+    fn as_ref(&self) -> &RuleSettings {
+        &self.rule
     }
 }
 
@@ -145,9 +155,9 @@ fn first_word(text: &str) -> Option<(&str, &str)> {
     text.split_once([' ', '\t']).map(|(word, rest)| (word, rest.trim_ascii_start()))
 }
 
-fn denials_first(mut rules: Vec<AclRule>) -> Arc<[AclRule]> {
+fn denials_first(mut rules: Vec<AclRule>) -> AclRules {
     rules.sort_cold_by_key(|it| it.rule.permission == Permission::Allow);
-    rules.into()
+    Arc::new(rules.into_iter().collect())
 }
 
 #[cfg(test)]

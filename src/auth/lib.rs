@@ -4,6 +4,7 @@
 
 mod acl_file;
 mod credentials;
+pub mod external;
 pub mod http_users;
 pub mod managed;
 mod mechanism;
@@ -11,6 +12,8 @@ mod mosquitto_hash;
 mod network;
 mod password;
 mod password_file;
+mod rights;
+mod rule_list;
 mod rules;
 mod scope;
 mod scram;
@@ -26,15 +29,17 @@ use std::sync::Arc;
 pub use acl_file::{AclError, AclFile};
 use credentials::Claim;
 pub use credentials::{Credentials, LineError, USERS_MAX};
+use external::{Coverage, IdentityChain, TOKEN_BYTES_MAX};
 use managed::ManagedUsers;
 pub use mechanism::{Exchange, Mechanism, RANDOM_BYTES, Step};
 pub use mosquitto_hash::MosquittoHashError;
 pub use network::parse_network;
 pub use password::{PASSWORD_BYTES_MAX, Password, PasswordError};
 pub use password_file::{PasswordFile, PasswordFileError};
+pub use rights::{Authorizer, Rights, Subject, Verdict};
 pub use rules::{
-    Action, Authorizer, NamePattern, NamePatternError, Permission, RULES_MAX, Rights, RuleSettings,
-    RulesSettings, Verdict, WideSubscription,
+    Action, NamePattern, NamePatternError, Permission, RULES_MAX, RuleSettings, RulesSettings,
+    WideSubscription,
 };
 pub use scope::{Scope, ScopeError};
 pub use scram::ScramSha256;
@@ -125,6 +130,8 @@ pub struct Authenticator {
     has_certified_users: bool,
     /// The authenticators of the listeners that have their own.
     listeners: BTreeMap<String, Self>,
+    /// The `[[auth.source]]` of all listeners. Only the node's own authenticator is asked for it.
+    chain: Option<Arc<dyn IdentityChain>>,
 }
 
 impl Authenticator {
@@ -165,6 +172,53 @@ impl Authenticator {
         }
     }
 
+    /// Leaves the names that the node does not have to these sources.
+    pub fn set_chain(&mut self, chain: Arc<dyn IdentityChain>) {
+        self.chain = Some(chain);
+    }
+
+    /// The node's sources.
+    #[must_use]
+    pub fn chain(&self) -> Option<&Arc<dyn IdentityChain>> {
+        self.chain.as_ref()
+    }
+
+    /// The jobs that the sources do for a listener, or with `None` for any.
+    #[must_use]
+    pub fn coverage(&self, listener: Option<&str>) -> Coverage {
+        self.chain.as_ref().map(|chain| chain.coverage(listener)).unwrap_or_default()
+    }
+
+    /// Whether any password file or the API has this user.
+    #[must_use]
+    pub fn is_local(&self, user: &str) -> bool {
+        self.all().any(|it| it.sources.has(user))
+    }
+
+    /// Like [`Authenticator::begin`], for a client of a listener. Returns `None` if the sources decide on it.
+    #[must_use]
+    pub fn begin_at(
+        &self,
+        listener: Option<&str>,
+        presented: &Presented<'_>,
+    ) -> Option<Result<Proof, Denied>> {
+        let (own, coverage) = (self.of(listener), self.coverage(listener));
+        let (name, password) =
+            (presented.user_name.unwrap_or_default(), presented.password.unwrap_or_default());
+        let has_credentials = !name.is_empty() || !password.is_empty();
+        let is_for_sources = coverage.logs_in
+            && presented.method.is_none()
+            && if has_credentials {
+                !own.sources.has(name)
+            } else {
+                coverage.by_client_id && !own.allow_anonymous
+            };
+        if !is_for_sources {
+            return Some(own.begin(presented));
+        }
+        (TOKEN_BYTES_MAX < name.len().max(password.len())).then_some(Err(Denied::BadCredentials))
+    }
+
     /// Whether the password file has this user.
     #[must_use]
     pub fn is_in_file(&self, user: &str) -> bool {
@@ -200,6 +254,7 @@ impl Authenticator {
             mechanisms: scram.into_iter().collect(),
             has_certified_users: false,
             listeners: BTreeMap::new(),
+            chain: None,
         }
     }
 
@@ -253,10 +308,11 @@ impl Authenticator {
         changed
     }
 
-    /// Whether sessions are bound to users, which requires credentials or certificates on some listener.
+    /// Whether sessions are bound to users, which requires credentials, certificates or a source on some listener.
     #[must_use]
     pub fn binds_sessions(&self) -> bool {
-        self.binds_sessions && self.all().any(|it| it.has_certified_users || it.sources.exist())
+        let has_users = |it: &Self| it.has_certified_users || it.sources.exist();
+        self.binds_sessions && (self.all().any(has_users) || self.coverage(None).logs_in)
     }
 
     /// Whether this user's sessions are closed to other users. False for a user whom no listener would accept, who
@@ -264,7 +320,7 @@ impl Authenticator {
     #[must_use]
     pub fn binds_sessions_of(&self, user: &str) -> bool {
         let has = |it: &Self| it.has_certified_users || it.sources.has(user);
-        self.binds_sessions && self.all().any(has)
+        self.binds_sessions && (self.all().any(has) || self.coverage(None).logs_in)
     }
 
     /// The mechanism of this name.

@@ -5,15 +5,14 @@
 //! deny rule if it covers any of its topics. An allowed subscription therefore never delivers a message that
 //! an earlier rule denies.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use flockmq_mqtt::session::ClientId;
-use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use ipnet::IpNet;
 
-use super::acl_file::{AclError, AclFile, AclRule};
+use super::acl_file::{AclError, AclFile};
 use super::managed::RuleId;
 use super::scope::{Names, Overlap, Scope, ScopeError};
 
@@ -39,6 +38,10 @@ pub enum Action {
     Publish,
     /// SUBSCRIBE.
     Subscribe,
+    /// SUBSCRIBE, in a grant that decides on each delivery separately. A denial must cover the whole filter.
+    SubscribeOnly,
+    /// A delivery, in such a grant.
+    Receive,
 }
 
 /// One access rule: the clients and actions it matches, and its effect. An empty list matches everything.
@@ -50,6 +53,8 @@ pub struct RuleSettings {
     pub action: Action,
     /// Patterns for the authenticated User Name.
     pub users: Vec<NamePattern>,
+    /// Patterns for the groups that a source has given the user.
+    pub groups: Vec<NamePattern>,
     /// Client Identifiers.
     pub client_ids: Vec<NamePattern>,
     /// Client networks.
@@ -79,6 +84,7 @@ impl RuleSettings {
             permission,
             action: Action::All,
             users: Vec::new(),
+            groups: Vec::new(),
             client_ids: Vec::new(),
             addresses: Vec::new(),
             topics: Vec::new(),
@@ -110,17 +116,21 @@ impl RuleSettings {
         self.action == Action::Publish
     }
 
-    fn is_for(&self, client: &Names, address: Option<IpAddr>) -> bool {
+    pub(super) fn is_for(&self, client: &Names, groups: &[Box<str>], address: Option<IpAddr>) -> bool {
         let is_near = || {
             // Match an IPv4 client of an IPv6 listener by its IPv4 address.
             let address = address.map(|address| address.to_canonical());
             address.is_some_and(|address| self.addresses.iter().any(|network| network.contains(&address)))
         };
-        self.is_for_name(client) && (self.addresses.is_empty() || is_near())
+        let is_member =
+            || self.groups.iter().any(|pattern| groups.iter().any(|group| pattern.matches(group)));
+        self.is_for_name(client)
+            && (self.groups.is_empty() || is_member())
+            && (self.addresses.is_empty() || is_near())
     }
 
-    /// Whether the rule matches the client's names, ignoring its address.
-    fn is_for_name(&self, client: &Names) -> bool {
+    /// Whether the rule matches the client's names, ignoring its address and groups.
+    pub(super) fn is_for_name(&self, client: &Names) -> bool {
         let any = |patterns: &[NamePattern], name: Option<&str>| {
             patterns.is_empty() || name.is_some_and(|name| patterns.iter().any(|it| it.matches(name)))
         };
@@ -129,48 +139,96 @@ impl RuleSettings {
 
     /// Whether the rule decides on a subscription that may be granted in part. An allow rule needs only to
     /// overlap the filter; a deny rule must cover all of it.
-    fn touches(&self, client: &Names, act: &Act<'_>) -> bool {
-        let decides = |overlap| match self.permission {
-            Permission::Allow => overlap != Overlap::Nothing,
-            Permission::Deny => overlap == Overlap::Whole,
-        };
-        let has_topics = !self.topics.is_empty() || !self.topics_eq.is_empty();
-        self.action != Action::Publish
-            && (!has_topics
-                || self.topics.iter().any(|topic| decides(topic.overlap(act.topic, client)))
-                || self.topics_eq.iter().any(|topic| decides(topic.is_same(act.topic, client))))
+    pub(super) fn touches(&self, client: &Names, act: &Act<'_>) -> bool {
+        let needs_whole = self.permission == Permission::Deny;
+        self.is_about(act.kind) && self.covers(client, act, needs_whole)
     }
 
     /// Whether the rule matches an action on `topic`, which is a Topic Name or a Topic Filter.
-    fn fits(&self, client: &Names, act: &Act<'_>) -> bool {
-        let is_meant = match act.retain {
-            Some(retain) => {
-                self.action != Action::Subscribe && self.retain.is_none_or(|wanted| wanted == retain)
+    pub(super) fn fits(&self, client: &Names, act: &Act<'_>) -> bool {
+        let needs_whole = self.permission == Permission::Allow
+            || (self.action == Action::SubscribeOnly && client.are_plain());
+        self.is_about(act.kind) && self.has_qos(act.qos) && self.covers(client, act, needs_whole)
+    }
+
+    fn is_about(&self, kind: ActKind) -> bool {
+        match (kind, self.action) {
+            (ActKind::Publish { retain }, Action::All | Action::Publish) => {
+                self.retain.is_none_or(|it| it == retain)
             }
-            None => self.action != Action::Publish,
-        };
-        let has_qos = self.qos.is_empty()
-            || act.qos.map_or(self.permission == Permission::Allow, |qos| self.qos.contains(&qos));
-        if !is_meant || !has_qos {
-            return false;
+            (ActKind::Publish { .. }, _) | (_, Action::Publish) => false,
+            (_, Action::All | Action::Subscribe) => true,
+            (_, Action::Receive) => kind == ActKind::Receive,
+            (_, Action::SubscribeOnly) => kind != ActKind::Receive,
         }
-        let decides = |overlap| match self.permission {
-            Permission::Allow => overlap == Overlap::Whole,
-            Permission::Deny => overlap != Overlap::Nothing,
-        };
-        self.topics.is_empty() && self.topics_eq.is_empty()
+    }
+
+    pub(super) fn has_qos(&self, qos: Option<u8>) -> bool {
+        self.qos.is_empty() || qos.map_or(self.permission == Permission::Allow, |qos| self.qos.contains(&qos))
+    }
+
+    pub(super) fn has_topics(&self) -> bool {
+        !self.topics.is_empty() || !self.topics_eq.is_empty()
+    }
+
+    /// Whether one of the rule's topics covers the whole of the action's topic, or else any part of it.
+    fn covers(&self, client: &Names, act: &Act<'_>, needs_whole: bool) -> bool {
+        let decides = |overlap| overlap == Overlap::Whole || (overlap == Overlap::Part && !needs_whole);
+        // Allowing a literal filter allows the messages that it matches.
+        let is_delivery = matches!(act.kind, ActKind::Receive | ActKind::Reach);
+        let compare =
+            if is_delivery && self.permission == Permission::Allow { Scope::overlap } else { Scope::is_same };
+        !self.has_topics()
             || self.topics.iter().any(|topic| decides(topic.overlap(act.topic, client)))
-            || self.topics_eq.iter().any(|topic| decides(topic.is_same(act.topic, client)))
+            || self.topics_eq.iter().any(|topic| decides(compare(topic, act.topic, client)))
+    }
+}
+
+impl AsRef<Self> for RuleSettings {
+    fn as_ref(&self) -> &Self {
+        self
+    }
+}
+
+/// Displays the permission and the conditions on the action, such as `allow publish plant/%u/# qos 0 1`.
+impl fmt::Display for RuleSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.permission == Permission::Allow { "allow " } else { "deny " })?;
+        f.write_str(match self.action {
+            Action::All => "all",
+            Action::Publish => "publish",
+            Action::Subscribe | Action::SubscribeOnly => "subscribe",
+            Action::Receive => "receive",
+        })?;
+        self.topics.iter().try_for_each(|topic| write!(f, " {topic}"))?;
+        self.topics_eq.iter().try_for_each(|topic| write!(f, " eq {topic}"))?;
+        if !self.qos.is_empty() {
+            f.write_str(" qos")?;
+        }
+        self.qos.iter().try_for_each(|qos| write!(f, " {qos}"))?;
+        self.retain.iter().try_for_each(|retain| write!(f, " retain {retain}"))
     }
 }
 
 /// An action that a client requests.
-struct Act<'a> {
-    topic: &'a str,
+pub(super) struct Act<'a> {
+    /// The Topic Filter of a subscription, and otherwise a Topic Name.
+    pub(super) topic: &'a str,
     /// With `None`, the action is allowed if any QoS would be.
-    qos: Option<u8>,
-    /// The RETAIN flag of a publish; `None` for a subscription.
-    retain: Option<bool>,
+    pub(super) qos: Option<u8>,
+    pub(super) kind: ActKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ActKind {
+    Publish {
+        retain: bool,
+    },
+    Subscribe,
+    /// Getting a message.
+    Receive,
+    /// Having any subscription that matches the topic.
+    Reach,
 }
 
 /// The answer to a subscription that is wider than the rules allow.
@@ -189,10 +247,12 @@ pub enum WideSubscription {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RulesSettings {
     /// The rules of the API, and behind them those of the configuration.
-    rules: Vec<RuleSettings>,
+    pub(super) rules: Vec<RuleSettings>,
     /// The ids of the rules of the API.
-    managed: Vec<RuleId>,
+    pub(super) managed: Vec<RuleId>,
     acl_file: Option<Arc<AclFile>>,
+    /// The ACL files that take the place of `acl_file` at a listener, by the listener's name.
+    pub listener_acl_files: BTreeMap<String, Arc<AclFile>>,
     /// Whether a client with a forbidden Will may connect. The Will is dropped when it is due.
     pub drops_forbidden_will: bool,
     /// The permission when no rule matches. If unset, "deny" as soon as any rule exists.
@@ -218,6 +278,15 @@ impl RulesSettings {
     pub fn set_acl_file(&mut self, text: &str) -> Result<(), (usize, AclError)> {
         self.acl_file = Some(Arc::new(AclFile::parse(text)?));
         Ok(())
+    }
+
+    /// Gives a listener the ACL file of `own`, if that has one.
+    pub fn set_listener_acl_file(&mut self, listener: &str, own: &Self) {
+        self.listener_acl_files.extend(own.acl_file.clone().map(|file| (listener.to_owned(), file)));
+    }
+
+    pub(super) fn acl_file_of(&self, listener: Option<&str>) -> Option<&Arc<AclFile>> {
+        listener.and_then(|name| self.listener_acl_files.get(name)).or(self.acl_file.as_ref())
     }
 
     /// Adds a rule behind the others.
@@ -264,178 +333,9 @@ impl RulesSettings {
         }
     }
 
-    /// Whether every action is allowed for every client.
-    fn is_open(&self) -> bool {
-        self.rules.is_empty() && self.acl_file.is_none() && self.allows_unmatched()
-    }
-
-    fn decider(&self, number: u16) -> Decider {
-        match self.managed.get(usize::from(number)) {
-            Some(id) => Decider::Managed(*id),
-            None => Decider::Rule(number - self.managed.len() as u16),
-        }
-    }
-}
-
-/// Decides what each client may do.
-#[derive(Clone, Debug, Default)]
-pub struct Authorizer(Option<Arc<RulesSettings>>);
-
-impl Authorizer {
-    /// Creates an authorizer with these rules.
-    #[must_use]
-    pub fn new(rules: RulesSettings) -> Self {
-        Self((!rules.is_open()).then(|| Arc::new(rules)))
-    }
-
-    /// Whether authorization checks are needed at all.
-    #[must_use]
-    pub fn is_on(&self) -> bool {
-        self.0.is_some()
-    }
-
-    /// The rights of a client authenticated as `user` and connecting from `address`; `None` if it is
-    /// unrestricted.
-    #[must_use]
-    pub fn rights(
-        &self,
-        client_id: &ClientId,
-        user: Option<&Arc<str>>,
-        address: Option<IpAddr>,
-    ) -> Option<Rights> {
-        self.rights_by(client_id, user, |rule, client| rule.is_for(client, address))
-    }
-
-    /// The rights of an offline client. Its address was not recorded, so it gets the rights of every network.
-    #[must_use]
-    pub fn rights_from_anywhere(&self, client_id: &ClientId, user: Option<&Arc<str>>) -> Option<Rights> {
-        self.rights_by(client_id, user, |rule, client| {
-            rule.is_for_name(client) && (rule.addresses.is_empty() || rule.permission == Permission::Allow)
-        })
-    }
-
-    fn rights_by(
-        &self,
-        client_id: &ClientId,
-        user: Option<&Arc<str>>,
-        is_own: impl Fn(&RuleSettings, &Names) -> bool,
-    ) -> Option<Rights> {
-        let rules = Arc::clone(self.0.as_ref()?);
-        let client = Names::new(client_id.unmounted(), user.cloned());
-        let own = (0_u16..).zip(&rules.rules).filter(|(_, rule)| is_own(rule, &client));
-        let own = own.map(|(number, _)| number).collect();
-        let listed = rules.acl_file.as_ref().map(|file| file.rules_for(&client)).unwrap_or_default();
-        Some(Rights { rules, client, own, listed })
-    }
-}
-
-/// One client's rights: the rules that apply to it, selected once.
-#[derive(Clone, Debug)]
-pub struct Rights {
-    rules: Arc<RulesSettings>,
-    client: Names,
-    /// Indexes of those rules.
-    own: Box<[u16]>,
-    /// The client's rules in the ACL file, which follow from `rules` and `client`.
-    listed: [Option<Arc<[AclRule]>>; 2],
-}
-
-/// Rights are equal if they have the same client and the same rules.
-impl PartialEq for Rights {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.rules, &other.rules) && self.client == other.client && self.own == other.own
-    }
-}
-
-/// The decision on one action, and the rule that made it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verdict {
-    /// Whether the action is allowed.
-    pub is_allowed: bool,
-    by: Decider,
-}
-
-/// The part of the configuration that made a decision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Decider {
-    /// The rule with this zero-based index.
-    Rule(u16),
-    /// This rule of the API.
-    Managed(RuleId),
-    /// This line of the ACL file.
-    AclLine(usize),
-    NoMatch,
-}
-
-/// Displays the configuration key that decided.
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.by {
-            Decider::Rule(number) => write!(f, "auth.rule.{number}"),
-            Decider::Managed(id) => write!(f, "rule {id} of `flockmq rules`"),
-            Decider::AclLine(line) => write!(f, "auth.acl_file line {line}"),
-            Decider::NoMatch => f.write_str("auth.no_match"),
-        }
-    }
-}
-
-impl Rights {
-    /// Whether the client may publish such a message.
-    #[must_use]
-    pub fn to_publish(&self, topic: TopicRef<'_>, qos: u8, retain: bool) -> Verdict {
-        self.judge(&Act { topic: topic.as_str(), qos: Some(qos), retain: Some(retain) })
-    }
-
-    /// Whether the client may subscribe to the filter at this QoS, regardless of a prefix such as `$share`.
-    #[must_use]
-    pub fn to_subscribe(&self, filter: &TopicFilter, qos: u8) -> Verdict {
-        self.judge(&Act { topic: filter.as_str(), qos: Some(qos), retain: None })
-    }
-
-    /// Whether a subscription may be granted in part, which requires just one allowed topic, or none
-    /// with [`WideSubscription::Granted`].
-    #[must_use]
-    pub fn to_subscribe_in_part(&self, filter: &TopicFilter) -> Verdict {
-        let whole = Act { topic: filter.as_str(), qos: None, retain: None };
-        let verdict = self.verdict(|rule| rule.touches(&self.client, &whole));
-        Verdict { is_allowed: verdict.is_allowed || self.rules.wide == WideSubscription::Granted, ..verdict }
-    }
-
-    /// Whether the client may connect with a Will that it may not publish. Never if a rule names addresses,
-    /// because the address is unknown when the Will is due and checked again.
-    #[must_use]
-    pub fn drops_forbidden_will(&self) -> bool {
-        self.rules.drops_forbidden_will && self.rules.rules.iter().all(|rule| rule.addresses.is_empty())
-    }
-
-    /// Whether each delivery must be authorized, because a subscription may be wider than the rules allow.
-    #[must_use]
-    pub fn filters_messages(&self) -> bool {
-        self.rules.wide != WideSubscription::Refused
-    }
-
-    /// Whether the client may get messages of this topic, at whatever QoS.
-    #[must_use]
-    pub fn to_receive(&self, topic: TopicRef<'_>) -> Verdict {
-        self.judge(&Act { topic: topic.as_str(), qos: None, retain: None })
-    }
-
-    fn judge(&self, act: &Act<'_>) -> Verdict {
-        self.verdict(|rule| rule.fits(&self.client, act))
-    }
-
-    /// The verdict of the first rule that `decides`, or the default verdict if there is none.
-    fn verdict(&self, decides: impl Fn(&RuleSettings) -> bool) -> Verdict {
-        let own = self
-            .own
-            .iter()
-            .map(|number| (&self.rules.rules[usize::from(*number)], self.rules.decider(*number)));
-        let listed = self.listed.iter().flatten().flat_map(|rules| rules.iter());
-        let mut rules = own.chain(listed.map(|listed| (&listed.rule, Decider::AclLine(listed.line))));
-        match rules.find(|(rule, _)| decides(rule)) {
-            Some((rule, by)) => Verdict { is_allowed: rule.permission == Permission::Allow, by },
-            None => Verdict { is_allowed: self.rules.allows_unmatched(), by: Decider::NoMatch },
-        }
+    /// Whether every action is allowed for every client of a listener.
+    pub(super) fn is_open(&self, listener: Option<&str>) -> bool {
+        self.rules.is_empty() && self.acl_file_of(listener).is_none() && self.allows_unmatched()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The topics that a rule covers: a Topic Filter with the placeholders `%c` and `%u`. Sans-io.
 
+use std::fmt;
 use std::sync::Arc;
 
 use flockmq_mqtt::session::ClientId;
@@ -70,6 +71,13 @@ impl Names {
         self.user.as_deref()
     }
 
+    /// Whether both names can stand at any place of a topic.
+    pub(super) fn are_plain(&self) -> bool {
+        let has_dollar =
+            self.client_id().starts_with('$') || self.user().is_some_and(|user| user.starts_with('$'));
+        self.is_id_plain && self.is_user_plain && !has_dollar
+    }
+
     /// The text to substitute for a part; `None` if the name is missing or unsafe at that position.
     fn fill<'a>(&'a self, part: &'a Part, is_first: bool) -> Option<&'a str> {
         let (name, is_plain) = match part {
@@ -115,13 +123,19 @@ impl Scope {
     }
 
     /// Parses a Topic Filter in which only `%c` and `%u` are placeholders.
-    pub(super) fn with_names(text: &str) -> Result<Self, FilterError> {
+    ///
+    /// # Errors
+    /// The text is no Topic Filter.
+    pub fn with_names(text: &str) -> Result<Self, FilterError> {
         TopicFilter::parse(text)?;
         Ok(Self::of_levels(text))
     }
 
     /// Parses a Topic Filter without placeholders.
-    pub(super) fn literal(text: &str) -> Result<Self, FilterError> {
+    ///
+    /// # Errors
+    /// The text is no Topic Filter.
+    pub fn literal(text: &str) -> Result<Self, FilterError> {
         TopicFilter::parse(text)?;
         let level = |text: &str| if text.contains('%') { Level::Text(text.into()) } else { Level::new(text) };
         Ok(Self { levels: text.split('/').map(level).collect(), asks_for_user: false })
@@ -141,6 +155,14 @@ impl Scope {
                 parts.iter().any(|part| matches!(part, Part::Text(text) if resembles_placeholder(text)))
             }
             Level::Any | Level::Rest => false,
+        })
+    }
+
+    /// The levels without a wildcard or placeholder, each with its place.
+    pub(super) fn plain_levels(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.levels.iter().enumerate().filter_map(|(place, level)| match level {
+            Level::Text(text) => Some((place, &**text)),
+            Level::Any | Level::Rest | Level::Made(_) => None,
         })
     }
 
@@ -212,6 +234,25 @@ impl Scope {
     /// Whether the scope needs a User Name and this client has none.
     fn is_for_others(&self, whose: &Names) -> bool {
         self.asks_for_user && whose.user.is_none()
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (place, level) in self.levels.iter().enumerate() {
+            f.write_str(if place == 0 { "" } else { "/" })?;
+            match level {
+                Level::Text(text) => f.write_str(text)?,
+                Level::Any => f.write_str("+")?,
+                Level::Rest => f.write_str("#")?,
+                Level::Made(parts) => parts.iter().try_for_each(|part| match part {
+                    Part::Text(text) => f.write_str(text),
+                    Part::ClientId => f.write_str(CLIENT_ID),
+                    Part::UserName => f.write_str(USER_NAME),
+                })?,
+            }
+        }
+        Ok(())
     }
 }
 

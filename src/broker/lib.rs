@@ -16,6 +16,7 @@ pub mod compat;
 mod connect;
 mod context;
 mod counters;
+mod grants;
 mod inbound;
 mod persistence;
 mod publish;
@@ -56,12 +57,13 @@ pub use clients::{
 pub use connect::{Admission, Candidate, Connector, Gatekeeper, NotYet};
 use context::Context;
 pub use counters::BrokerMetrics;
-pub use flockmq_auth::{PasswordCheck, UserName};
+pub use flockmq_auth::{Denied, PasswordCheck, Proof, UserName, external};
 use flockmq_cluster::Cluster;
 pub use flockmq_cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
 use flockmq_mqtt::codec::{Packet, ReasonCode};
 use flockmq_mqtt::session::{ClientId, Request};
 use flockmq_runtime::error;
+pub use grants::Grants;
 use persistence::{DiskSpool, WallClock};
 pub use persistence::{PublishDurability, Safety};
 pub use publish::{Backpressure, Tap, TapQuery, Tapped, TooManyWatches};
@@ -109,6 +111,7 @@ pub struct Broker {
     standby: Standby,
     claims: Claims,
     gatekeeper: Gatekeeper,
+    grants: Arc<Grants>,
     connector: Connector,
     recovery: Recovery,
     admin: Admin,
@@ -368,6 +371,12 @@ impl Broker {
     #[must_use]
     pub fn gatekeeper(&self) -> &Gatekeeper {
         &self.gatekeeper
+    }
+
+    /// The permissions that clients have from `[[auth.source]]`.
+    #[must_use]
+    pub fn grants(&self) -> &Grants {
+        &self.grants
     }
 
     /// Attaches an accepted connection to a new or an existing session.

@@ -20,6 +20,7 @@ use super::bans::Bans;
 use super::clients::Clients;
 use super::connect::{Connector, Gatekeeper};
 use super::context::Context;
+use super::grants::Grants;
 use super::persistence::{DiskSpool, WallClock};
 use super::publish::{Backpressure, DelayedMessages, FanOut, PublishHandler};
 use super::recovery::Recovery;
@@ -64,14 +65,16 @@ impl Broker {
         let delivery = Delivery::new(&tables, &settings);
         let sessions = SessionKeeping::new(&tables, &delivery);
         let Tables { context, retained, clients, bans, topics, access, .. } = &tables;
-        let Delivery { fan_out, delayed, .. } = &delivery;
+        let Delivery { subscribe, auto_subscriber, fan_out, delayed, .. } = &delivery;
+        let grants = Arc::new(Grants::new(clients, topics, access, subscribe, auto_subscriber));
         Self {
             standby: Standby::new(context, clients, delayed, &sessions.takeover),
             claims: Claims::new(context, clients, access),
             gatekeeper: Gatekeeper::new(context, clients, bans, topics, access, &sessions.wills),
             connector: connector(&tables, &delivery, &sessions),
             recovery: recovery(&tables, &delivery, &sessions),
-            admin: admin(&tables, &delivery, &sessions),
+            admin: admin(&tables, &delivery, &sessions, &grants),
+            grants,
             sys: SysTopics::new(context, retained, fan_out, delayed, settings.sys_interval),
             context: tables.context,
             catch_up: tables.catch_up,
@@ -300,9 +303,9 @@ fn recovery(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> 
     )
 }
 
-fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Admin {
+fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping, grants: &Arc<Grants>) -> Admin {
     let Tables { context, retained, subscriptions, clients, topics, access, .. } = tables;
-    let Delivery { dispatcher, subscribe, fan_out, delayed, publish, .. } = delivery;
+    let Delivery { dispatcher, fan_out, delayed, publish, .. } = delivery;
     let backlogs = Arc::new(Backlogs::new(context, clients));
     Admin {
         publisher: AdminPublisher::new(context, retained, topics, fan_out, delayed, publish),
@@ -320,6 +323,6 @@ fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Adm
         backlogs,
         tap: Arc::clone(&fan_out.tap),
         retained: RetainedAdmin::new(retained),
-        access_reload: AccessReload::new(access, subscribe),
+        access_reload: AccessReload::new(access, grants),
     }
 }

@@ -13,7 +13,7 @@ use flockmq_server::{Carrier, Listener, Settings as ServerSettings};
 use super::error::{ConfigError, Origin};
 use super::kind::{boolean, duration, integer, name, parsed, path};
 use super::mqtt::{self, count};
-use super::rules::read_auth_rules;
+use super::rules::{read_auth_rules, take_acl_file};
 use super::section::{Place, Placed, Reader, Section};
 use super::transport;
 
@@ -28,6 +28,8 @@ struct ListenerDraft {
     /// The source location of `name`, if it is set.
     named_at: Option<Place>,
     auth: ListenerSettings,
+    /// The listener's own ACL file, and no other rule.
+    acl: RulesSettings,
     /// The source locations of the files that are opened at the start.
     files: Vec<Place>,
 }
@@ -90,6 +92,8 @@ fn read_one(
     let mut own = section.subsection("auth", "listener.auth")?;
     let allow_anonymous = own.take("allow_anonymous", boolean)?.map(|placed| placed.value);
     let (password_file, file_place) = own.take("password_file", path)?.map(|it| (it.value, it.place)).unzip();
+    let mut acl = RulesSettings::default();
+    take_acl_file(&mut own, &mut acl)?;
     reader.close(own);
     let auth = ListenerSettings {
         allow_anonymous,
@@ -97,7 +101,7 @@ fn read_one(
         has_certified_users: settings.has_certified_users(),
     };
     let files = tls_place.into_iter().chain(file_place).collect();
-    Ok(ListenerDraft { value: settings, place, named_at, auth, files })
+    Ok(ListenerDraft { value: settings, place, named_at, auth, acl, files })
 }
 
 impl ListenerDraft {
@@ -150,6 +154,7 @@ impl Listeners {
         }
         let password_file = password_file.map(|placed| placed.value);
         let mut settings = AuthSettings { password_file, binds_sessions, rules, ..AuthSettings::default() };
+        self.0.iter().for_each(|it| settings.rules.set_listener_acl_file(&it.value.name, &it.acl));
         let different = self.0.iter().filter(|listener| listener.auth != ListenerSettings::default());
         settings.listeners = different.map(|it| (it.value.name.clone(), it.auth.clone())).collect();
         if let Some(allow) = allow_anonymous {

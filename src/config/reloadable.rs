@@ -74,6 +74,7 @@ impl Config {
         }
         // A login that the new file drops may be needless only for ports that wait for the restart.
         self.auth.listeners = old_auth.listeners;
+        self.auth.rules.listener_acl_files = old_auth.rules.listener_acl_files;
         self.auth.allow_anonymous = old_auth.allow_anonymous;
         self.auth.password_file = old_auth.password_file;
         |key| {

@@ -39,9 +39,7 @@ pub(super) fn read_auth_rules(
     settings.no_match = no_match.map(|placed| placed.value);
     auth.fill("subscribe", word(RulesSettings::WIDE), &mut settings.wide)?;
     auth.fill("forbidden_will", word(RulesSettings::FORBIDDEN_WILL), &mut settings.drops_forbidden_will)?;
-    if let Some(Placed { value: file, place }) = auth.take("acl_file", path)? {
-        read_acl_file(&file, &mut settings).map_err(|problem| place.error(problem))?;
-    }
+    take_acl_file(auth, &mut settings)?;
     let mut asking = Vec::new();
     let sections = auth.sections("rule", AUTH_RULE)?;
     let sections = sections.unwrap_or_else(|| vec![reader.stand_in(AUTH_RULE, format!("{AUTH_RULE}.0"))]);
@@ -50,6 +48,12 @@ pub(super) fn read_auth_rules(
         reader.close(section);
     }
     Ok((settings, asking))
+}
+
+/// Reads the `acl_file` of `[auth]` or `[listener.auth]`.
+pub(super) fn take_acl_file(section: &mut Section, settings: &mut RulesSettings) -> Result<(), ConfigError> {
+    let Some(Placed { value: file, place }) = section.take("acl_file", path)? else { return Ok(()) };
+    read_acl_file(&file, settings).map_err(|problem| place.error(problem))
 }
 
 fn read_acl_file(file: &Path, settings: &mut RulesSettings) -> Result<(), String> {
@@ -72,6 +76,7 @@ fn add_auth_rule(
     let mut rule = RuleSettings::new(permission.as_ref().map_or(allow, |placed| placed.value));
     section.fill("action", word(RuleSettings::ACTIONS), &mut rule.action)?;
     let user = section.fill("user", entries(parsed(RuleSettings::name)), &mut rule.users)?;
+    section.fill("group", entries(parsed(RuleSettings::name)), &mut rule.groups)?;
     section.fill("client_id", entries(parsed(RuleSettings::name)), &mut rule.client_ids)?;
     section.fill("address", entries(network), &mut rule.addresses)?;
     let topic = section.fill("topic", entries(parsed(RuleSettings::topic)), &mut rule.topics)?;

@@ -9,6 +9,7 @@ mod tests;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use flockmq_auth::Authenticator;
 use flockmq_broker::{Broker, Burst, ChangedUsers};
@@ -29,6 +30,8 @@ use crate::config::{Basis, Changed, Config, ConfigError};
 
 /// Number of clients rechecked before yielding.
 pub(super) const CLIENTS_AT_ONCE: usize = 200;
+/// Longest time for which a reload waits until the sources have renewed the grants of connected clients.
+const GRANTS_WAIT_MAX: Duration = Duration::from_secs(2);
 const STOPPING: &str = "the node is stopping";
 
 /// The process around a node, which has the sources of the configuration and the log.
@@ -177,6 +180,8 @@ impl Reloader {
         })?;
         let (reloaded, changed_users) = self.parts.apply(prepared);
         recheck_clients(&self.parts.broker, changed_users).await;
+        // After the wait the renewals go on in the background.
+        _ = tokio::time::timeout(GRANTS_WAIT_MAX, self.parts.listeners.grants().refresh(None)).await;
         info!(
             users = reloaded.users,
             http_users = reloaded.http_users,

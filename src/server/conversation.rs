@@ -5,6 +5,7 @@ mod admitted;
 mod last_packets;
 mod refusals;
 mod screening;
+mod sources;
 
 use std::cell::OnceCell;
 use std::cell::RefCell;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use flockmq_broker::external::{Login, without_token};
 use flockmq_broker::{Admission, Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
 use flockmq_mqtt::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode};
 use flockmq_mqtt::session::{Negotiated, Settings};
@@ -79,6 +81,9 @@ pub(super) enum Stage {
     New,
     /// Waiting for the password check. Reading is paused, and packets behind the CONNECT wait.
     Checking(Box<Negotiated>, Box<PasswordCheck>),
+    /// Waiting for the sources: for their decision on the login if there is one, and for the permissions that the
+    /// CONNECT needs. Reading is paused.
+    Asking(Box<Negotiated>, Option<Box<Login>>),
     /// Enhanced authentication is in progress, through AUTH packets [MQTT5-4.12].
     Proving(Box<Candidate>),
     /// Waiting for the client's earlier connections. Reading is paused, and packets on this connection wait.
@@ -190,6 +195,11 @@ impl Conversation {
             {
                 return end;
             }
+            while matches!(self.stage, Stage::Asking(..)) {
+                if let Err(end) = Box::pin(self.ask_sources()).await {
+                    return end;
+                }
+            }
             if self.is_behind() || matches!(self.stage, Stage::Following(..)) {
                 if let Err(end) = Box::pin(self.follow()).await {
                     return end;
@@ -204,6 +214,9 @@ impl Conversation {
             }
             if let Stage::TurnedAway(until) = self.stage {
                 return Box::pin(self.turn_away(until)).await;
+            }
+            if self.may_have_questions() {
+                Box::pin(self.ask_about_packet()).await;
             }
             let broker = &self.shared.broker;
             let turn =
@@ -308,7 +321,11 @@ impl Conversation {
     fn is_waiting(&self) -> bool {
         let is_waiting = matches!(
             self.stage,
-            Stage::Checking(..) | Stage::Following(..) | Stage::Claiming(..) | Stage::TurnedAway(_)
+            Stage::Checking(..)
+                | Stage::Asking(..)
+                | Stage::Following(..)
+                | Stage::Claiming(..)
+                | Stage::TurnedAway(_)
         );
         is_waiting || self.is_behind()
     }
@@ -318,6 +335,7 @@ impl Conversation {
             Stage::Attached(attached) => Some(attached),
             Stage::New
             | Stage::Checking(..)
+            | Stage::Asking(..)
             | Stage::Proving(_)
             | Stage::Following(..)
             | Stage::Claiming(..)
@@ -355,23 +373,7 @@ impl Conversation {
         let source = Source::of(address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
         let user = check.user().as_str().to_owned();
         let checking = shared.password_checks.run(source, &user, move || check.run());
-        tokio::pin!(checking);
-        let mut has_left = false;
-        let checked = loop {
-            tokio::select! {
-                checked = &mut checking => break checked,
-                () = self.connection.overdue() => return Err(self.on_overdue()),
-                () = self.connection.hung_up(), if !has_left => {
-                    // Packets sent behind the CONNECT are processed even if the client has closed its side
-                    // [MQTT5-3.1.4].
-                    has_left = true;
-                    if !self.has_said_more() {
-                        debug!(%user, "client gone before its password was checked");
-                        return Err(End::Network);
-                    }
-                }
-            }
-        };
+        let checked = self.await_login(checking).await?.ok_or_else(|| self.on_timeout("login_timeout"))?;
         if checked == Ok(None) {
             self.delay_refusal().await;
         }
@@ -382,6 +384,29 @@ impl Conversation {
             this.on_granted(now, Box::new(granted), None, burst)?;
             this.on_backlog(now, burst)
         })
+    }
+
+    /// Waits for a step of the login; `None` at the connect timeout.
+    async fn await_login<T>(&mut self, step: impl Future<Output = T>) -> Result<Option<T>, End> {
+        tokio::pin!(step);
+        let mut has_left = false;
+        loop {
+            tokio::select! {
+                outcome = &mut step => return Ok(Some(outcome)),
+                () = self.connection.overdue() => return Ok(None),
+                () = self.connection.hung_up(), if !has_left => {
+                    // Packets sent behind the CONNECT are processed even if the client has closed its side
+                    // [MQTT5-3.1.4].
+                    has_left = true;
+                    if !self.has_said_more() {
+                        let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
+                        let user = names.and_then(|(_, user)| user.as_deref());
+                        debug!(user, "client gone before its password was checked");
+                        return Err(End::Network);
+                    }
+                }
+            }
+        }
     }
 
     /// The end of the current pause, if the client has exceeded its rate limit.
@@ -425,6 +450,12 @@ impl Conversation {
         it.is_some_and(|it| {
             self.shared.broker.backpressure().must_wait(now, &it.client, it.generation, publish)
         })
+    }
+
+    /// Whether this packet has to wait for a source's answer, and the client with it.
+    fn must_ask(&self, now: Instant, packet: &Packet<'_>) -> bool {
+        let grants = self.shared.broker.grants();
+        grants.may_ask() && self.attached().is_some_and(|it| grants.must_wait(now, it, packet))
     }
 
     /// Takes the listener's new rates after a reload.
@@ -567,6 +598,10 @@ impl Conversation {
                     self.has_backlog = true;
                     return Ok(used);
                 }
+                Ok(packet) if self.must_ask(now, &packet) => {
+                    self.has_backlog = true;
+                    return Ok(used);
+                }
                 Ok(Packet::Publish(_)) if !self.may_publish(now) => return Ok(used),
                 Ok(Packet::Connect(connect)) if self.follows_older(connect.client_id) => return Ok(used),
                 Ok(packet) => {
@@ -622,6 +657,7 @@ impl Conversation {
             // No packet is handled in these stages.
             (
                 Stage::Checking(..)
+                | Stage::Asking(..)
                 | Stage::Following(..)
                 | Stage::Claiming(..)
                 | Stage::Attached(_)
@@ -636,7 +672,8 @@ impl Conversation {
         self.version = connect.version;
         if let Some(entrance) = &mut self.entrance {
             entrance.packet_size_max = connect.properties.packet_size_max.map_or(u32::MAX, |size| size.get());
-            let user = connect.user_name.filter(|name| !name.is_empty()).map(str::to_owned);
+            let user =
+                connect.user_name.filter(|name| !name.is_empty()).map(without_token).map(str::to_owned);
             entrance.names = Some(Box::new((connect.client_id.to_owned(), user)));
         }
         if let Some(away) = self.busy() {
@@ -705,6 +742,10 @@ impl Conversation {
                 self.wait_for_node(&negotiated.client_id)?;
                 self.stage = Stage::Checking(negotiated, Box::new(check));
             }
+            Admission::Source(negotiated, login) => {
+                self.wait_for_node(&negotiated.client_id)?;
+                self.stage = Stage::Asking(negotiated, Some(login));
+            }
             Admission::Challenged(candidate, packet) => {
                 self.stage = Stage::Proving(candidate);
                 // Only challenges were written so far and each was answered, so a few bytes fit in the socket
@@ -720,13 +761,17 @@ impl Conversation {
     }
 
     fn on_overdue(&self) -> End {
-        match self.attached() {
-            Some(it) => {
-                self.shared.broker.clients().refuse(&it.client, it.generation, ReasonCode::KeepAliveTimeout)
+        let has_connect = self.is_behind() || self.entrance.as_ref().is_some_and(|it| it.names.is_some());
+        match &self.stage {
+            Stage::Attached(it) => {
+                self.shared.broker.clients().refuse(&it.client, it.generation, ReasonCode::KeepAliveTimeout);
+                End::Ours
             }
-            None => self.refuse_silently("connect_timeout"),
+            Stage::Proving(_) => self.on_timeout("exchange_timeout"),
+            Stage::TurnedAway(_) => self.on_timeout(ReasonCode::ServerBusy.name()),
+            _ if has_connect => self.on_timeout("session_timeout"),
+            _ => self.on_timeout("connect_timeout"),
         }
-        End::Ours
     }
 }
 
@@ -734,6 +779,7 @@ impl Drop for Conversation {
     fn drop(&mut self) {
         if let Some(it) = self.attached() {
             self.shared.broker.lifecycle().on_closed(clock::now(), &it.client, it.generation);
+            self.shared.grants.on_closed(it);
         }
     }
 }

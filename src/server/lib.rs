@@ -12,6 +12,7 @@ mod connection;
 mod conversation;
 mod counters;
 mod gate;
+mod grants;
 mod listeners;
 mod login_backoff;
 mod logins;
@@ -47,6 +48,7 @@ use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::tls::{Certificates, Loaded};
 use flockmq_runtime::trace::Tracer;
 use flockmq_runtime::{info, warn};
+pub use grants::{AccessTrial, GrantKeepers, GrantsRenewed, LoginTrial};
 pub use listeners::{Listeners, Prepared};
 use newcomers::Newcomers;
 use parking_lot::Mutex;
@@ -82,6 +84,7 @@ pub struct Shared {
     tracer: Arc<Tracer>,
     tasks: Tasks,
     password_checks: Arc<PasswordChecks>,
+    grants: GrantKeepers,
     /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
     connect_queue: Arc<ConnectQueue>,
@@ -182,13 +185,15 @@ impl Shared {
     /// Starts the task that enforces idle timeouts, which runs until `tasks` are asked to stop.
     #[must_use]
     pub fn start(broker: Arc<Broker>, metrics: Arc<Metrics>, tasks: &Tasks) -> Arc<Self> {
+        let password_checks = PasswordChecks::new(tasks.clone());
         let shared = Arc::new(Self {
+            grants: GrantKeepers::new(&broker, tasks, &password_checks),
             broker,
             tracer: Tracer::new(metrics.black_box.clone()),
             counters: ServerMetrics::new(&metrics),
             metrics,
             tasks: tasks.clone(),
-            password_checks: PasswordChecks::new(tasks.clone()),
+            password_checks,
             unfinished: Arc::default(),
             connect_queue: Arc::default(),
             newcomers: Arc::default(),

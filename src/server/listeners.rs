@@ -9,7 +9,7 @@ use flockmq_runtime::trace::Tracer;
 
 use super::acceptor::Acceptor;
 use super::settings::{Listener, Settings};
-use super::{BindError, Shared};
+use super::{BindError, GrantKeepers, Shared};
 
 /// A handle to the running listeners.
 #[derive(Clone)]
@@ -29,6 +29,12 @@ impl Listeners {
     #[must_use]
     pub fn tracer(&self) -> Arc<Tracer> {
         Arc::clone(&self.shared.tracer)
+    }
+
+    /// The keepers of the connections' grants.
+    #[must_use]
+    pub fn grants(&self) -> GrantKeepers {
+        self.shared.grants.clone()
     }
 
     /// Reads the certificates of settings that the running ones [can become](Settings::can_become). Blocks on the disk.

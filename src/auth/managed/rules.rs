@@ -181,6 +181,7 @@ impl ManagedRule {
                 RuleAction::Subscribe => Action::Subscribe,
             },
             users: each("user", &self.user, RuleSettings::name)?,
+            groups: Vec::new(),
             client_ids: each("client_id", &self.client_id, RuleSettings::name)?,
             addresses: each("address", &self.address, network)?,
             topics: each("topic", &self.topic, RuleSettings::topic)?,

@@ -1,4 +1,8 @@
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
+
 use super::*;
+use crate::{Authorizer, Rights};
 
 fn rule(permission: Permission, action: Action, topics: &[&str]) -> RuleSettings {
     let topics = topics.iter().map(|topic| RuleSettings::topic(topic).unwrap()).collect();

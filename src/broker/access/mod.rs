@@ -5,11 +5,13 @@
 
 mod ownership;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
+use flockmq_auth::external::ClientGrant;
 use flockmq_auth::managed::{ManagedUsers, RuleId};
-use flockmq_auth::{Authenticator, Authorizer, Rights, RuleSettings, RulesSettings};
+use flockmq_auth::{Authenticator, Authorizer, Rights, RuleSettings, RulesSettings, Subject, Verdict};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::message::Publication;
 use flockmq_mqtt::session::{ClientId, Negotiated, Snapshot, Subscription};
@@ -22,6 +24,9 @@ use super::clients::{Client, Clients};
 use super::context::Context;
 use super::topics::{Destination, TopicRules};
 
+/// The reason code for an action on which a source has failed to decide.
+pub(super) const UNANSWERED: ReasonCode = ReasonCode::ImplementationSpecificError;
+
 /// The credentials and access rules in force.
 pub(super) struct Access {
     context: Context,
@@ -33,6 +38,10 @@ pub(super) struct Access {
     managed_users: OnceLock<Arc<ManagedUsers>>,
     /// The two sources of the authorizer: the rules of the configuration and those of the API.
     rules: Mutex<(RulesSettings, Vec<(RuleId, RuleSettings)>)>,
+    /// Whether there has been a source, and one that is asked about single actions. Grants outlive a reload, so
+    /// neither is ever cleared.
+    has_had_sources: AtomicBool,
+    has_asked: AtomicBool,
 }
 
 impl Access {
@@ -46,6 +55,8 @@ impl Access {
             context: context.clone(),
             clients: Arc::clone(clients),
             topics: Arc::clone(topics),
+            has_had_sources: AtomicBool::new(authenticator.chain().is_some()),
+            has_asked: AtomicBool::new(authenticator.coverage(None).asks),
             authenticator: ArcSwap::from_pointee(authenticator),
             authorizer: ArcSwap::default(),
             managed_users: OnceLock::new(),
@@ -55,29 +66,57 @@ impl Access {
 
     /// Returns the rights of a connecting client; `None` means unrestricted.
     pub(super) fn rights(&self, negotiated: &Negotiated) -> Option<Arc<Rights>> {
-        let Negotiated { client_id, user, address, .. } = negotiated;
-        self.authorizer.load().rights(client_id, user.as_ref(), *address).map(Arc::new)
+        self.authorizer.load().rights_of(subject_of(negotiated, grant_of(negotiated).as_ref())).map(Arc::new)
     }
 
+    pub(super) fn has_had_sources(&self) -> bool {
+        self.has_had_sources.load(Ordering::SeqCst)
+    }
+
+    #[inline]
+    pub(super) fn has_asked(&self) -> bool {
+        self.has_asked.load(Ordering::Relaxed)
+    }
+
+    /// Whether a source has yet to give its rules to a client that the node has let in by itself.
+    pub(super) fn lacks_grant(&self, negotiated: &Negotiated) -> bool {
+        let listener = negotiated.settings().listener.as_deref();
+        negotiated.grant.is_none() && self.authenticator.load().coverage(listener).restricts_all
+    }
+
+    /// Judges the Will of a CONNECT. One on which a source has yet to decide passes, and is judged again after that.
+    ///
     /// # Errors
     /// 0x87: the client may not publish its Will. A Will without a valid destination passes, since it is
     /// dropped anyway.
-    pub(super) fn authorize_will(&self, negotiated: &Negotiated) -> Result<(), ReasonCode> {
-        let (Some(will), Some(rights)) = (negotiated.will(), self.rights(negotiated)) else { return Ok(()) };
+    pub(super) fn authorize_will(&self, negotiated: &mut Negotiated) -> Result<(), ReasonCode> {
+        let Some(will) = negotiated.will().filter(|_| !self.lacks_grant(negotiated)) else { return Ok(()) };
+        let Some(rights) = self.rights(negotiated) else { return Ok(()) };
         let (topic, qos, retain) = will.heading();
         let Ok(destination) = self.topics.look_up_destination(topic) else { return Ok(()) };
-        let verdict = rights.to_publish(final_topic(destination, topic), qos as u8, retain);
-        if verdict.is_allowed || rights.drops_forbidden_will() {
+        let judge = |rights: &Rights| rights.to_publish(final_topic(destination, topic), qos as u8, retain);
+        let verdict = judge(&rights);
+        if verdict.is_allowed || verdict.is_unanswered() {
             return Ok(());
         }
         debug!(client = %negotiated.client_id, %topic, rule = %verdict, "a Will is refused");
-        Err(ReasonCode::NotAuthorized)
+        if !rights.drops_forbidden_will() {
+            return Err(ReasonCode::NotAuthorized);
+        }
+        // The check of a due Will knows neither the grant nor the listener.
+        if rights.grant().is_some()
+            || self.allows_later(&negotiated.client_id, negotiated.user.as_ref(), judge)
+        {
+            self.context.metrics.dropped(DropReason::NotAuthorized).inc();
+            negotiated.drop_will();
+        }
+        Ok(())
     }
 
     /// Checks a publish against the client's `rights` and counts a refusal. `None` means unrestricted.
     ///
     /// # Errors
-    /// 0x87: the client may not publish the message.
+    /// 0x87: the client may not publish the message. [`UNANSWERED`]: its source has failed.
     pub(super) fn authorize_publish<'a>(
         &self,
         client: &Client,
@@ -92,15 +131,17 @@ impl Access {
             return Ok(destination);
         }
         debug!(client = %client.id(), %topic, rule = %verdict, "a message is refused");
-        self.context.metrics.dropped(DropReason::NotAuthorized).inc();
-        Err(ReasonCode::NotAuthorized)
+        let reason =
+            if verdict.is_unanswered() { DropReason::AuthUnavailable } else { DropReason::NotAuthorized };
+        self.context.metrics.dropped(reason).inc();
+        Err(refusal(verdict))
     }
 
     /// Whether the current rules, which may have changed, still allow a client's Will or delayed message.
     /// `author` is the User Name, empty for an anonymous client; `None` skips the check.
     pub(super) fn may_still_publish(&self, author: Option<&Arc<str>>, publication: &Publication<'_>) -> bool {
-        let authorizer = self.authorizer.load();
-        let (Some(author), Some(client), true) = (author, publication.publisher, authorizer.is_on()) else {
+        let is_on = self.authorizer.load().is_on();
+        let (Some(author), Some(client), true) = (author, publication.publisher, is_on) else {
             return true;
         };
         let (Ok(client), Ok(destination)) =
@@ -109,12 +150,31 @@ impl Access {
             return true;
         };
         let user = Some(author).filter(|author| !author.is_empty());
-        let rights = authorizer.rights_from_anywhere(&client, user);
         let topic = final_topic(destination, publication.topic);
-        rights.is_none_or(|it| it.to_publish(topic, publication.qos as u8, publication.retain).is_allowed)
+        self.allows_later(&client, user, |rights| {
+            rights.to_publish(topic, publication.qos as u8, publication.retain)
+        })
     }
 
-    /// Replaces each filter that the client may not subscribe to with reason code 0x87.
+    /// Judges an action of a client of which only the names are left. If a grant may have allowed the action, only a
+    /// local denial stops it.
+    fn allows_later(
+        &self,
+        client: &ClientId,
+        user: Option<&Arc<str>>,
+        judge: impl Fn(&Rights) -> Verdict,
+    ) -> bool {
+        let (authenticator, authorizer) = (self.authenticator.load(), self.authorizer.load());
+        let coverage = authenticator.coverage(None);
+        let may_be_granted = coverage.restricts_all
+            || (coverage.logs_in && user.is_none_or(|user| !authenticator.is_local(user)));
+        let mut verdicts =
+            authorizer.rights_at_each_listener(client, user).map(|rights| rights.as_ref().map(&judge));
+        verdicts
+            .any(|verdict| verdict.is_none_or(|it| it.is_allowed || (may_be_granted && it.is_unmatched())))
+    }
+
+    /// Replaces each filter that the client may not subscribe to with the reason code.
     pub(super) fn authorize_filters(
         &self,
         client: &Client,
@@ -124,26 +184,30 @@ impl Access {
         for entry in filters {
             let Ok(subscription) = entry else { continue };
             if let Err(reason) = may_have(rights, subscription) {
-                debug!(client = %client.id(), filter = %subscription.filter, "a subscription is refused");
-                self.context
-                    .counters
-                    .filters_refused
-                    .get_or_create(&ReasonLabel { reason: "not_authorized" })
-                    .inc();
+                self.count_refused(client, subscription, reason);
                 *entry = Err(reason);
             }
         }
     }
 
+    fn count_refused(&self, client: &Client, subscription: &Subscription, code: ReasonCode) {
+        let reason = if code == UNANSWERED { "auth_unavailable" } else { "not_authorized" };
+        debug!(client = %client.id(), filter = %subscription.filter, reason, "a subscription is refused");
+        self.context.counters.filters_refused.get_or_create(&ReasonLabel { reason }).inc();
+    }
+
     /// Returns the rights of a client, connected or not, with a caveat if they are only an estimate. `None`
     /// means unrestricted.
     pub(super) fn look_up_rights(&self, client_id: &str) -> Option<(Arc<Rights>, &'static str)> {
-        if !self.authorizer.load().is_on() {
+        if !self.authorizer.load().is_on() && !self.has_had_sources() {
             return None;
         }
         let client = self.clients.get(client_id);
         if let Some(rights) = client.as_ref().and_then(|client| client.rights()) {
             return Some((rights, ""));
+        }
+        if client.as_ref().is_some_and(|client| client.with_state(|state| state.is_connected())) {
+            return None;
         }
         let user = client.and_then(|client| client.with_state(|state| state.session.user().cloned()));
         let client_id = ClientId::parse(client_id, usize::MAX).ok()?;
@@ -155,9 +219,18 @@ impl Access {
     /// merged into its own. A client that connects later is checked at that time.
     pub(super) fn withhold_from(&self, client: &Client, arrived: &mut Snapshot) {
         let Some(rights) = client.rights() else { return };
-        let mut subscriptions: Vec<_> = arrived.subscriptions.drain(..).map(Ok).collect();
-        self.authorize_filters(client, Some(&rights), &mut subscriptions);
-        arrived.subscriptions.extend(subscriptions.into_iter().flatten());
+        if lacks_answers(&rights, || arrived.subscriptions.clone()) {
+            // Nothing can wait for a source here. The next CONNECT asks it, and until then the session keeps everything.
+            let (generation, detail) =
+                (client.generation(), "subscriptions have arrived that its source must judge");
+            client.close_because(generation, ReasonCode::ServerBusy, &detail);
+            if client.with_state(|state| !state.is_staying() && state.rights.take().is_some()) {
+                return;
+            }
+        }
+        for refused in arrived.subscriptions.extract_if(.., |it| !to_keep(&rights, it).is_allowed) {
+            self.count_refused(client, &refused, ReasonCode::NotAuthorized);
+        }
         let withheld = arrived.withhold(|message| rights.to_receive(message.topic().as_ref()).is_allowed);
         client.with_state(|state| {
             state.queue_metrics.account().add(Arrival::Moved, withheld);
@@ -177,6 +250,8 @@ impl Access {
         if let Some(users) = self.managed_users.get() {
             authenticator.add_managed(users);
         }
+        self.has_had_sources.fetch_or(authenticator.chain().is_some(), Ordering::SeqCst);
+        self.has_asked.fetch_or(authenticator.coverage(None).asks, Ordering::SeqCst);
         self.authenticator.store(Arc::new(authenticator));
     }
 
@@ -204,24 +279,51 @@ impl Access {
     }
 }
 
-/// Whether a client of these rights may have a subscription. `None` stands for all rights.
+/// Whether a client of these rights may make a subscription. `None` stands for all rights.
 ///
 /// # Errors
-/// 0x87: it may not.
+/// 0x87: it may not. [`UNANSWERED`]: its source has failed.
 pub(super) fn may_have(rights: Option<&Rights>, subscription: &Subscription) -> Result<(), ReasonCode> {
-    let (filter, qos) = (&subscription.filter.filter, subscription.options.qos as u8);
-    let is_allowed = rights.is_none_or(|rights| {
-        // Never filter a shared subscription: the group would lose the messages that one member may not
-        // receive.
-        let is_filtered = rights.filters_messages() && subscription.filter.share().is_none();
-        let is_whole = rights.to_subscribe(filter, qos).is_allowed;
-        is_whole || is_filtered && rights.to_subscribe_in_part(filter).is_allowed
-    });
-    if is_allowed { Ok(()) } else { Err(ReasonCode::NotAuthorized) }
+    let refused = rights.map(|rights| to_add(rights, subscription)).filter(|verdict| !verdict.is_allowed);
+    refused.map_or(Ok(()), |verdict| Err(refusal(verdict)))
+}
+
+/// The verdict on a new subscription.
+pub(super) fn to_add(rights: &Rights, Subscription { filter, options, .. }: &Subscription) -> Verdict {
+    rights.to_add_subscription(&filter.filter, options.qos as u8, filter.share().is_some())
+}
+
+/// The verdict on a subscription that the session has already.
+pub(super) fn to_keep(rights: &Rights, Subscription { filter, options, .. }: &Subscription) -> Verdict {
+    rights.to_keep_subscription(&filter.filter, options.qos as u8)
+}
+
+/// Whether a source has yet to decide on one of a session's subscriptions.
+pub(super) fn lacks_answers(rights: &Rights, subscriptions: impl FnOnce() -> Vec<Subscription>) -> bool {
+    rights.asks() && subscriptions().iter().any(|it| to_keep(rights, it).is_unanswered())
+}
+
+fn refusal(verdict: Verdict) -> ReasonCode {
+    if verdict.is_unanswered() { UNANSWERED } else { ReasonCode::NotAuthorized }
+}
+
+pub(super) fn grant_of(negotiated: &Negotiated) -> Option<Arc<ClientGrant>> {
+    negotiated.grant.clone()?.downcast().ok()
+}
+
+pub(super) fn subject_of<'a>(negotiated: &'a Negotiated, grant: Option<&'a Arc<ClientGrant>>) -> Subject<'a> {
+    let (Negotiated { client_id, user, address, .. }, settings) = (negotiated, negotiated.settings());
+    Subject {
+        client_id,
+        user: user.as_ref(),
+        address: *address,
+        listener: settings.listener.as_deref(),
+        grant,
+    }
 }
 
 /// Returns the topic on which the message is finally published.
-fn final_topic<'a>(destination: Destination<'a>, topic: TopicRef<'a>) -> TopicRef<'a> {
+pub(super) fn final_topic<'a>(destination: Destination<'a>, topic: TopicRef<'a>) -> TopicRef<'a> {
     match destination {
         Destination::Now => topic,
         Destination::Later(delay) => delay.topic,

@@ -9,13 +9,16 @@ use flockmq_auth::{Authenticator, RuleSettings, RulesSettings};
 use flockmq_mqtt::codec::ReasonCode;
 
 use crate::access::Access;
-use crate::clients::{Burst, Client};
-use crate::subscribe::SubscribeHandler;
+use crate::clients::{Attached, Burst, Client, ClientState};
+use crate::grants::Grants;
+
+/// The cause for closing a client of a source whose name has become a local user's.
+const NAME_TAKEN: &str = "a password file or the API has a user of its name now";
 
 /// Applies new credentials and rules to connected clients.
 pub struct AccessReload {
     access: Arc<Access>,
-    subscribe: Arc<SubscribeHandler>,
+    grants: Arc<Grants>,
 }
 
 /// The users whose credentials a reload has changed, by listener.
@@ -40,8 +43,8 @@ pub struct ConfiguredAccess {
 }
 
 impl AccessReload {
-    pub(crate) fn new(access: &Arc<Access>, subscribe: &Arc<SubscribeHandler>) -> Self {
-        Self { access: Arc::clone(access), subscribe: Arc::clone(subscribe) }
+    pub(crate) fn new(access: &Arc<Access>, grants: &Arc<Grants>) -> Self {
+        Self { access: Arc::clone(access), grants: Arc::clone(grants) }
     }
 
     /// Replaces the credentials and rules. [`AccessReload::hold_to_access`] applies them to connected
@@ -70,13 +73,19 @@ impl AccessReload {
     pub fn hold_to_managed_users(&self, client: &Arc<Client>, changed: &BTreeSet<String>) {
         let known = client.with_state(|state| {
             let user = state.session.user().filter(|_| state.is_connected())?;
-            Some((state.generation, Arc::clone(user), state.session.settings().listener.clone()))
+            Some((
+                state.generation,
+                Arc::clone(user),
+                is_from_source(state),
+                state.session.settings().listener.clone(),
+            ))
         });
-        let Some((generation, user, listener)) = known else { return };
+        let Some((generation, user, is_from_source, listener)) = known else { return };
         let all = self.access.authenticator();
         let authenticator = all.of(listener.as_deref());
         let detail = match &*user {
-            user if !authenticator.is_managed(user) => return,
+            user if is_from_source && all.is_local(user) => NAME_TAKEN,
+            user if is_from_source || !authenticator.is_managed(user) => return,
             user if !authenticator.knows(Some(user)) => "its user has been removed",
             user if changed.contains(user) => "its user has another password now",
             _ => return,
@@ -116,14 +125,16 @@ impl AccessReload {
         let known = client.with_state(|state| {
             let is_connected = state.is_connected();
             let listener = state.session.settings().listener.clone();
-            is_connected.then(|| (state.generation, state.session.user().cloned(), state.address(), listener))
+            is_connected
+                .then(|| (state.generation, state.session.user().cloned(), is_from_source(state), listener))
         });
-        let Some((generation, user, address, listener)) = known else { return };
+        let Some((generation, user, is_from_source, listener)) = known else { return };
         let all = self.access.authenticator();
         let (authenticator, earlier) = (all.of(listener.as_deref()), changed.earlier.of(listener.as_deref()));
         let changed =
             changed.by_listener.entry(listener).or_insert_with(|| authenticator.changed_since(earlier));
         let obstacle = match user.as_deref() {
+            user if is_from_source => user.filter(|user| all.is_local(user)).map(|_| NAME_TAKEN),
             user if !authenticator.knows(user) => {
                 Some("its user is not known any more, or it is anonymous and may not be so any more")
             }
@@ -134,15 +145,11 @@ impl AccessReload {
             client.close_because(generation, ReasonCode::NotAuthorized, &detail);
             return;
         }
-        let rights = self.access.authorizer().rights(client.id(), user.as_ref(), address.map(|it| it.ip()));
-        let rights = rights.map(Arc::new);
-        if let Some(rights) = &rights {
-            self.subscribe.revoke(now, client, rights, false, burst);
-        }
-        client.with_state(|state| {
-            if state.generation == generation {
-                state.withhold(rights);
-            }
-        });
+        self.grants.enforce(now, &Attached { client: Arc::clone(client), generation }, None, burst);
     }
+}
+
+/// Whether a source has let the client in.
+fn is_from_source(state: &ClientState) -> bool {
+    state.subject().grant.is_some_and(|grant| grant.current().source.is_some())
 }

@@ -119,7 +119,7 @@ impl Bans {
 
     /// # Errors
     /// 0x8A: the client is banned, by its name, its user or its address.
-    pub(super) fn check(
+    pub fn check(
         &self,
         client_id: &str,
         user: Option<&str>,

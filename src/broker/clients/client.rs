@@ -183,6 +183,7 @@ pub enum Duty {
 }
 
 /// A connection that has its session.
+#[derive(Clone)]
 pub struct Attached {
     /// The client.
     pub client: Arc<Client>,
@@ -278,7 +279,12 @@ impl Client {
             let steps = Steps::from_iter([(copies.publication().tag, step)]);
             state.queue_metrics.black_box().record_for_client(self.id.as_str(), &steps);
         };
-        if delivery.share.is_none() && is_withheld(state.rights.as_deref(), copies.publication().topic) {
+        if is_withheld(state.rights.as_deref(), copies.publication().topic) {
+            if delivery.share.is_some() {
+                // No other member has taken the group's copy.
+                state.queue_metrics.account().add(Came::Published, 1);
+                state.queue_metrics.on_dropped(DropReason::NotAuthorized, 1);
+            }
             record(&state, Step::NotAuthorized);
             return false;
         }
@@ -327,7 +333,8 @@ impl Client {
     ) -> Offered {
         let mut state = self.state.lock();
         state.look_at_room();
-        let is_possible = state.room_max(copies.publication().qos.min(delivery.qos_max)) >= least;
+        let is_possible = state.room_max(copies.publication().qos.min(delivery.qos_max)) >= least
+            && !is_withheld(state.rights.as_deref(), copies.publication().topic);
         let ClientState { session, outbox, .. } = &mut *state;
         let enqueued = session.enqueued();
         if !is_possible || !session.offer(now, copies, delivery, least, outbox) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_auth::{Exchange, Rights};
+use flockmq_auth::{Exchange, Rights, Subject};
 use flockmq_cluster::{MoveId, NodeId, Stamp, WillReplica};
 use flockmq_mqtt::codec::{Qos, ReasonCode};
 use flockmq_mqtt::message::MessageId;
@@ -362,9 +362,25 @@ impl ClientState {
         self.away.as_ref().map(|away| away.since)
     }
 
+    /// The facts on which the rights of the current or last connection depend.
+    pub(crate) fn subject(&self) -> Subject<'_> {
+        Subject {
+            client_id: self.session.client_id(),
+            user: self.session.user(),
+            address: self.address().map(|address| address.ip()),
+            listener: self.session.settings().listener.as_deref(),
+            grant: self.rights.as_ref().and_then(|rights| rights.grant()),
+        }
+    }
+
     /// Sets the rights of a new connection and drops the queued messages that they do not allow.
     pub(crate) fn withhold(&mut self, rights: Option<Arc<Rights>>) {
-        if let Some(new) = rights.as_deref().filter(|new| self.rights.as_deref() != Some(new)) {
+        // Equal rights stay, because they know whether the subscriptions need filtering.
+        if self.rights == rights {
+            return;
+        }
+        self.replays.iter_mut().for_each(|replays| replays.set_rights(rights.clone()));
+        if let Some(new) = &rights {
             let (session, out) = self.session_and_outbox();
             session.withhold(|message| new.to_receive(message.topic().as_ref()).is_allowed, out);
             if let Some(kept) = &mut self.kept {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use flockmq_auth::external::{ClientGrant, Grant, Login};
 use flockmq_auth::{Denied, Exchange, PasswordCheck, Presented, Proof, Step, UserName};
 use flockmq_mqtt::codec::{Auth, Connect, ReasonCode, UserProperties};
 use flockmq_mqtt::session::{Negotiated, Settings};
@@ -25,6 +26,8 @@ pub enum Admission {
     Password(Box<Negotiated>, PasswordCheck),
     /// Send the client this packet, an AUTH; its answer goes to [`Gatekeeper::on_auth`].
     Challenged(Box<Candidate>, Vec<u8>),
+    /// Ask the sources about this login, then call [`Gatekeeper::on_source_allowed`].
+    Source(Box<Negotiated>, Box<Login>),
 }
 
 /// A client in the middle of an enhanced authentication, before its CONNACK.
@@ -84,8 +87,8 @@ impl Gatekeeper {
             password: connect.password,
             method: properties.authentication_method,
         };
-        let proof = self.access.authenticator().of(settings.listener.as_deref()).begin(&presented);
-        let proof = proof.map_err(|denied| match denied {
+        let proof = self.access.authenticator().begin_at(settings.listener.as_deref(), &presented);
+        let proof = proof.transpose().map_err(|denied| match denied {
             Denied::BadCredentials => ReasonCode::BadUserNameOrPassword,
             Denied::Anonymous => ReasonCode::NotAuthorized,
             Denied::UnknownMethod => ReasonCode::BadAuthenticationMethod, // [MQTT5-4.12.0-1]
@@ -94,6 +97,16 @@ impl Gatekeeper {
         let mut negotiated = self.negotiate(connect, settings, random)?;
         negotiated.address = address;
         self.bans.check(negotiated.client_id.as_str(), connect.user_name, address)?;
+        let Some(proof) = proof else {
+            let login = Login {
+                user_name: connect.user_name.filter(|name| !name.is_empty()).map(Arc::from),
+                password: connect.password.map(Box::from),
+                address,
+                listener: settings.listener.clone(),
+                ..Login::new(negotiated.client_id.unmounted())
+            };
+            return Ok(Admission::Source(Box::new(negotiated), Box::new(login)));
+        };
         match proof {
             Proof::Anonymous => Ok(Admission::Granted(Box::new(self.settle_will(negotiated)?))),
             Proof::Password(check) => Ok(Admission::Password(Box::new(negotiated), check)),
@@ -141,6 +154,34 @@ impl Gatekeeper {
         self.settle_will(negotiated.by_password(user.into_text()))
     }
 
+    /// Continues after [`Admission::Source`] with the grant of the source that lets the client in.
+    ///
+    /// # Errors
+    /// The reason code of the CONNACK that refuses the client.
+    pub fn on_source_allowed(
+        &self,
+        mut negotiated: Negotiated,
+        login: Login,
+        grant: Grant,
+    ) -> Result<Negotiated, ReasonCode> {
+        self.check_not_stopping()?;
+        if let Some(user) = grant.user.clone() {
+            negotiated = negotiated.by_password(user.into_text());
+        }
+        // `mqtt.use_username_as_clientid` takes the name as the source spells it.
+        let login = Login { client_id: negotiated.client_id.unmounted(), ..login };
+        negotiated.grant = Some(Arc::new(ClientGrant::new(login, grant)));
+        self.settle_will(negotiated)
+    }
+
+    /// Judges the Will again, now that the sources have answered.
+    ///
+    /// # Errors
+    /// The reason code of the CONNACK that refuses the client.
+    pub fn authorize_will(&self, negotiated: &mut Negotiated) -> Result<(), ReasonCode> {
+        self.access.authorize_will(negotiated)
+    }
+
     /// Goes on after [`Admission::Challenged`] with the client's AUTH.
     ///
     /// # Errors
@@ -161,8 +202,8 @@ impl Gatekeeper {
         self.bans.check(negotiated.client_id.as_str(), negotiated.user.as_deref(), negotiated.address)?;
         self.bans.check_within_tenant(&negotiated)?;
         self.access.check_owner(&negotiated)?;
-        let negotiated = self.topics.rewrite_will(negotiated)?;
-        self.access.authorize_will(&negotiated)?;
+        let mut negotiated = self.topics.rewrite_will(negotiated)?;
+        self.access.authorize_will(&mut negotiated)?;
         Ok(negotiated)
     }
 

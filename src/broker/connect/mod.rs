@@ -14,7 +14,7 @@ use flockmq_runtime::debug;
 use flockmq_runtime::metrics::FromLabel;
 use leased::LeasedWire;
 
-use super::access::Access;
+use super::access::{Access, lacks_answers};
 use super::bans::Bans;
 use super::clients::{Attached, Burst, Client, ClientState, Clients, LastPackets, Wire};
 use super::context::Context;
@@ -37,6 +37,8 @@ pub enum NotYet {
     Stopping,
     /// The node runs in Raft mode and has no lease.
     NoLease,
+    /// The session has a subscription about which the client's source has not been asked.
+    Unasked,
 }
 
 /// The conditions under which a client attaches to its session.
@@ -141,7 +143,9 @@ impl Connector {
             match self.connect_by(now, negotiated, wire, terms, burst) {
                 Ok(attached) => return Ok(attached),
                 Err(NotYet::NotTheirs) => return Err(ReasonCode::NotAuthorized),
-                Err(NotYet::Stopping | NotYet::NoLease) => return Err(ReasonCode::ServerUnavailable),
+                Err(NotYet::Stopping | NotYet::NoLease | NotYet::Unasked) => {
+                    return Err(ReasonCode::ServerUnavailable);
+                }
                 Err(NotYet::OnItsWay | NotYet::Unheard) => {}
             }
         }
@@ -302,7 +306,10 @@ impl Connector {
         let epoch = epoch.or_else(|| self.context.stamp());
         let rights = self.access.rights(negotiated);
         if let Some(rights) = rights.as_ref().filter(|_| !negotiated.clean_start) {
-            self.subscribe.revoke(now, client, rights, has_claimed, burst);
+            if lacks_answers(rights, || client.subscriptions()) {
+                return Err(NotYet::Unasked);
+            }
+            self.subscribe.revoke(now, client, rights, None, has_claimed, burst);
         }
         let taken = client.with_state(|state| {
             if !state.is_here() {

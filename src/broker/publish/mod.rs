@@ -20,7 +20,7 @@ use flockmq_runtime::incidents::Kind;
 use flockmq_runtime::metrics::DropReason;
 pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
 
-use super::access::Access;
+use super::access::{Access, UNANSWERED};
 use super::clients::{Burst, Client, Clients, Generation};
 use super::context::Context;
 use super::retained::Retained;
@@ -99,11 +99,9 @@ impl PublishHandler {
         if lacks_disk {
             self.context.metrics.dropped(DropReason::StorageFailing).inc();
             self.context.record(now, None, Step::StorageFailing, &publication);
-            let version = client.with_connection(generation, |session, _| session.version());
-            // Before MQTT 5, any acknowledgement means success.
-            if version.flatten() != Some(ProtocolVersion::V5) {
-                let detail = "the data directory accepts no writes, and this version of MQTT has no reason code for that";
-                client.close_because(generation, ReasonCode::QuotaExceeded, &detail);
+            let detail =
+                "the data directory accepts no writes, and this version of MQTT has no reason code for that";
+            if close_unacknowledged(client, generation, incoming, ReasonCode::QuotaExceeded, detail) {
                 return;
             }
         }
@@ -121,6 +119,14 @@ impl PublishHandler {
                 self.clients.note_publish(client, burst);
                 reason
             }
+            Err(UNANSWERED) => {
+                self.context.record(now, None, Step::AuthUnavailable, &publication);
+                let detail = "the source of its permissions gives no answer, and this version of MQTT has no reason code for that";
+                if close_unacknowledged(client, generation, incoming, UNANSWERED, detail) {
+                    return;
+                }
+                UNANSWERED
+            }
             Err(reason) => {
                 let step = match self.topics.look_up_destination(publication.topic) {
                     _ if rewritten.is_err() => Step::RewriteRefused,
@@ -134,7 +140,11 @@ impl PublishHandler {
         if reason.is_error() {
             let is_nodes_own =
                 reason == ReasonCode::NotAuthorized && publication.topic.as_str().starts_with('$');
-            let word = if is_nodes_own { "topic_refused" } else { reason.name() };
+            let word = match reason {
+                _ if is_nodes_own => "topic_refused",
+                UNANSWERED => "auth_unavailable",
+                _ => reason.name(),
+            };
             client.tell(Kind::MessageRefused, word, &publication.topic);
         } else if publication.retain && publication.topic.as_str().chars().any(char::is_control) {
             client.tell(Kind::OddTopic, "control_characters", &publication.topic);
@@ -247,4 +257,21 @@ impl PublishHandler {
         let shared = targets.shared.iter().map(|chosen| &chosen.target);
         targets.plain.iter().chain(shared).any(|target| self.clients.is_kept(&target.client))
     }
+}
+
+/// Closes the connection of an MQTT 3 client, for which any acknowledgement means success, so that it sends the message
+/// again. Returns false for MQTT 5 and for QoS 0.
+#[cold]
+fn close_unacknowledged(
+    client: &Client,
+    generation: Generation,
+    incoming: &Incoming<'_>,
+    reason: ReasonCode,
+    detail: &str,
+) -> bool {
+    let version = client.with_connection(generation, |session, _| session.version()).flatten();
+    let Some(id) = incoming.packet_id.filter(|_| version != Some(ProtocolVersion::V5)) else { return false };
+    client.with_state(|state| state.session.on_unpublished(id, incoming.qos));
+    client.close_because(generation, reason, &detail);
+    true
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_mqtt::session::Subscription;
+use flockmq_mqtt::session::{Negotiated, Session, Subscription};
 use flockmq_mqtt::topic::{FilterTemplateError, SubscriptionFilter, Unfilled, Whose};
 use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::{debug, warn};
@@ -94,6 +94,16 @@ impl AutoSubscriber {
                 debug!(client = %client.id(), problem, "a client could not be subscribed automatically");
             }
         }
+    }
+
+    /// The automatic subscriptions that a new session of this client would get, before authorization.
+    pub(crate) fn foresee(&self, negotiated: &Negotiated) -> Vec<Subscription> {
+        let (session, templates) = (Session::new(negotiated), self.templates.load());
+        let whose = Whose { client_id: negotiated.client_id.as_str(), user: negotiated.user.as_deref() };
+        templates
+            .iter()
+            .filter_map(|it| session.may_have(it.filter.fill(&whose).ok()?, it.options).ok())
+            .collect()
     }
 
     /// Whether all of the client's subscriptions are automatic ones.

@@ -20,7 +20,7 @@ use flockmq_runtime::metrics::ReasonLabel;
 use parking_lot::Mutex;
 pub(super) use replay::Replayer;
 
-use super::access::may_have;
+use super::access::to_keep;
 use super::clients::{Burst, Client, Clients, Generation};
 use super::context::Context;
 use super::shared::Dispatcher;
@@ -298,22 +298,26 @@ impl SubscribeHandler {
         })
     }
 
-    /// Removes the subscriptions that the client may no longer have, because the rules changed or because it
-    /// connects as another user, from another address or from another node.
+    /// Removes the subscriptions of which nothing is allowed any more, because the rules changed or because the
+    /// client connects as another user, from another address or from another node. Rights that were made for one
+    /// `connection` do nothing once that has ended.
     pub(super) fn revoke(
         &self,
         now: Instant,
         client: &Arc<Client>,
         rights: &Rights,
+        connection: Option<Generation>,
         has_claimed: bool,
         burst: &mut Burst,
     ) {
         let revoked: Vec<SubscriptionFilter> = client.with_state(|state| {
-            let is_ours = state.is_here() && (has_claimed || state.is_at_rest());
+            let is_ours = state.is_here()
+                && (has_claimed || state.is_at_rest())
+                && connection.is_none_or(|generation| generation == state.generation);
             if !is_ours || state.rights.as_deref() == Some(rights) {
                 return Vec::new();
             }
-            let refused = state.session.subscriptions().filter(|it| may_have(Some(rights), it).is_err());
+            let refused = state.session.subscriptions().filter(|it| !to_keep(rights, it).is_allowed);
             let refused: Vec<SubscriptionFilter> = refused.map(|it| it.filter).collect();
             refused.iter().for_each(|filter| _ = state.session.on_removed(filter));
             refused

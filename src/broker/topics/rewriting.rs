@@ -92,12 +92,20 @@ impl TopicRules {
             match self.rewrite_filter(client, place) {
                 Ok(None) => {}
                 Ok(Some(new)) => *place = new,
-                Err(reason) => *entry = Err(reason),
+                Err(reason) => {
+                    self.context
+                        .counters
+                        .filters_refused
+                        .get_or_create(&ReasonLabel { reason: "rewrite" })
+                        .inc();
+                    *entry = Err(reason);
+                }
             }
         }
     }
 
-    fn rewrite_filter(
+    /// Returns a client's rewritten filter; `None` if no rule applies. Counts nothing.
+    pub(crate) fn rewrite_filter(
         &self,
         client: &Client,
         filter: &TopicFilter,
@@ -112,7 +120,6 @@ impl TopicRules {
             Ok(_) => debug!(client = %client.id(), "a rewritten filter is too long or has too many levels"),
             Err(error) => debug!(client = %client.id(), %error, "a filter cannot be rewritten"),
         }
-        self.context.counters.filters_refused.get_or_create(&ReasonLabel { reason: "rewrite" }).inc();
         Err(ReasonCode::TopicFilterInvalid)
     }
 

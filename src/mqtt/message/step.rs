@@ -56,6 +56,7 @@ steps! {
     SpoolTooOld, "spool_too_old", "it had waited too long for the other node";
     PeerForgotten, "peer_forgotten", "the other node was forgotten";
     OutOfDate, "out_of_date", "it came from an outdated data directory";
+    AuthUnavailable, "auth_unavailable", "the source of the publisher's permissions gave no answer";
 }
 
 impl Step {

@@ -1,5 +1,6 @@
 //! Negotiation of a CONNECT's parameters, and the CONNACK that reports them.
 
+use std::any::Any;
 use std::fmt;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
@@ -92,6 +93,8 @@ pub struct Negotiated {
     pub user: Option<Arc<str>>,
     /// The client's address, if known, for checks made before it has its session.
     pub address: Option<IpAddr>,
+    /// The permissions from an identity source, in a type that only the broker knows.
+    pub grant: Option<Arc<dyn Any + Send + Sync>>,
     /// Seconds of the keep alive that is in force; 0 is off.
     pub keep_alive: u16,
     /// The client's Receive Maximum.
@@ -166,6 +169,7 @@ impl Negotiated {
             expiry,
             user: None,
             address: None,
+            grant: None,
             keep_alive,
             client_receive_maximum: properties.receive_maximum.map_or(u16::MAX, NonZeroU16::get),
             client_packet_size_max: properties.packet_size_max.map_or(u32::MAX, |size| size.get()),
@@ -251,6 +255,11 @@ impl Negotiated {
     #[must_use]
     pub fn mountpoint(&self) -> Option<&Mountpoint> {
         self.settings.mountpoint.as_ref()
+    }
+
+    /// Removes the Will.
+    pub fn drop_will(&mut self) {
+        self.will = None;
     }
 
     /// Replaces the Will Topic, if there is a Will.

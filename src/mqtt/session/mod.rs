@@ -359,11 +359,20 @@ impl Session {
     /// The outcome of a [`Request::Publish`]. An error is told to MQTT 5 clients only; to older ones it is an
     /// acknowledgement all the same, since theirs have no code.
     pub fn on_published(&mut self, packet_id: PacketId, qos: Qos, reason: ReasonCode, out: &mut Outbox) {
-        self.inbound.on_published(packet_id, qos, reason.is_error());
-        if qos == Qos::ExactlyOnce && reason.is_error() {
-            self.note(|| Change::Finished(packet_id));
+        if reason.is_error() {
+            self.on_unpublished(packet_id, qos);
+        } else {
+            self.inbound.on_published(packet_id, qos, false);
         }
         self.push(out, &acknowledgement(packet_id, qos, reason));
+    }
+
+    /// Forgets a [`Request::Publish`] that is not published, so that its retransmission counts as new.
+    pub fn on_unpublished(&mut self, packet_id: PacketId, qos: Qos) {
+        self.inbound.on_published(packet_id, qos, true);
+        if qos == Qos::ExactlyOnce {
+            self.note(|| Change::Finished(packet_id));
+        }
     }
 
     /// Records a subscription that the node has made. True when the filter is new to the session.
@@ -634,7 +643,11 @@ impl Session {
         self.push(out, &Packet::PubComp(PubComp { packet_id, reason, reason_string: None, user }));
     }
 
-    fn on_subscribe<'a>(&self, subscribe: &Subscribe<'_>) -> Result<Request<'a>, ReasonCode> {
+    /// Reads a SUBSCRIBE as [`Session::on_packet`] does. Changes nothing.
+    ///
+    /// # Errors
+    /// The reason code with which the connection must be closed.
+    pub fn on_subscribe<'a>(&self, subscribe: &Subscribe<'_>) -> Result<Request<'a>, ReasonCode> {
         let id = subscribe.subscription_id;
         if id.is_some() && !self.settings.subscription_ids_available {
             return Err(ReasonCode::SubscriptionIdentifiersNotSupported);

@@ -72,6 +72,16 @@ pub fn remedy(reason: &str) -> &'static str {
         "connect_timeout" => {
             "it connected and sent no CONNECT: a health check, or another protocol than MQTT"
         }
+        "login_timeout" => {
+            "its login was still being checked at listener.connect_timeout: raise that, or use a cheaper hash or a faster source"
+        }
+        "exchange_timeout" => "it began a SCRAM login, and did not finish it within listener.connect_timeout",
+        "session_timeout" => {
+            "its session was still with an earlier connection or another node at listener.connect_timeout: see `flockmq cluster status`"
+        }
+        "source_refused" => "`flockmq auth try` shows what the sources say to this login",
+        "auth_unavailable" => "`flockmq auth status` names the source that fails, and the cause",
+        "MaximumConnectTime" => "the client must connect again with a new token",
         "not_connect" => "it speaks another protocol, or its software is broken",
         "tls" => {
             "the client uses TLS, and this listener does not: turn it off at the client, or use a listener of type tls or wss"

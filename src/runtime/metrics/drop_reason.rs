@@ -49,10 +49,12 @@ pub enum DropReason {
     PeerForgotten,
     /// The delayed message came from an outdated copy of the data directory and has already been published.
     OutOfDate,
+    /// The source that decides whether the client may publish the message has failed.
+    AuthUnavailable,
 }
 
 /// Every reason, for registration and listings.
-pub const DROP_REASONS: [(DropReason, &str); 22] = [
+pub const DROP_REASONS: [(DropReason, &str); 23] = [
     (DropReason::QueueFull, "queue_full"),
     (DropReason::OutboxFull, "outbox_full"),
     (DropReason::PacketTooLarge, "packet_too_large"),
@@ -75,6 +77,7 @@ pub const DROP_REASONS: [(DropReason, &str); 22] = [
     (DropReason::SpoolTooOld, "spool_too_old"),
     (DropReason::PeerForgotten, "peer_forgotten"),
     (DropReason::OutOfDate, "out_of_date"),
+    (DropReason::AuthUnavailable, "auth_unavailable"),
 ];
 
 impl DropReason {

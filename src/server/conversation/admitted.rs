@@ -133,6 +133,11 @@ impl Conversation {
         if self.shared.broker.claims().lacks_lease() {
             return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "no_lease"));
         }
+        if self.lacks_permissions(&negotiated) {
+            self.wait_for_node(&negotiated.client_id)?;
+            self.stage = Stage::Asking(negotiated, None);
+            return Ok(());
+        }
         let may_claim = self.shared.broker.claims().may_claim(&negotiated);
         let Some(earlier) = self.earlier(&negotiated.client_id, may_claim, heard)? else {
             return self.claim(now, negotiated, may_claim, heard, burst);
@@ -229,7 +234,9 @@ impl Conversation {
                     return Ok(());
                 }
                 // Another connection of the client won the race.
-                Err(NotYet::Unheard) => return self.on_granted(now, negotiated, heard, burst),
+                Err(NotYet::Unheard | NotYet::Unasked) => {
+                    return self.on_granted(now, negotiated, heard, burst);
+                }
                 Err(NotYet::NotTheirs) => {
                     return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
                 }
@@ -263,7 +270,7 @@ impl Conversation {
 
     /// Waits for the client's session, at most until the connect timeout.
     pub(super) async fn await_session(&mut self) -> Result<(), End> {
-        let Stage::Claiming(negotiated, mut claim) = std::mem::replace(&mut self.stage, Stage::Refused)
+        let Stage::Claiming(mut negotiated, mut claim) = std::mem::replace(&mut self.stage, Stage::Refused)
         else {
             return Ok(());
         };
@@ -297,6 +304,10 @@ impl Conversation {
             self.shared.metrics.packets_sent.inc();
             _ = self.connection.try_write(&negotiated.turn_away());
             return Err(End::Ours);
+        }
+        // The session that has arrived may have subscriptions on which a source decides.
+        if self.lacks_permissions(&negotiated) {
+            self.fetch_permissions(&mut negotiated).await?;
         }
         self.in_burst(|this, now, burst| {
             let is_patient = !has_left && !this.claimant().has_said_more;
@@ -362,6 +373,9 @@ impl Conversation {
         } else {
             debug!(client, user, address, %version, listener, tls, cn, authority, "client connected");
         }
+        self.shared
+            .grants
+            .on_attached(&attached, self.entrance.as_ref().map_or(now, |entrance| entrance.came));
         self.stage = Stage::Attached(attached);
         // The client's next connection may go on.
         self.entrance = None;

@@ -63,7 +63,12 @@ impl Conversation {
         let mut left = if throttle.is_some() { LIMITED_LAST_BYTES_MAX } else { LAST_BYTES_MAX };
         let handled = loop {
             match self.in_burst(|this, now, burst| this.handle_some(now, burst, &mut left)) {
-                Ok(true) => tokio::task::yield_now().await,
+                Ok(true) => {
+                    if self.may_have_questions() {
+                        self.ask_about_packet().await;
+                    }
+                    tokio::task::yield_now().await;
+                }
                 Ok(false) => break Ok(()),
                 Err(end) => break Err(end),
             }

@@ -34,6 +34,7 @@ impl Conversation {
             Stage::Proving(_) => self.refuse_connect(reason, ""),
             Stage::New
             | Stage::Checking(..)
+            | Stage::Asking(..)
             | Stage::Following(..)
             | Stage::Claiming(..)
             | Stage::TurnedAway(_)
@@ -95,6 +96,22 @@ impl Conversation {
         }
     }
 
+    /// Closes at the connect timeout. `cause` names the step that has taken too long.
+    pub(super) fn on_timeout(&self, cause: &'static str) -> End {
+        self.shared.count_refused("connect_timeout");
+        self.tell_refused(self.timeout_cause(cause), &"");
+        End::Ours
+    }
+
+    /// Returns `cause`, unless the node has ended the handshake early because it stops.
+    pub(super) fn timeout_cause(&self, cause: &'static str) -> &'static str {
+        if self.shared.tasks.stopping().is_cancelled() {
+            ReasonCode::ServerShuttingDown.name()
+        } else {
+            cause
+        }
+    }
+
     /// Closes without an answer.
     pub(super) fn refuse_silently(&self, reason: &'static str) {
         self.shared.count_refused(reason);
@@ -115,6 +132,16 @@ impl Conversation {
     /// Refuses the CONNECT. `because`, if not empty, is a more specific reason for the log than the reason
     /// code.
     pub(super) fn refuse_connect(&self, reason: ReasonCode, because: &'static str) -> End {
+        self.refuse_connect_with(reason, because, &"")
+    }
+
+    /// Like [`Conversation::refuse_connect`], with a detail for the log.
+    pub(super) fn refuse_connect_with(
+        &self,
+        reason: ReasonCode,
+        because: &'static str,
+        detail: &dyn fmt::Display,
+    ) -> End {
         self.shared.count_refused(reason.name());
         let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
         let because = match (because, reason, names) {
@@ -126,7 +153,7 @@ impl Conversation {
             ("", ..) => reason.name(),
             (because, ..) => because,
         };
-        self.tell_refused(because, &"");
+        self.tell_refused(because, detail);
         if self.version < ProtocolVersion::V5 && !reason.has_return_code() {
             return End::Ours;
         }

@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 
+use flockmq_broker::external::without_token;
 use flockmq_mqtt::codec::{Packet, PacketId, PacketType, ReasonCode};
 use flockmq_mqtt::visible::quoted;
 
@@ -54,7 +55,7 @@ pub(super) fn detail(packet: &Packet<'_>, left_out: usize) -> String {
             .optional("session_expiry", it.properties.session_expiry)
             .optional("receive_maximum", it.properties.receive_maximum)
             .optional("max_packet_size", it.properties.packet_size_max)
-            .optional("user", it.user_name)
+            .optional("user", it.user_name.map(without_token))
             .flag("with_password", it.password.is_some())
             .optional("method", it.properties.authentication_method)
             .optional("will", it.will.as_ref().map(|will| will.topic)),

@@ -39,6 +39,8 @@ pub struct Security {
     pub authority: Option<String>,
     /// The Common Name of the client's verified certificate.
     pub common_name: Option<String>,
+    /// The subject of that certificate, unless a load balancer has verified it.
+    pub subject: Option<String>,
     /// The user name that the client's certificate proves.
     pub user_name: Option<String>,
 }

@@ -130,6 +130,7 @@ fn parse(bytes: &[u8]) -> Result<Option<Introduction>, NoHeader> {
         tls_version: text(ssl.as_ref().and_then(|ssl| ssl.version())),
         authority: text(header.authority()),
         common_name: text(certified.and_then(|ssl| ssl.cn())),
+        subject: None,
         user_name: None,
     };
     Ok(Some(Introduction { client, len, security, is_certified: certified.is_some() }))
@@ -272,6 +273,7 @@ mod tests {
                 authority: Some("mqtt.example.org".to_owned()),
                 user_name: name.clone().filter(|_| trusts_name),
                 common_name: name,
+                subject: None,
             };
             prop_assert_eq!(security, wanted);
         }

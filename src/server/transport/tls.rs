@@ -259,6 +259,7 @@ pub(super) fn describe_certificate(
 ) -> Result<(), Violation> {
     let Some(own) = chain.first() else { return Ok(()) };
     security.common_name = tls::user_name(own, UserNameField::CommonName);
+    security.subject = tls::user_name(own, UserNameField::DistinguishedName);
     if let Some(field) = field {
         security.user_name =
             Some(tls::user_name(own, field).ok_or_else(|| Violation::new("certificate_name", ""))?);

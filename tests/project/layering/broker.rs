@@ -9,6 +9,7 @@ pub(crate) const BROKER: Folders = Folders {
         folder(
             "admin",
             &[
+                "grants",
                 "sessions",
                 "publish",
                 "subscribe",
@@ -30,6 +31,7 @@ pub(crate) const BROKER: Folders = Folders {
         folder("sessions", &["wills", "subscribe", "shared"]),
         folder("wills", &["publish", "access", "topics", "retained"]),
         folder("publish", &["shared", "subscriptions", "access", "topics", "persistence", "retained"]),
+        folder("grants", &["subscribe", "access", "topics"]),
         folder("subscribe", &["shared", "subscriptions", "access", "retained"]),
         folder("shared", &["subscriptions", "strategy"]),
         folder("subscriptions", &["strategy"]),

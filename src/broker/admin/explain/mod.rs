@@ -261,7 +261,9 @@ impl Explainer {
         let publisher = question.publisher.as_deref()?;
         let (rights, doubt) = self.access.look_up_rights(publisher)?;
         let verdict = rights.to_publish(topic, question.qos as u8, false);
-        (!verdict.is_allowed).then(|| format!("{publisher} may not publish to it, by {verdict}{doubt}"))
+        let is_denied = !verdict.is_allowed && !verdict.is_unanswered();
+        is_denied
+            .then(|| format!("{publisher} may not publish to it, by {}{doubt}", rights.describe(verdict)))
     }
 
     /// Collects reasons, other than subscriptions, why a client receives nothing.
@@ -284,8 +286,8 @@ impl Explainer {
         };
         if let Some((rights, doubt)) = self.access.look_up_rights(id.as_str()) {
             let verdict = rights.to_receive(topic);
-            if !verdict.is_allowed {
-                let why = format!("it may not subscribe to {topic}, by {verdict}{doubt}");
+            if !verdict.is_allowed && !verdict.is_unanswered() {
+                let why = format!("it may not subscribe to {topic}, by {}{doubt}", rights.describe(verdict));
                 notes.push(NoteReport { reason: "not_authorized", why });
             }
         }

@@ -1,0 +1,447 @@
+//! One client's rights, and the verdicts on its actions. Sans-io.
+//!
+//! The first match decides: the rules of the API, `[[auth.rule]]`, the ACL file, the client's grant, a source's answer
+//! to a question, and `auth.no_match`.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
+
+use super::acl_file::AclRules;
+use super::external::{AccessQuestion, ClientGrant, Grant};
+use super::managed::RuleId;
+use super::rule_list::{RuleList, SCANNED_MAX};
+use super::rules::{Act, ActKind, Permission, RuleSettings, RulesSettings, WideSubscription};
+use super::scope::Names;
+
+/// Decides what each client may do.
+#[derive(Clone, Debug)]
+pub struct Authorizer(Arc<Policy>);
+
+/// The rules of a node.
+#[derive(Debug)]
+struct Policy {
+    settings: RulesSettings,
+    /// The rules of `settings`, with their index.
+    rules: RuleList<RuleSettings>,
+}
+
+/// The facts on which a client's rights depend.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// The Client Identifier.
+    pub client_id: &'a ClientId,
+    /// The authenticated user.
+    pub user: Option<&'a Arc<str>>,
+    /// The client's address.
+    pub address: Option<IpAddr>,
+    /// The name of the client's listener.
+    pub listener: Option<&'a str>,
+    /// The permissions from sources.
+    pub grant: Option<&'a Arc<ClientGrant>>,
+}
+
+impl Default for Authorizer {
+    fn default() -> Self {
+        Self::new(RulesSettings::default())
+    }
+}
+
+impl Authorizer {
+    /// Creates an authorizer with these rules.
+    #[must_use]
+    pub fn new(rules: RulesSettings) -> Self {
+        Self(Arc::new(Policy { rules: rules.rules.iter().cloned().collect(), settings: rules }))
+    }
+
+    /// Whether the node's own rules restrict any client.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        !self.0.settings.is_open(None) || !self.0.settings.listener_acl_files.is_empty()
+    }
+
+    /// The rights of a client authenticated as `user` and connecting from `address`; `None` if it is
+    /// unrestricted.
+    #[must_use]
+    pub fn rights(
+        &self,
+        client_id: &ClientId,
+        user: Option<&Arc<str>>,
+        address: Option<IpAddr>,
+    ) -> Option<Rights> {
+        self.rights_of(Subject { client_id, user, address, listener: None, grant: None })
+    }
+
+    /// The rights of a client; `None` if it is unrestricted and has no grant.
+    #[must_use]
+    pub fn rights_of(&self, subject: Subject<'_>) -> Option<Rights> {
+        self.rights_by(subject, |rule, client, groups| rule.is_for(client, groups, subject.address))
+    }
+
+    /// The rights of an offline client. Its address and groups were not recorded, so it gets the rights of all.
+    #[must_use]
+    pub fn rights_from_anywhere(&self, client_id: &ClientId, user: Option<&Arc<str>>) -> Option<Rights> {
+        self.offline_rights(client_id, user, None)
+    }
+
+    /// The rights of an offline client at each listener that it may have used.
+    pub fn rights_at_each_listener(
+        &self,
+        client_id: &ClientId,
+        user: Option<&Arc<str>>,
+    ) -> impl Iterator<Item = Option<Rights>> {
+        let listeners = self.0.settings.listener_acl_files.keys().map(|name| Some(name.as_str()));
+        [None]
+            .into_iter()
+            .chain(listeners)
+            .map(move |listener| self.offline_rights(client_id, user, listener))
+    }
+
+    /// The rights of an offline client of one listener, with those of all addresses and groups.
+    #[must_use]
+    pub fn offline_rights(
+        &self,
+        client_id: &ClientId,
+        user: Option<&Arc<str>>,
+        listener: Option<&str>,
+    ) -> Option<Rights> {
+        self.rights_by(
+            Subject { client_id, user, address: None, listener, grant: None },
+            |rule, client, _| {
+                let is_certain = rule.addresses.is_empty() && rule.groups.is_empty();
+                rule.is_for_name(client) && (is_certain || rule.permission == Permission::Allow)
+            },
+        )
+    }
+
+    fn rights_by(
+        &self,
+        subject: Subject<'_>,
+        is_own: impl Fn(&RuleSettings, &Names, &[Box<str>]) -> bool,
+    ) -> Option<Rights> {
+        let settings = &self.0.settings;
+        if subject.grant.is_none() && settings.is_open(subject.listener) {
+            return None;
+        }
+        let client = Names::new(subject.client_id.unmounted(), subject.user.cloned());
+        let granted = subject.grant.map(|held| (held.current(), Arc::clone(held)));
+        let grant = granted.as_ref().map(|(grant, _)| grant);
+        let groups = grant.map_or(&[][..], |grant| &grant.groups);
+        let own = (0_u16..).zip(self.0.rules.iter()).filter(|(_, rule)| is_own(rule, &client, groups));
+        let own = own.map(|(number, _)| number).collect();
+        let file = settings.acl_file_of(subject.listener);
+        let is_restricted = file.is_some() || grant.is_some_and(|grant| grant.restricts());
+        Some(Rights {
+            policy: Arc::clone(&self.0),
+            own,
+            listed: file.map(|file| file.rules_for(&client)).unwrap_or_default(),
+            acl_listener: settings
+                .listener_acl_files
+                .keys()
+                .position(|it| Some(it.as_str()) == subject.listener),
+            allows_unmatched: settings.allows_unmatched() && (settings.no_match.is_some() || !is_restricted),
+            parts_receiving: grant.is_some_and(|grant| grant.rules.iter().any(|list| list.filters_messages)),
+            is_narrowed: Flag::default(),
+            client,
+            granted,
+        })
+    }
+}
+
+/// One client's rights: the rules that apply to it, selected once.
+#[derive(Clone, Debug)]
+pub struct Rights {
+    policy: Arc<Policy>,
+    client: Names,
+    /// Indexes of the policy's rules that apply, in ascending order.
+    own: Box<[u16]>,
+    /// The client's rules in its ACL file.
+    listed: [Option<AclRules>; 2],
+    /// The number of that file among those of listeners; `None` for `auth.acl_file`.
+    acl_listener: Option<usize>,
+    /// The grant from which these rights were made, and the connection's answers.
+    granted: Option<(Arc<Grant>, Arc<ClientGrant>)>,
+    allows_unmatched: bool,
+    /// Whether the grant has separate rules for subscribing and receiving.
+    parts_receiving: bool,
+    /// Set once the client has had a subscription that is wider than these rights.
+    is_narrowed: Flag,
+}
+
+/// An atomic flag that can be cloned.
+#[derive(Debug, Default)]
+struct Flag(AtomicBool);
+
+impl Flag {
+    fn set(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    fn is_set(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+impl Clone for Flag {
+    fn clone(&self) -> Self {
+        Self(AtomicBool::new(self.is_set()))
+    }
+}
+
+/// Rights are equal if they have the same client and the same rules. Rights with a grant equal only themselves,
+/// because a source's answers change.
+impl PartialEq for Rights {
+    fn eq(&self, other: &Self) -> bool {
+        if self.granted.is_some() || other.granted.is_some() {
+            return std::ptr::eq(self, other);
+        }
+        Arc::ptr_eq(&self.policy, &other.policy)
+            && (&self.client, &self.own, self.acl_listener) == (&other.client, &other.own, other.acl_listener)
+    }
+}
+
+/// The decision on one action, and the rule that made it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// Whether the action is allowed.
+    pub is_allowed: bool,
+    by: Decider,
+}
+
+/// The part of the configuration or the grant that made a decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Decider {
+    /// The rule with this zero-based index.
+    Rule(usize),
+    /// This rule of the API.
+    Managed(RuleId),
+    /// This line of `auth.acl_file`.
+    AclLine(usize),
+    /// This line of the listener's ACL file.
+    ListenerAclLine(usize),
+    Superuser,
+    /// This rule of this list of the grant.
+    Granted {
+        list: usize,
+        rule: usize,
+    },
+    /// A source's answer.
+    Answer,
+    /// `auth.no_match`, after the sources were asked and have not decided.
+    Ignored,
+    /// Nobody: a source has to decide, and has not answered.
+    Unanswered,
+    NoMatch,
+}
+
+impl Verdict {
+    /// Whether the verdict depends on a question to a source.
+    #[must_use]
+    pub fn is_asked(self) -> bool {
+        matches!(self.by, Decider::Answer | Decider::Ignored | Decider::Unanswered)
+    }
+
+    /// Whether the action is refused only because a source has not answered.
+    #[must_use]
+    pub fn is_unanswered(self) -> bool {
+        self.by == Decider::Unanswered
+    }
+
+    /// Whether no rule has matched.
+    #[must_use]
+    pub fn is_unmatched(self) -> bool {
+        self.by == Decider::NoMatch
+    }
+}
+
+/// Displays the configuration key that decided.
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.by {
+            Decider::Rule(number) => write!(f, "auth.rule.{number}"),
+            Decider::Managed(id) => write!(f, "rule {id} of `flockmq rules`"),
+            Decider::AclLine(line) => write!(f, "auth.acl_file line {line}"),
+            Decider::ListenerAclLine(line) => write!(f, "listener.auth.acl_file line {line}"),
+            Decider::Superuser => f.write_str("the superuser flag of its source"),
+            Decider::Granted { rule, .. } => write!(f, "rule {} of its source", rule + 1),
+            Decider::Answer => f.write_str("the answer of its source"),
+            Decider::Unanswered => f.write_str("the lack of an answer from its source"),
+            Decider::Ignored | Decider::NoMatch => f.write_str("auth.no_match"),
+        }
+    }
+}
+
+impl Rights {
+    /// Whether the client may publish such a message.
+    #[must_use]
+    pub fn to_publish(&self, topic: TopicRef<'_>, qos: u8, retain: bool) -> Verdict {
+        self.judge(&Act { topic: topic.as_str(), qos: Some(qos), kind: ActKind::Publish { retain } })
+    }
+
+    /// Whether the client may subscribe to the filter at this QoS, regardless of a prefix such as `$share`.
+    #[must_use]
+    pub fn to_subscribe(&self, filter: &TopicFilter, qos: u8) -> Verdict {
+        self.judge(&Act { topic: filter.as_str(), qos: Some(qos), kind: ActKind::Subscribe })
+    }
+
+    /// Whether a subscription may be granted in part, which requires just one allowed topic, or none
+    /// with [`WideSubscription::Granted`].
+    #[must_use]
+    pub fn to_subscribe_in_part(&self, filter: &TopicFilter) -> Verdict {
+        self.in_part(filter, 0)
+    }
+
+    /// Decides on a new subscription as `auth.subscribe` says. A shared one must be allowed entirely, because its
+    /// group would lose the messages that no member may receive.
+    #[must_use]
+    pub fn to_add_subscription(&self, filter: &TopicFilter, qos: u8, is_shared: bool) -> Verdict {
+        let whole = self.to_subscribe(filter, qos);
+        let needs_whole = is_shared || self.policy.settings.wide == WideSubscription::Refused;
+        let verdict = if needs_whole { whole } else { self.to_keep_subscription(filter, qos) };
+        // An outdated answer keeps a subscription while its source fails, but starts none.
+        let is_open = |held: &Arc<ClientGrant>| held.is_open(&AccessQuestion::subscription(filter, qos));
+        if verdict.is_asked() && self.grant().is_some_and(is_open) {
+            return Verdict { is_allowed: false, by: Decider::Unanswered };
+        }
+        verdict
+    }
+
+    /// Decides on a subscription that the client has already. Nothing could tell the client of its end, so it stays
+    /// while any of its topics is allowed, and these rights [filter the messages](Rights::filters_messages) from then on.
+    #[must_use]
+    pub fn to_keep_subscription(&self, filter: &TopicFilter, qos: u8) -> Verdict {
+        let whole = self.to_subscribe(filter, qos);
+        if whole.is_allowed || whole.is_unanswered() {
+            return whole;
+        }
+        self.is_narrowed.set();
+        let part = self.in_part(filter, qos);
+        if whole.is_asked() { Verdict { by: whole.by, ..part } } else { part }
+    }
+
+    fn in_part(&self, filter: &TopicFilter, qos: u8) -> Verdict {
+        let act = Act { topic: filter.as_str(), qos: Some(qos), kind: ActKind::Subscribe };
+        let wide = self.policy.settings.wide;
+        // The modes that filter every subscription grant a part at any QoS.
+        let is_meant = |rule: &RuleSettings| wide != WideSubscription::Refused || rule.has_qos(act.qos);
+        let verdict = self.verdict(&act, |rule| is_meant(rule) && rule.touches(&self.client, &act));
+        let is_granted = wide == WideSubscription::Granted && !verdict.is_unanswered();
+        Verdict { is_allowed: verdict.is_allowed || is_granted, ..verdict }
+    }
+
+    /// Whether the client may connect with a Will that it may not publish. Never if a rule names addresses,
+    /// because the address is unknown when the Will is due and checked again.
+    #[must_use]
+    pub fn drops_forbidden_will(&self) -> bool {
+        self.policy.settings.drops_forbidden_will
+            && self.policy.rules.iter().all(|rule| rule.addresses.is_empty())
+    }
+
+    /// Whether each delivery must be authorized, because a subscription may be wider than the rules allow.
+    #[must_use]
+    pub fn filters_messages(&self) -> bool {
+        self.policy.settings.wide != WideSubscription::Refused
+            || self.parts_receiving
+            || self.is_narrowed.is_set()
+    }
+
+    /// Whether the client may get messages of this topic, at whatever QoS.
+    #[must_use]
+    pub fn to_receive(&self, topic: TopicRef<'_>) -> Verdict {
+        let judge = |kind| self.judge(&Act { topic: topic.as_str(), qos: None, kind });
+        let verdict = judge(ActKind::Receive);
+        // Rules for receiving take for granted that each subscription is allowed.
+        let is_in_doubt = verdict.is_allowed && self.parts_receiving && self.is_narrowed.is_set();
+        if is_in_doubt { judge(ActKind::Reach) } else { verdict }
+    }
+
+    /// The connection's grant, if a source has a say in these rights.
+    #[must_use]
+    pub fn grant(&self) -> Option<&Arc<ClientGrant>> {
+        self.granted.as_ref().map(|(_, held)| held)
+    }
+
+    /// Whether a source is asked about the actions that no rule decides.
+    #[must_use]
+    pub fn asks(&self) -> bool {
+        self.granted.as_ref().is_some_and(|(grant, _)| grant.asks && !grant.is_superuser)
+    }
+
+    /// Names the rule behind a verdict of these rights, and for a granted one its source and its text.
+    #[must_use]
+    pub fn describe(&self, verdict: Verdict) -> String {
+        let granted = self.granted.as_ref().and_then(|(grant, _)| match verdict.by {
+            Decider::Superuser => Some(format!("the superuser flag of source {}", grant.source.as_ref()?)),
+            Decider::Granted { list, rule } => {
+                let list = grant.rules.get(list)?;
+                Some(format!("rule {} of source {} ({})", rule + 1, list.source(), list.rules().get(rule)?))
+            }
+            _ => None,
+        });
+        granted.unwrap_or_else(|| verdict.to_string())
+    }
+
+    fn judge(&self, act: &Act<'_>) -> Verdict {
+        self.verdict(act, |rule| rule.fits(&self.client, act))
+    }
+
+    /// The verdict of the first rule that `decides`, or else that of a source or of `auth.no_match`.
+    fn verdict(&self, act: &Act<'_>, decides: impl Fn(&RuleSettings) -> bool) -> Verdict {
+        // A denial with a placeholder for an odd name matches whatever follows it, which an index cannot know.
+        let name = (act.kind != ActKind::Subscribe && self.client.are_plain()).then_some(act.topic);
+        let found = self.local_rule(name, &decides).or_else(|| self.granted_rule(name, &decides));
+        let unmatched = if self.allows_unmatched { Permission::Allow } else { Permission::Deny };
+        let (permission, by) = found.unwrap_or_else(|| match self.grant().filter(|_| self.asks()) {
+            None => (unmatched, Decider::NoMatch),
+            Some(held) => match held.answer(act, unmatched) {
+                Some(Some(permission)) => (permission, Decider::Answer),
+                Some(None) => (unmatched, Decider::Ignored),
+                None => (Permission::Deny, Decider::Unanswered),
+            },
+        });
+        Verdict { is_allowed: permission == Permission::Allow, by }
+    }
+
+    fn local_rule(
+        &self,
+        name: Option<&str>,
+        decides: impl Fn(&RuleSettings) -> bool,
+    ) -> Option<(Permission, Decider)> {
+        let Policy { settings, rules } = &*self.policy;
+        let number = if name.is_some() && SCANNED_MAX < self.own.len() {
+            let is_own =
+                |number| self.own.len() == rules.len() || self.own.binary_search(&(number as u16)).is_ok();
+            rules.first(name, |number, rule| is_own(number) && decides(rule))
+        } else {
+            self.own.iter().map(|number| usize::from(*number)).find(|number| decides(&rules[*number]))
+        };
+        if let Some(number) = number {
+            let configured = || Decider::Rule(number - settings.managed.len());
+            let by = settings.managed.get(number).map_or_else(configured, |id| Decider::Managed(*id));
+            return Some((rules[number].permission, by));
+        }
+        let mut lists = self.listed.iter().flatten();
+        let listed = lists.find_map(|list| Some(&list[list.first(name, |_, it| decides(&it.rule))?]))?;
+        let by = if self.acl_listener.is_some() { Decider::ListenerAclLine } else { Decider::AclLine };
+        Some((listed.rule.permission, by(listed.line)))
+    }
+
+    fn granted_rule(
+        &self,
+        name: Option<&str>,
+        decides: impl Fn(&RuleSettings) -> bool,
+    ) -> Option<(Permission, Decider)> {
+        let (grant, _) = self.granted.as_ref()?;
+        if grant.is_superuser {
+            return Some((Permission::Allow, Decider::Superuser));
+        }
+        grant.rules.iter().enumerate().find_map(|(list, granted)| {
+            let rule = granted.list.first(name, |_, rule| decides(rule))?;
+            Some((granted.list[rule].permission, Decider::Granted { list, rule }))
+        })
+    }
+}

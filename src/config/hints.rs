@@ -82,6 +82,9 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
         _ if value.starts_with('"') && value.get(2..4) == Some(":\\") => {
             Some("a path with backslashes must be in single quotation marks: key = 'C:\\data'")
         }
+        _ if value.starts_with('"') && has_unknown_escape(value) => {
+            Some(r"text with backslashes must be in single quotation marks: key = '\w+'")
+        }
         _ if value.starts_with(['"', '\'', '[', '{']) => None,
         // A number with a unit, an address, a name, a path.
         _ if value.chars().any(|c| c.is_alphabetic() || matches!(c, ':' | '/' | '~' | '$'))
@@ -91,6 +94,12 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// Whether a backslash begins something that is no escape of TOML, as in a regular expression.
+fn has_unknown_escape(value: &str) -> bool {
+    let is_escape = |rest: &str| rest.starts_with(['b', 'e', 'f', 'n', 'r', 't', 'u', 'U', 'x', '"']);
+    !value.replace(r"\\", "").split('\\').skip(1).all(is_escape)
 }
 
 #[cfg(test)]
@@ -116,6 +125,8 @@ mod tests {
             ("```toml", Some("leave it out")),
             ("data_dir =\u{a0}\"x\"", Some("no-break")),
             ("max_inflight = 1 2", None),
+            (r#"pattern = "id/\w{8}""#, Some("single quotation marks")),
+            (r#"pattern = "id/\\w\t"#, None),
             ("just words", None),
             ("data_dir = \"x", None),
             ("[mqtt", None),

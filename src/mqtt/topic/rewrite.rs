@@ -16,8 +16,10 @@ use super::{FilterError, NameError, TopicFilter, TopicName};
 pub const REWRITES_MAX: usize = 256;
 /// Longest pattern source in bytes.
 const PATTERN_BYTES_MAX: usize = 1_024;
-/// Size limit of a compiled pattern, and of each thread's cache for matching it.
-const PATTERN_SIZE_MAX: usize = 256 << 10;
+/// Size limit of a compiled pattern. Each repetition of `\w` takes 50 kB of it, for the letters of all scripts.
+const PATTERN_SIZE_MAX: usize = 16 << 20;
+/// Size limit of each thread's cache for matching a pattern.
+const CACHE_SIZE_MAX: usize = 256 << 10;
 
 /// Which packets a rule is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,7 +122,7 @@ fn compile(pattern: &str) -> Result<Regex, RewriteError> {
             // A newline is an ordinary topic character and must not let a topic evade a rule.
             .dot_matches_new_line(true)
             .size_limit(PATTERN_SIZE_MAX)
-            .dfa_size_limit(PATTERN_SIZE_MAX)
+            .dfa_size_limit(CACHE_SIZE_MAX)
             .nest_limit(64)
             .build()
     };
@@ -131,6 +133,9 @@ fn compile(pattern: &str) -> Result<Regex, RewriteError> {
 
 /// Keeps the error's last line, which names the problem; earlier lines only point into the pattern.
 fn one_line(error: &regex::Error) -> String {
+    if let regex::Error::CompiledTooBig(_) = error {
+        return r"the pattern repeats too much: write [^/] for \w, or + for a count".to_owned();
+    }
     let text = error.to_string();
     let last = text.lines().last().unwrap_or_default();
     format!("not a regular expression: {}", last.trim_start_matches("error: "))
@@ -374,7 +379,7 @@ mod tests {
         check(all, "a", "a)(b", "x", "not a regular expression: unopened group");
         check(all, "a", r"(a)\1", "x", "not a regular expression: backreferences are not supported");
         check(all, "a", &"a".repeat(1_025), "x", "the pattern has 1025 bytes, at most 1024");
-        let too_large = "not a regular expression: Compiled regex exceeds size limit of 262144 bytes.";
+        let too_large = r"the pattern repeats too much: write [^/] for \w, or + for a count";
         check(all, "a", r"(\w{100}){100}", "x", too_large);
         let no_group =
             "nothing is called \"2\" here: ${clientid} and ${username} are, and groups of a pattern";

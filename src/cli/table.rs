@@ -1,11 +1,11 @@
-//! Tables that fit the terminal: the least important columns are dropped first, and cells never wrap.
+//! Tables that fit the terminal: the least important columns are dropped first, and long cells wrap. No text is cut.
 
 use std::io::{self, IsTerminal as _};
 
 use comfy_table::presets::{NOTHING, UTF8_HORIZONTAL_ONLY};
 use comfy_table::{ContentArrangement, Table};
 use flockmq_mqtt::visible::visible;
-use unicode_width::UnicodeWidthStr as _;
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 /// Columns dropped on a narrow terminal, in this order. A wider terminal or `--json` shows them all.
 const EXPENDABLE: &[&str] = &[
@@ -25,7 +25,7 @@ const EXPENDABLE: &[&str] = &[
     "lag",
     "link",
 ];
-/// Columns dropped only after the remaining cells have been shortened.
+/// Columns dropped only if wrapping would leave the others too narrow.
 const EXPENDABLE_AT_LAST: &[&str] = &["subs", "qos", "publisher", "queued", "connected", "user", "address"];
 /// Spaces between two columns.
 const GAP: usize = 2;
@@ -59,7 +59,7 @@ pub(super) fn render(
     }
     if let Some(width) = width {
         // A horizontal rule extends across the padding after the last column.
-        fit(&mut columns, width.saturating_sub(usize::from(has_rules)));
+        columns = fit(columns, width.saturating_sub(usize::from(has_rules)));
     }
     let mut table = Table::new();
     table.load_preset(if has_rules { UTF8_HORIZONTAL_ONLY } else { NOTHING });
@@ -77,52 +77,68 @@ pub(super) fn render(
     text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n")
 }
 
-fn width_of(column: &[String]) -> usize {
-    column.iter().map(|cell| cell.width()).max().unwrap_or_default()
+/// A column's cells, the first of which is its heading, and the width of the widest.
+struct Column {
+    cells: Vec<String>,
+    width: usize,
 }
 
-fn fit(columns: &mut Vec<Vec<String>>, width: usize) {
-    for (expendable, narrowest) in [(EXPENDABLE, NARROW), (EXPENDABLE_AT_LAST, NARROWEST)] {
+impl Column {
+    fn new(cells: Vec<String>) -> Self {
+        Self { width: cells.iter().map(|cell| cell.width()).max().unwrap_or_default(), cells }
+    }
+
+    /// The width when cells wrap at `limit`. A heading of ordinary length stays on one line.
+    fn width_at(&self, limit: usize) -> usize {
+        self.width.min(limit.max(self.cells[0].width().min(NARROW)))
+    }
+}
+
+/// Drops columns and wraps the widest ones, until a line has at most `width` characters.
+fn fit(columns: Vec<Vec<String>>, width: usize) -> Vec<Vec<String>> {
+    let mut columns: Vec<Column> = columns.into_iter().map(Column::new).collect();
+    let fits = |columns: &[Column], limit| {
+        columns.iter().map(|column| column.width_at(limit) + GAP).sum::<usize>().saturating_sub(GAP) <= width
+    };
+    for (expendable, limit) in [(EXPENDABLE, usize::MAX), (EXPENDABLE_AT_LAST, NARROW)] {
         for name in expendable {
-            if excess(columns, width) == 0 || columns.len() < 3 {
+            if fits(&columns, limit) || columns.len() < 3 {
                 break;
             }
-            columns.retain(|column| column[0] != *name);
-        }
-        narrow(columns, width, narrowest);
-    }
-}
-
-/// Number of characters by which a line exceeds the width.
-fn excess(columns: &[Vec<String>], width: usize) -> usize {
-    let all = columns.iter().map(|column| width_of(column) + GAP).sum::<usize>();
-    all.saturating_sub(width + GAP)
-}
-
-/// Shortens the widest texts.
-fn narrow(columns: &mut [Vec<String>], width: usize, narrowest: usize) {
-    loop {
-        let excess = excess(columns, width);
-        let Some(widest) = columns.iter_mut().max_by_key(|column| width_of(column)) else { return };
-        let own = width_of(widest);
-        // Shorten in small steps, since other columns may be equally wide.
-        let wanted = own.saturating_sub(excess.min(4)).max(narrowest);
-        if excess == 0 || own <= wanted {
-            return;
-        }
-        widest.iter_mut().skip(1).for_each(|cell| shorten(cell, wanted));
-        if width_of(widest) == own {
-            return; // The header determines the width.
+            columns.retain(|column| column.cells[0] != *name);
         }
     }
+    let limit = (NARROWEST..=width).rev().find(|limit| fits(&columns, *limit)).unwrap_or(NARROWEST);
+    let wrapped =
+        |column: &Column| column.cells.iter().map(|cell| wrap(cell, column.width_at(limit))).collect();
+    columns.iter().map(wrapped).collect()
 }
 
-fn shorten(cell: &mut String, width: usize) {
-    if cell.width() <= width {
-        return;
+/// Breaks a text into lines of at most `width`: at a blank, else behind a level or part of a name, else anywhere.
+fn wrap(mut text: &str, width: usize) -> String {
+    if text.width() <= width {
+        return text.to_owned();
     }
-    while width <= cell.width() && cell.pop().is_some() {}
-    cell.push('…');
+    let mut lines = Vec::new();
+    while let Some(end) = overflow(text, width) {
+        let (head, tail) = text.split_at(end);
+        let blank = if tail.starts_with(' ') { Some(end) } else { head.rfind(' ') };
+        let behind = |marks: &[char]| head.rfind(marks).map(|at| at + 1);
+        let cut = blank.or_else(|| behind(&['/'])).or_else(|| behind(&['_', '-', '.', ':'])).unwrap_or(end);
+        lines.push(&text[..cut]);
+        text = &text[cut + usize::from(blank.is_some())..];
+    }
+    lines.push(text);
+    lines.join("\n")
+}
+
+/// The position of the first character beyond `width`, which is never the first of the text.
+fn overflow(text: &str, width: usize) -> Option<usize> {
+    let mut used = 0;
+    text.char_indices().find_map(|(at, character)| {
+        used += character.width().unwrap_or_default();
+        (width < used && 0 < at).then_some(at)
+    })
 }
 
 #[cfg(test)]
@@ -184,6 +200,16 @@ mod tests {
             format!("{width} columns:\n{shown}\n")
         });
         assert_eq!(screens.join("\n"), include_str!("table/screens.txt"), "\n{}", screens.join("\n"));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_table_fits_and_loses_no_character(topic in "[a-c/_温]{0,150}", why in "[x-z ]{0,150}", width in 20_usize..130) {
+            let shown = render(&["1", "2"], [vec![topic.clone(), why.clone()]], Some(width), true);
+            assert!(shown.lines().all(|line| line.width() <= width), "{shown}");
+            let only = |wanted: &str| shown.chars().filter(|it| wanted.contains(*it)).collect::<String>();
+            assert_eq!((only("abc/_温"), only("xyz")), (topic, why.replace(' ', "")));
+        }
     }
 
     #[test]

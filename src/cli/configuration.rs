@@ -140,7 +140,11 @@ fn differences(nodes: &[Node], all: bool) -> Vec<Difference<'_>> {
         });
         let is_address = key.ends_with(".bind") && settings.iter().all(Option::is_some);
         let is_chosen = settings.iter().all(|it| it.is_some_and(|it| it.from == CHOSEN));
-        !is_same && (all || !(OWN_KEYS.contains(key) || is_address || is_chosen))
+        // Releases differ in the defaults that they list.
+        let is_unset = settings.iter().any(Option::is_none)
+            && settings.iter().flatten().all(|it| it.from == "default")
+            && !key.ends_with(".bind");
+        !is_same && (all || !(OWN_KEYS.contains(key) || is_address || is_chosen || is_unset))
     };
     rows.filter(is_wanted).collect()
 }
@@ -206,6 +210,7 @@ mod tests {
             node(&[
                 ("a.chosen", "1GiB", CHOSEN),
                 ("a.half_chosen", "1GiB", CHOSEN),
+                ("a.newer", "5", "default"),
                 ("a.spelling", "\"1m\"", "default"),
                 ("listener.0.bind", "\"10.0.0.1:1883\"", "f:1"),
                 ("listener.1.bind", "\"10.0.0.1:1884\"", "f:2"),
@@ -223,7 +228,7 @@ mod tests {
         assert_eq!(keys(false), ["a.half_chosen", "listener.1.bind"]);
         assert_eq!(
             keys(true),
-            ["a.chosen", "a.half_chosen", "listener.0.bind", "listener.1.bind", "node.name"]
+            ["a.chosen", "a.half_chosen", "a.newer", "listener.0.bind", "listener.1.bind", "node.name"]
         );
     }
 }

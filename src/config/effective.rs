@@ -1,5 +1,8 @@
 //! The effective configuration: every key with the value that counts, whether a source sets it or not.
 
+use flockmq_runtime::tls::MinVersion;
+use flockmq_server::{Carrier, Listener};
+
 use super::Config;
 use super::kind::parse_bytes;
 use super::values::{DEFAULT, Values};
@@ -10,14 +13,40 @@ const REFERENCE: &str = include_str!("../../config/flockmq.toml");
 pub const CHOSEN: &str = "chosen for this machine";
 
 impl Config {
-    /// The configured values, the automatic limits and the defaults of all other keys.
+    /// The configured values, the automatic limits and the defaults of all other keys. A key that is overruled by
+    /// another has the value in force, and the reason as its source.
     #[must_use]
     pub fn effective(&self) -> Values {
+        let mut values = self.requested();
+        if !self.cluster.as_ref().is_some_and(|cluster| cluster.sessions) {
+            values.overrule("sessions.copies", "1", "needs a cluster with cluster.sessions");
+        }
+        if self.cluster.is_some() {
+            let listeners = (0..self.server.listeners.len()).map(|number| format!("listener.{number}."));
+            for prefix in listeners.chain([String::new()]) {
+                values.overrule(&format!("{prefix}mqtt.exclusive_available"), "false", "never in a cluster");
+            }
+        }
+        if self.http.users_file.is_some() {
+            values.overrule("http.allow_changes", "false", "http.users_file demands a login");
+        }
+        values
+    }
+
+    /// Like [`Config::effective`], before any key is overruled.
+    pub(super) fn requested(&self) -> Values {
         let mut values = Values::default();
-        let of_listeners = (0..self.server.listeners.len()).flat_map(listener_defaults);
-        for (key, value) in defaults().chain(of_listeners) {
+        for (key, value) in defaults() {
             if self.cluster.is_some() || !key.starts_with("cluster.") {
                 values.set(key, value, DEFAULT);
+            }
+        }
+        for (key, value) in self.derived_defaults() {
+            values.set(key.to_owned(), &value, DEFAULT);
+        }
+        for (number, listener) in self.server.listeners.iter().enumerate() {
+            for (key, value) in listener_defaults(listener) {
+                values.set(format!("listener.{number}.{key}"), &value, DEFAULT);
             }
         }
         for (key, value) in self.chosen_limits.iter().filter_map(|limit| limit.split_once('=')) {
@@ -25,6 +54,16 @@ impl Config {
         }
         values.overlay(&self.values);
         values
+    }
+
+    /// The defaults that follow from other keys or from the machine, read from the settings that the node runs with.
+    fn derived_defaults(&self) -> [(&'static str, String); 4] {
+        [
+            ("node.name", quoted(&self.node_name)),
+            ("sessions.copies", self.broker.sessions.copies.to_string()),
+            ("auth.no_match", quoted(if self.auth.rules.allows_unmatched() { "allow" } else { "deny" })),
+            ("http.allow_changes", self.http.changes_allowed().to_string()),
+        ]
     }
 }
 
@@ -45,33 +84,53 @@ pub fn is_same_value(a: &str, b: &str) -> bool {
     }
 }
 
-/// Every key that has a default, except those in repeatable sections.
-fn defaults() -> impl Iterator<Item = (String, &'static str)> {
-    let mut section = String::new();
-    let mut is_single = true;
+/// The section, key and value of each default in the reference. Examples are left out.
+fn described() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    let mut section = "";
     REFERENCE.lines().filter_map(move |line| {
         let bare = line.strip_prefix('#').unwrap_or(line);
         if bare.starts_with('[') {
-            is_single = !bare.starts_with("[[") && !bare.starts_with("[listener.");
-            section = bare.trim_matches(['[', ']']).to_owned();
+            section = bare.trim_matches(['[', ']']);
             return None;
         }
-        let is_key = line.starts_with('#') && !bare.is_empty() && !bare.starts_with([' ', '#']);
-        let (key, value) =
-            bare.split_once('=').filter(|_| is_key && is_single && !bare.ends_with("# no default"))?;
-        let key = key.trim();
-        let key = if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
-        Some((key, value.trim()))
+        let is_default = !bare.starts_with([' ', '#']) && !bare.ends_with("# no default");
+        let (key, value) = bare.split_once('=').filter(|_| is_default)?;
+        Some((section, key.trim(), value.trim()))
     })
 }
 
-/// The defaults of the listener with this number. Its session limits are those of `[mqtt]`.
-fn listener_defaults(number: usize) -> impl Iterator<Item = (String, &'static str)> {
-    let section = REFERENCE.lines().skip_while(|line| *line != "#[[listener]]").skip(1);
-    let lines = section.map(|line| line.trim_start_matches('#')).take_while(|line| !line.starts_with('['));
-    let keys = lines.filter(|line| !line.starts_with(' ')).filter_map(|line| line.split_once(" = "));
-    keys.filter(|(key, _)| *key != "mqtt")
-        .map(move |(key, value)| (format!("listener.{number}.{key}"), value))
+/// Every key that has a default, except those in and below repeatable sections.
+fn defaults() -> impl Iterator<Item = (String, &'static str)> {
+    let headers = REFERENCE.lines().filter_map(|line| line.strip_prefix("#[[")?.strip_suffix("]]"));
+    let repeatable: Vec<String> = headers.map(|section| format!("{section}.")).collect();
+    described().filter_map(move |(section, key, value)| {
+        let key = if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
+        repeatable.iter().all(|prefix| !key.starts_with(prefix)).then_some((key, value))
+    })
+}
+
+/// The defaults of a listener; a later entry replaces an earlier one. Its session limits are those of `[mqtt]`.
+fn listener_defaults(listener: &Listener) -> Vec<(&'static str, String)> {
+    let common = described().filter(|(section, key, _)| *section == "listener" && *key != "mqtt");
+    let mut defaults: Vec<_> = common.map(|(_, key, value)| (key, value.to_owned())).collect();
+    defaults.extend([("name", quoted(&listener.name)), ("bind", quoted(&listener.bind.to_string()))]);
+    if let Carrier::Unix { mode, .. } = &listener.carrier {
+        defaults.push(("mode", quoted(&format!("{mode:o}"))));
+    }
+    if let Some(websocket) = &listener.websocket {
+        defaults.push(("path", quoted(websocket.path.as_deref().unwrap_or("*"))));
+    }
+    if let Some(tls) = &listener.tls {
+        let version = MinVersion::WORDS.iter().find(|(_, version)| *version == tls.min_version);
+        defaults.extend(version.map(|(word, _)| ("tls.min_version", quoted(word))));
+        let demand = tls.client_cert.as_ref().map(|it| if it.is_required { "required" } else { "optional" });
+        defaults.extend(demand.map(|word| ("tls.client_cert", quoted(word))));
+    }
+    defaults
+}
+
+fn quoted(text: &str) -> String {
+    format!("{text:?}")
 }
 
 #[cfg(test)]

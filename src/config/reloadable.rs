@@ -40,7 +40,7 @@ pub struct Changed {
 impl Config {
     /// Takes the reloadable settings of `new`, and keeps all others.
     pub fn adopt(&mut self, new: &Self) -> Changed {
-        let changed = new.effective().changed_since(&self.effective());
+        let changed = new.requested().changed_since(&self.requested());
         // A section that cannot always be adopted decides for itself, and tells which keys it has applied.
         let of_cluster = adopt_credentials(self.cluster.as_mut(), new.cluster.as_ref());
         let is_applied_by_http = adopt_http(&mut self.http, &new.http);

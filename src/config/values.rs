@@ -46,10 +46,17 @@ impl Values {
         self.0.insert(key, Set { text: text.to_owned(), from: from.to_owned() });
     }
 
+    /// Replaces the value of a key that is present and has another one.
+    pub(super) fn overrule(&mut self, key: &str, text: &str, reason: &str) {
+        if self.0.get(key).is_some_and(|set| set.text != text) {
+            self.set(key.to_owned(), text, reason);
+        }
+    }
+
     /// Takes all values of `over`, except an `"auto"` for which this has the chosen value.
     pub(super) fn overlay(&mut self, over: &Self) {
         for (key, set) in &over.0 {
-            if set.text != "\"auto\"" || !self.0.contains_key(key) {
+            if set.text != "\"auto\"" || self.0.get(key).is_none_or(|own| own.from == DEFAULT) {
                 self.0.insert(key.clone(), set.clone());
             }
         }

@@ -20,6 +20,7 @@ use super::inbound::{Inbound, RaftHost};
 use super::link::endpoint::Endpoint;
 use super::link::table::{Connect, Links};
 use super::node_id::NodeId;
+use super::node_names::NodeNames;
 use super::settings::{Identity, Settings};
 use super::stamp::{Stamp, StampClock, TooFarAhead};
 use super::standby::StandbyHost;
@@ -55,6 +56,7 @@ pub struct Context {
     /// Cancelled when this cluster stops, also without the rest of the node.
     pub(super) stop: CancellationToken,
     pub(super) links: Links,
+    pub(super) names: NodeNames,
     pub(super) queues: Arc<PeerQueues>,
     inbound: OnceLock<Arc<dyn Inbound>>,
     /// The hybrid logical clock, which orders local writes after all observed timestamps.
@@ -89,6 +91,7 @@ impl Context {
             tasks,
             stop,
             links,
+            names: NodeNames::default(),
             queues,
             inbound: OnceLock::new(),
             message_seq: AtomicU64::new(0),
@@ -99,6 +102,11 @@ impl Context {
 
     pub(super) fn me(&self) -> NodeId {
         self.identity.id
+    }
+
+    /// The name of this node or of a peer, for a log line.
+    pub(super) fn name_of(&self, node: NodeId) -> String {
+        if node == self.me() { self.identity.name.clone() } else { self.names.get(node) }
     }
 
     /// Starts the join timer, so earlier startup work such as reading the store does not count against it.
@@ -193,7 +201,11 @@ impl Context {
         match self.stamps.observe(stamp, unix_ms()) {
             Ok(ahead) => {
                 if SKEW_MAX < ahead && self.may_warn() {
-                    warn!(node = %from.short(), ?ahead, "the clock of a node is far ahead of this one's");
+                    warn!(
+                        node = self.name_of(from),
+                        ?ahead,
+                        "the clock of a node is far ahead of this one's"
+                    );
                 }
                 true
             }
@@ -203,8 +215,8 @@ impl Context {
                     link.set_ahead(true);
                 }
                 if self.may_warn() {
-                    let written_by = stamp.node.short();
-                    warn!(node = %from.short(), %written_by, unix_ms = stamp.unix_ms(), "a node {AHEAD_ADVICE}");
+                    let written_by = self.name_of(stamp.node);
+                    warn!(node = self.name_of(from), %written_by, unix_ms = stamp.unix_ms(), "a node {AHEAD_ADVICE}");
                 }
                 false
             }

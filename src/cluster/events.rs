@@ -26,10 +26,11 @@ const FLUSH_MARKERS_PAUSE: Duration = Duration::from_millis(200);
 
 impl PeerObserver for Cluster {
     fn on_peer(&self, event: PeerEvent) {
+        let name = |peer| self.context.name_of(peer);
         match event {
             PeerEvent::Dial { peer, address } => self.context.links.get_or_create(peer).dial(address),
             PeerEvent::Restarted { peer, incarnation } => {
-                info!(peer = %peer.short(), incarnation, "peer known");
+                info!(peer = name(peer), peer_id = peer.short(), incarnation, "peer known");
                 let link = self.context.links.get_or_create(peer);
                 link.restart_connections();
                 link.set_ahead(false);
@@ -43,7 +44,7 @@ impl PeerObserver for Cluster {
             }
             PeerEvent::Counts { .. } => {} // The barriers know already.
             PeerEvent::Live { peer } => {
-                info!(peer = %peer.short(), "peer live");
+                info!(peer = name(peer), peer_id = peer.short(), "peer live");
                 self.routing.set_live(peer, true);
                 self.routing.drop_offline_interest(peer);
                 if !self.context.links.get_or_create(peer).keeps_sessions() {
@@ -51,13 +52,13 @@ impl PeerObserver for Cluster {
                 }
             }
             PeerEvent::Back { peer } => {
-                info!(peer = %peer.short(), "peer back");
+                info!(peer = name(peer), peer_id = peer.short(), "peer back");
                 self.routing.set_live(peer, true);
                 self.wills.on_peer_back(peer);
                 self.standby.on_peer_back(peer);
             }
             PeerEvent::Down { peer } => {
-                warn!(peer = %peer.short(), "peer down");
+                warn!(peer = name(peer), peer_id = peer.short(), "peer down");
                 self.routing.set_live(peer, false);
                 self.takeover.on_peer_gone(peer, false);
                 self.shared.on_peer_gone(peer);
@@ -66,7 +67,7 @@ impl PeerObserver for Cluster {
                 self.context.links.get_or_create(peer).restart_connections();
             }
             PeerEvent::Left { peer } => {
-                info!(peer = %peer.short(), "peer left");
+                info!(peer = name(peer), peer_id = peer.short(), "peer left");
                 self.takeover.on_peer_gone(peer, true);
                 self.shared.on_peer_gone(peer);
                 self.wills.on_peer_left(peer);
@@ -75,17 +76,17 @@ impl PeerObserver for Cluster {
                 self.context.links.get_or_create(peer).hang_up();
             }
             PeerEvent::Replaced { peer } => {
-                info!(peer = %peer.short(), "peer replaced at its address");
+                info!(peer = name(peer), peer_id = peer.short(), "peer replaced at its address");
                 self.on_ended(peer);
                 self.routing.drop_routes(peer);
             }
             PeerEvent::Expired { peer } => {
-                info!(peer = %peer.short(), "peer removed after a long absence");
+                info!(peer = name(peer), peer_id = peer.short(), "peer removed after a long absence");
                 self.on_ended(peer);
                 self.routing.drop_routes(peer);
             }
             PeerEvent::Parted { peer } => {
-                info!(peer = %peer.short(), "parted from a peer");
+                info!(peer = name(peer), peer_id = peer.short(), "parted from a peer");
                 self.forwarding.on_parted(peer);
                 self.takeover.on_peer_gone(peer, true);
                 self.shared.on_peer_gone(peer);
@@ -95,14 +96,22 @@ impl PeerObserver for Cluster {
                 self.routing.drop_routes(peer);
             }
             PeerEvent::Disagrees { peer, kind } => {
-                warn!(peer = %peer.short(), kind = kind.as_str(), "gossip and link disagree: {}", kind.advice());
+                warn!(
+                    peer = name(peer),
+                    peer_id = peer.short(),
+                    kind = kind.as_str(),
+                    "gossip and link disagree: {}",
+                    kind.advice()
+                );
             }
-            PeerEvent::Agrees { peer } => info!(peer = %peer.short(), "gossip and link agree again"),
+            PeerEvent::Agrees { peer } => {
+                info!(peer = name(peer), peer_id = peer.short(), "gossip and link agree again")
+            }
             PeerEvent::Twin { peer, address } => {
-                warn!(peer = %peer.short(), other = address, "{TWIN_OF_PEER_ADVICE}");
+                warn!(peer = name(peer), peer_id = peer.short(), other = address, "{TWIN_OF_PEER_ADVICE}");
             }
             PeerEvent::Forgotten { peer, floor } => {
-                warn!(peer = %peer.short(), incarnation = floor, "node forgotten");
+                warn!(peer = name(peer), peer_id = peer.short(), incarnation = floor, "node forgotten");
                 // If the peer is still known, it is a later incarnation and is unaffected.
                 if self.membership.with_peers(|peers| peers.get(peer).is_none()) {
                     self.on_ended(peer);

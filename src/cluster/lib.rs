@@ -27,6 +27,7 @@ pub mod keyring;
 mod link;
 pub mod membership;
 pub mod node_id;
+mod node_names;
 mod raft;
 mod rendezvous;
 pub mod retained;
@@ -418,6 +419,23 @@ impl Cluster {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.rounds.is_caught_up()
+    }
+
+    /// The reason for which the cluster keeps this node from taking clients, if there is one.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<String> {
+        let reason = if self.membership.is_forgotten() {
+            FORGOTTEN_ADVICE
+        } else if self.membership.is_draining() {
+            "this node is being drained: it takes no clients any more"
+        } else if self.membership.is_leaving() {
+            "this node is leaving the cluster"
+        } else if !self.is_ready() {
+            self.rounds.awaited()
+        } else {
+            return self.raft()?.operator().obstacle();
+        };
+        Some(reason.to_owned())
     }
 
     /// Whether the retained messages that this node holds are those of the flock, as far as it can know: it is ready, or

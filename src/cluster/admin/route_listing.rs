@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::Walk;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -88,11 +89,16 @@ impl RouteInspector {
             let known = self.membership.with_peers(|peers| peers.get(id).map(|peer| peer.name.clone()));
             known.filter(|name| !name.is_empty()).unwrap_or_else(|| id.short())
         };
+        let names = |nodes: Vec<NodeId>| {
+            let mut names: Vec<String> = nodes.into_iter().map(name).collect();
+            names.sort_cold();
+            names
+        };
         let listing = |(key, nodes): (RouteKey, Vec<NodeId>)| RouteListing {
             filter: key.filter.as_str().to_owned(),
             share: key.share.map(|share| share.as_str().to_owned()),
             durable: key.durable,
-            nodes: nodes.into_iter().map(name).collect(),
+            nodes: names(nodes),
         };
         routes.into_iter().map(listing).collect()
     }

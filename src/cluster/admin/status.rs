@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock::now;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -52,7 +53,7 @@ pub struct Status {
     pub shared_names: Vec<String>,
     /// The copies of this node's sessions.
     pub copies: CopiesStatus,
-    /// This node first, then its peers by id.
+    /// This node first, then its peers by name.
     pub nodes: Vec<NodeStatus>,
 }
 
@@ -168,6 +169,7 @@ impl Admin {
             nodes.extend(peers.iter().map(|(id, peer)| peer_status(*id, peer, &routes)));
             is_converged(self.context.me(), own.position, &peers, &routes)
         };
+        nodes[1..].sort_cold_by(|a, b| a.name.cmp(&b.name));
         for node in &mut nodes[1..] {
             node.unacked = self.forwarding.unacked(node.id);
             node.protocol = self.protocol(node.id);

@@ -145,7 +145,7 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
         () = place.cancelled() => return,
     };
     let error = dial::report(connections, &error);
-    debug!(peer = %link.peer.short(), ?kind, %error, "accepted link ended");
+    debug!(peer = connections.context.name_of(link.peer), ?kind, %error, "accepted link ended");
 }
 
 /// Runs the handshake. On failure returns `None`; the reason is counted and logged, but not sent to the other

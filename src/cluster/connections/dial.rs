@@ -61,7 +61,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
                     StreamKind::Control => control_lost_at = Some(now()),
                     StreamKind::Data => link.queue.with(|queue| queue.on_closed()),
                 }
-                debug!(peer = %link.peer.short(), ?kind, %error, "link ended");
+                debug!(peer = connections.context.name_of(link.peer), ?kind, %error, "link ended");
                 if SUCCESS_MIN <= now().saturating_duration_since(began) {
                     backoff.reset();
                     last_error.clear();
@@ -77,7 +77,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
             connections.on_link_down(link.peer, error.clone(), is_nobody_there);
         }
         if error != last_error {
-            info!(peer = %link.peer.short(), address = %wanted, ?kind, %error, "no link");
+            info!(peer = connections.context.name_of(link.peer), address = %wanted, ?kind, %error, "no link");
             last_error = error;
         }
         let hurried = async {

@@ -86,7 +86,11 @@ impl Connections {
         self.context.metrics.black_box.record_link_loss(now(), link.peer.as_u128());
         self.features.iter().for_each(|feature| feature.on_data_lost(link));
         if 0 < dropped {
-            warn!(peer = %link.peer.short(), messages = dropped, "unacknowledged messages given up");
+            warn!(
+                peer = self.context.name_of(link.peer),
+                messages = dropped,
+                "unacknowledged messages given up"
+            );
             self.context.metrics.dropped(DropReason::PeerDown).inc_by(dropped as u64);
         }
     }

@@ -75,7 +75,7 @@ impl Lease {
             sleep(GRACE).await;
             if self.validity(context) == Validity::Retired {
                 if context.may_warn() {
-                    warn!(peer = %self.peer.short(), error = %LinkError::Retired, "mesh connection closed");
+                    warn!(peer = context.name_of(self.peer), error = %LinkError::Retired, "mesh connection closed");
                 }
                 return LinkError::Retired;
             }
@@ -93,13 +93,18 @@ impl Lease {
                 let renewed = timeout(HANDSHAKE_MAX, self.renew(context, address)).await;
                 match renewed.unwrap_or(Err(DialError::Timeout)) {
                     Ok(Some(proof)) => {
-                        debug!(peer = %self.peer.short(), "mesh connection renewed");
+                        debug!(peer = context.name_of(self.peer), "mesh connection renewed");
                         *self.proof.lock() = proof;
                     }
                     Ok(None) => {
-                        debug!(peer = %self.peer.short(), "the peer does not know the connection to renew")
+                        debug!(
+                            peer = context.name_of(self.peer),
+                            "the peer does not know the connection to renew"
+                        )
                     }
-                    Err(error) => debug!(peer = %self.peer.short(), %error, "mesh connection not renewed"),
+                    Err(error) => {
+                        debug!(peer = context.name_of(self.peer), %error, "mesh connection not renewed")
+                    }
                 }
                 sleep(backoff.next_pause()).await;
             }

@@ -182,7 +182,11 @@ impl ForwardingDriver {
             self.context.metrics.dropped(reason).inc_by(messages);
         }
         if 0 < too_old {
-            warn!(peer = %peer.short(), messages = too_old, "messages have waited too long for a peer");
+            warn!(
+                peer = self.context.name_of(peer),
+                messages = too_old,
+                "messages have waited too long for a peer"
+            );
         }
         if !stored.is_empty()
             && let Some(spool_store) = self.context.spool_store()
@@ -201,11 +205,11 @@ impl ForwardingDriver {
             queue.durable_congestion.look(looks_max);
         });
         if let Some(messages) = queue.volatile_congestion.losses_to_tell(now) {
-            let peer = queue.peer.short();
+            let peer = self.context.name_of(queue.peer);
             warn!(%peer, messages, reason = "link_full", "messages dropped: the peer accepts none, and cluster.link_buffer is full");
         }
         if let Some(messages) = queue.durable_congestion.losses_to_tell(now) {
-            let peer = queue.peer.short();
+            let peer = self.context.name_of(queue.peer);
             warn!(%peer, messages, reason = "spool_full", "messages dropped: the peer stores none, and cluster.max_spool_bytes is reached");
         }
     }

@@ -142,7 +142,11 @@ impl ForwardingDriver {
     fn empty_queue(&self, queue: &PeerQueue, reason: DropReason) {
         let dropped = self.change(queue, |queue| queue.spool.clear(reason.step()));
         if 0 < dropped {
-            warn!(peer = %queue.peer.short(), messages = dropped, "messages spooled for a peer were dropped");
+            warn!(
+                peer = self.context.name_of(queue.peer),
+                messages = dropped,
+                "messages spooled for a peer were dropped"
+            );
             self.context.metrics.dropped(reason).inc_by(dropped);
         }
     }

@@ -120,7 +120,7 @@ impl MembershipDriver {
         if !state.is_gone() && !force {
             return Err(ForgetError::Alive { name: node.name, state: state.as_str() });
         }
-        info!(node = %node.id, incarnation = node.incarnation, force, "asked to forget a node");
+        info!(peer = node.name, node = %node.id, incarnation = node.incarnation, force, "asked to forget a node");
         self.on_forgotten(&[(node.id, node.incarnation)]);
         Ok(node)
     }
@@ -134,7 +134,7 @@ impl MembershipDriver {
     pub async fn join(&self, address: &str) -> Result<NodeName, JoinError> {
         let probed = probe(&self.context.endpoint, address).await;
         let hello = probed.map_err(|error| JoinError::Probe { address: address.to_owned(), error })?;
-        info!(address, node = %hello.node, "asked to join");
+        info!(address, peer = hello.name, node = %hello.node, "asked to join");
         if !self.gossip.join(address).await {
             return Err(JoinError::Full);
         }

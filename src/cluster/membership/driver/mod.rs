@@ -111,6 +111,9 @@ impl MembershipDriver {
         if events.is_empty() {
             return;
         }
+        self.with_peers(|peers| {
+            self.context.names.update(peers.iter().map(|(id, it)| (id, it.name.as_str())))
+        });
         let Some(observer) = self.observer.upgrade() else { return };
         for event in events {
             observer.on_peer(event);

@@ -27,9 +27,15 @@ impl MembershipDriver {
         let out_of_date = self.past.lock().on_told(peer, life, born_ms);
         if let Some(out_of_date) = out_of_date {
             if out_of_date.is_restored {
-                warn!(peer = %peer.short(), "the data directory is an earlier copy: the peers' state takes precedence");
+                warn!(
+                    peer = self.context.name_of(peer),
+                    "the data directory is an earlier copy: the peers' state takes precedence"
+                );
             } else {
-                warn!(peer = %peer.short(), "this node was away for long or given up: the peers' state takes precedence");
+                warn!(
+                    peer = self.context.name_of(peer),
+                    "this node was away for long or given up: the peers' state takes precedence"
+                );
             }
             let ago = Duration::from_millis(unix_ms.saturating_sub(out_of_date.until_ms));
             if let Some(inbound) = self.context.inbound() {

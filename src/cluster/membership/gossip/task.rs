@@ -94,9 +94,25 @@ impl Rounds {
 
     /// Whether this node has caught up with its seeds, their routes, retained messages, users and rules.
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.membership.is_ready(self.seeds_are_known(), |grace_is_over| {
-            self.retained.has_retained(grace_is_over) && self.access.is_caught_up(grace_is_over)
-        })
+        self.membership
+            .is_ready(self.seeds_are_known(), |grace_is_over| self.missing_data(grace_is_over).is_none())
+    }
+
+    /// The reason for which this node has not caught up yet.
+    pub(crate) fn awaited(&self) -> &'static str {
+        let grace_is_over = self.context.is_grace_over();
+        if !grace_is_over && !self.seeds_are_known() {
+            return "not all seeds have answered yet: this node waits for them until cluster.join_grace is over";
+        }
+        self.missing_data(grace_is_over).unwrap_or("the routes of the live peers are not all here yet")
+    }
+
+    fn missing_data(&self, grace_is_over: bool) -> Option<&'static str> {
+        if !self.retained.has_retained(grace_is_over) {
+            return Some("the retained messages of the live peers are not all here yet");
+        }
+        (!self.access.is_caught_up(grace_is_over))
+            .then_some("the users and rules of the live peers are not all here yet")
     }
 
     /// Empty until it is set.

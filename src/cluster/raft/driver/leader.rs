@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::info;
 use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
@@ -183,7 +184,9 @@ impl Leadership {
                 let roster = member.engine.progress().roster;
                 let names = |is_voter| {
                     let members = roster.members.iter().filter(|(id, _)| roster.is_voter(**id) == is_voter);
-                    members.map(|(_, it)| it.name.as_str()).collect::<Vec<_>>().join(" ")
+                    let mut names: Vec<&str> = members.map(|(_, it)| it.name.as_str()).collect();
+                    names.sort_cold();
+                    names.join(" ")
                 };
                 info!(
                     voters = names(true),

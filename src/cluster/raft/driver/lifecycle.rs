@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::{error, info, warn};
 use tokio::time::sleep;
@@ -306,11 +307,12 @@ impl<'a> Lifecycle<'a> {
     }
 
     async fn found(&self, voters: BTreeMap<u64, log::Member>) {
-        let names = voters.values().map(|it| it.name.as_str()).collect::<Vec<_>>().join(" ");
+        let mut names: Vec<String> = voters.values().map(|it| it.name.clone()).collect();
+        names.sort_cold();
         if let Some(member) = self.member()
             && member.engine.found(voters).await
         {
-            info!(group = %member.identity.group, voters = names, "Raft group founded");
+            info!(group = %member.identity.group, voters = names.join(" "), "Raft group founded");
         }
     }
 
@@ -371,6 +373,8 @@ impl<'a> Lifecycle<'a> {
 }
 
 fn waiting_for(kind: &str, names: &[String]) -> String {
+    let mut names = names.to_vec();
+    names.sort_cold();
     format!("the Raft group is not founded yet: waiting for these {kind}: {}", names.join(", "))
 }
 

@@ -292,7 +292,7 @@ impl Feature for RaftDriver {
             return None;
         }
         if self.parts.context.may_warn() {
-            warn!(peer = %peer.node.short(), label = %peer.name, "{GOSSIP_NODE_ADVICE}");
+            warn!(peer = peer.name, "{GOSSIP_NODE_ADVICE}");
         }
         Some(GOSSIP_NODE_ADVICE)
     }

@@ -96,12 +96,16 @@ impl Upkeep {
         if let Some(new) = leader.filter(|_| leader != self.leader) {
             self.leader = leader;
             metrics.term.set(gauge(new.term));
-            info!(leader = %new.node.short(), term = new.term, "the Raft group has a leader");
+            info!(
+                leader = member.parts.context.name_of(new.node),
+                term = new.term,
+                "the Raft group has a leader"
+            );
         }
         self.states.retain(|node, _| head.nodes.contains_key(node));
         for (node, NodeRecord { state, name, .. }) in &head.nodes {
             if self.states.insert(*node, *state) == Some(NodeState::In) && *state != NodeState::In {
-                warn!(peer = %node.short(), label = %name, "a node is out: it has left, or its lease has ended");
+                warn!(peer = %name, peer_id = node.short(), "a node is out: it has left, or its lease has ended");
             }
         }
     }

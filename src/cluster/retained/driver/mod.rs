@@ -151,7 +151,11 @@ impl RetainedDriver {
         }
         let ask = self.repair.lock().next(now, &ours, |bucket| lens[usize::from(bucket)]);
         let Some(ask) = ask else { return };
-        debug!(peer = %ask.peer.short(), buckets = ask.buckets.len(), "retained messages differ");
+        debug!(
+            peer = self.context.name_of(ask.peer),
+            buckets = ask.buckets.len(),
+            "retained messages differ"
+        );
         self.context.counters.cluster_repairs.get_or_create(&ReasonLabel { reason: "retained" }).inc();
         if let Some(link) = self.context.links.get(ask.peer) {
             link.state::<RetainedLink>().ask(ask);
@@ -230,9 +234,9 @@ impl RetainedDriver {
             return;
         }
         if differs {
-            warn!(peer = %peer.short(), "{RETAINED_MODE_ADVICE}");
+            warn!(peer = self.context.name_of(peer), "{RETAINED_MODE_ADVICE}");
         } else {
-            info!(peer = %peer.short(), "the peer now uses the same retained mode as this node");
+            info!(peer = self.context.name_of(peer), "the peer now uses the same retained mode as this node");
         }
     }
 

@@ -81,7 +81,10 @@ impl RoutingDriver {
             let kind = if since.is_some() { "pull" } else { "digest" };
             self.context.counters.cluster_repairs.get_or_create(&ReasonLabel { reason: kind }).inc();
             if since.is_none() {
-                error!(owner = %owner.short(), "routes differ from their owner's at the same position");
+                error!(
+                    owner = self.context.name_of(owner),
+                    "routes differ from their owner's at the same position"
+                );
                 self.routes.write().mark_diverged(owner);
             }
             if let Some(link) = self.context.links.get(from) {

@@ -287,7 +287,10 @@ impl SharedDriver {
     fn count_lost(&self, peer: NodeId, lost: Lost) {
         if lost != Lost::default() {
             let Lost { returned, given_up } = lost;
-            debug!(peer = %peer.short(), returned, given_up, "messages of shared subscriptions are redispatched");
+            debug!(
+                peer = self.context.name_of(peer),
+                returned, given_up, "messages of shared subscriptions are redispatched"
+            );
         }
         self.context.counters.group_orders_lost.inc_by(lost.returned as u64);
         self.context.metrics.dropped(DropReason::PeerDown).inc_by(lost.given_up as u64);

@@ -152,7 +152,12 @@ impl Adopter {
         let position = LogPosition { incarnation: owner.1, seq };
         let sessions = replica.sessions();
         let Contents { delayed, spooled, spooled_through, taken } = replica.take_contents();
-        info!(owner = %owner.0.short(), sessions, delayed = delayed.len(), "adopting the sessions of a node that is gone");
+        info!(
+            owner = self.context.name_of(owner.0),
+            sessions,
+            delayed = delayed.len(),
+            "adopting the sessions of a node that is gone"
+        );
         let ticket = host.begin_adoption(owner.0, seq, delayed);
         let ticket = ticket.max(self.install(host, owner.0, replica, heard_at, has_left).await);
         self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
@@ -174,7 +179,7 @@ impl Adopter {
         self.raft.iter().for_each(|raft| raft.on_adopted(owner.0, owner.1));
         self.context.copies_counters.adoptions.inc();
         self.context.copies_counters.adopted_sessions.inc_by(sessions as u64);
-        info!(owner = %owner.0.short(), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
+        info!(owner = self.context.name_of(owner.0), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
         let sessions = self.stand_in(host, owner, position, began, || redirect(true)).await;
         if !sessions.is_empty() {
             let Self { context, membership, takeover, questions, .. } = self;
@@ -367,7 +372,7 @@ impl Adopter {
                         sessions.push(session);
                     }
                     Err(error) => {
-                        error!(owner = %owner.short(), %error, "a session of a replica is lost");
+                        error!(owner = self.context.name_of(owner), %error, "a session of a replica is lost");
                         self.context.count_rejected("mesh_log");
                     }
                 }
@@ -395,7 +400,10 @@ impl Adopter {
                 .change(owner, |it| it.progressed_at)
                 .is_none_or(|at| at + settings.session_timeout <= now())
             {
-                warn!(owner = %owner.short(), "messages for adopted sessions are late, and will follow newer ones");
+                warn!(
+                    owner = self.context.name_of(owner),
+                    "messages for adopted sessions are late, and will follow newer ones"
+                );
                 return;
             }
             sleep(COLLECT_PAUSE).await;

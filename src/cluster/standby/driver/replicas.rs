@@ -60,7 +60,7 @@ impl Replicas {
         let number = piece.number;
         if let Some(batch) = held.assembly.add(piece)? {
             if let Err(error) = held.replica.apply(now(), &batch) {
-                warn!(owner = %owner.0.short(), %error, "the replica of a node is dropped");
+                warn!(owner = self.context.name_of(owner.0), %error, "the replica of a node is dropped");
                 self.context.count_rejected("mesh_log");
                 _dropped = Some(held.refuse());
                 return Ok(true);
@@ -69,7 +69,10 @@ impl Replicas {
         }
         let bytes_max = self.context.settings.copy_bytes_max;
         if bytes_max < others + held.bytes() {
-            warn!(owner = %owner.0.short(), bytes_max, "the replica of a node is dropped: raise sessions.max_copy_bytes");
+            warn!(
+                owner = self.context.name_of(owner.0),
+                bytes_max, "the replica of a node is dropped: raise sessions.max_copy_bytes"
+            );
             self.context.copies_counters.refused.inc();
             _dropped = Some(held.refuse());
         }

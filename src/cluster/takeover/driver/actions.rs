@@ -184,7 +184,7 @@ impl TakeoverDriver {
     /// the peer once all other nodes have received the client's publishes. The peer gives up after its
     /// `session_timeout`, so the first wait is limited to half of that, and both together to three quarters.
     fn yield_session(&self, takeover_request: TakeoverRequest) {
-        debug!(client = %takeover_request.client, to = %takeover_request.id.to.short(), joins = takeover_request.joins, "session asked for");
+        debug!(client = %takeover_request.client, to = self.context.name_of(takeover_request.id.to), joins = takeover_request.joins, "session asked for");
         let last_packets =
             self.context.with_sessions(|sessions| sessions.last_packets(&takeover_request.client)).flatten();
         let received_by = now() + self.context.settings.session_timeout * 3 / 4;

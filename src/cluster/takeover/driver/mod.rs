@@ -351,7 +351,7 @@ impl TakeoverDriver {
         if self.membership.is_draining() || self.membership.is_leaving() || !self.context.settings.sessions {
             return;
         }
-        debug!(from = %from.short(), sessions = sessions.len(), "sessions offered");
+        debug!(from = self.context.name_of(from), sessions = sessions.len(), "sessions offered");
         let frame = SessionFrame::Offer(sessions);
         if !self.observe_epochs(from, &frame) {
             return;

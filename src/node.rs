@@ -6,6 +6,7 @@ mod http_files;
 mod managed_access;
 mod reload;
 mod start;
+mod start_notes;
 
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;

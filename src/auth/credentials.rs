@@ -10,6 +10,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -189,6 +190,11 @@ impl Credentials {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
+    }
+
+    /// The names that follow `after`, in order.
+    pub fn names_after<'a>(&'a self, after: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        self.users.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)).map(|(name, _)| name.as_str())
     }
 
     /// Whether a user has credentials.

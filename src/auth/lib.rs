@@ -264,6 +264,14 @@ impl Authenticator {
         self.sources.file.as_ref().map(|credentials| credentials.len())
     }
 
+    /// The users of each password file, with the name of its listener; `None` stands for `auth.password_file`.
+    #[must_use]
+    pub fn password_files(&self) -> Vec<(Option<String>, Arc<Credentials>)> {
+        let own = self.listeners.iter().filter(|(_, it)| it.has_own_users);
+        let all = [(None, self)].into_iter().chain(own.map(|(name, it)| (Some(name.clone()), it)));
+        all.filter_map(|(listener, it)| Some((listener, it.sources.file.clone()?))).collect()
+    }
+
     /// Whether clients without credentials are accepted.
     #[must_use]
     pub fn takes_anonymous(&self) -> bool {

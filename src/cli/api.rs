@@ -22,6 +22,8 @@ use crate::config::{self, CliSettings};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Size limit of a response; far above the JSON listing of a million routes.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// The remedy for an answer that is not a node's.
+const OTHER_PROGRAM: &str = "if another program has that port, --config FILE names the node's";
 
 /// Which node to ask, and as whom.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -214,8 +216,9 @@ pub(super) async fn look_up(address: &str, path: &str) -> Result<(Value, Option<
 }
 
 fn read(address: &str, body: &[u8]) -> Result<Value, Failure> {
-    serde_json::from_slice(body)
-        .map_err(|error| Failure::new(format!("{address} does not answer like a node: {error}")))
+    serde_json::from_slice(body).map_err(|error| {
+        Failure::new(format!("{address} does not answer like a node: {error}; {OTHER_PROGRAM}"))
+    })
 }
 
 async fn answer_in(
@@ -239,7 +242,7 @@ fn error_of(address: &str, status: StatusCode, path: &str, body: &[u8]) -> Failu
     let said: Option<Value> = serde_json::from_slice(body).ok();
     Failure::new(match said.as_ref().and_then(|said| said["error"].as_str()) {
         Some(error) => visible(error),
-        None => format!("{address} answers {status} to {path}"),
+        None => format!("{address} answers {status} to {path}; {OTHER_PROGRAM}"),
     })
 }
 

@@ -3,10 +3,11 @@
 
 use flockmq_runtime::net::ask::encode_segment;
 use serde::Deserialize;
+use serde_json::Value;
 
-use super::api::{delete, look_up, parse};
+use super::api::{delete, is_turned_away, look_up, parse};
 use super::console::{Failure, say, say_json, say_list, say_table, visible};
-use super::listing::{Scope, path, span};
+use super::listing::{List, Scope, path, span};
 use super::login::without_user_flag;
 use super::plan::{Copies, Standby};
 use super::serve::runtime;
@@ -23,8 +24,8 @@ use super::serve::runtime;
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
 #[command(mut_arg("login", without_user_flag))]
 pub(super) struct Arguments {
-    /// Show this one client
-    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "limit", "slow"])]
+    /// Show this one client; if there is none, the clients of the user with this name
+    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "slow"])]
     client: Option<String>,
     /// Only slow subscribers: clients for which messages have waited for 5 seconds without a break
     #[arg(long)]
@@ -51,8 +52,8 @@ pub(super) struct Arguments {
 Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
 #[command(mut_arg("login", without_user_flag))]
 pub(super) struct SessionArguments {
-    /// Show the session of this one client
-    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "limit", "online", "offline"])]
+    /// Show the session of this one client; if there is none, those of the user with this name
+    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "online", "offline"])]
     client: Option<String>,
     /// Only sessions of connected clients
     #[arg(long, conflicts_with = "offline")]
@@ -247,9 +248,19 @@ fn show_sessions(rows: Vec<Session>) -> Result<(), Failure> {
     say_list(&header, rows.into_iter().map(cells).collect(), "there are no such sessions")
 }
 
-async fn show_one(client: &str, scope: &Scope) -> Result<(), Failure> {
+/// Shows the client with this name or, if there is none, the clients of the user with this name.
+async fn show_one(name: &str, scope: &Scope) -> Result<(), Failure> {
     let address = scope.address()?;
-    let (answer, error) = look_up(&address, &one(client, &[], scope)).await?;
+    let (answer, error) = look_up(&address, &one(name, &[], scope)).await?;
+    if error.is_some()
+        && !is_turned_away()
+        && let Some(list) = sessions_of_user(name, scope).await
+    {
+        return list.show(scope, |rows: Vec<Session>| {
+            let show = if rows.iter().all(|row| row.connected) { show_clients } else { show_sessions };
+            show(rows).and_then(|()| show_troubles(&answer))
+        });
+    }
     if scope.json {
         say_json(&answer)?;
         return error.map_or(Ok(()), Err);
@@ -261,6 +272,17 @@ async fn show_one(client: &str, scope: &Scope) -> Result<(), Failure> {
     for session in sessions {
         say_table(&["client", &visible(&session.client)], session.lines())?;
     }
+    show_troubles(&answer)
+}
+
+/// The sessions of exactly this user, if any can be listed.
+async fn sessions_of_user(user: &str, scope: &Scope) -> Option<List> {
+    let pattern = user.to_owned();
+    let list = scope.list_where("sessions", &[("user", Some(&pattern))], &|row| row["user"] == user).await;
+    list.ok()?.found_as("clients")
+}
+
+fn show_troubles(answer: &Value) -> Result<(), Failure> {
     for trouble in answer["troubles"].as_array().into_iter().flatten() {
         say(format_args!("\n{}", visible(trouble["text"].as_str().unwrap_or_default())))?;
     }

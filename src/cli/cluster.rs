@@ -16,7 +16,7 @@ use super::drain;
 use super::plan;
 use super::raft;
 use super::serve::runtime;
-use super::status::{Status, get_status, status, yes};
+use super::status::{Status, get_status, not_ready, status, yes};
 use super::verify;
 
 /// Polling interval of `wait` and `leave`.
@@ -53,10 +53,11 @@ enum Command {
   flockmq cluster routes
   flockmq cluster routes --json | jq '.routes[].filter'")]
     Routes,
-    /// Wait until the cluster has converged or has a given number of live nodes
+    /// Wait until the node is ready, or the cluster has converged or has a given number of live nodes
     #[command(after_help = "Examples:
   flockmq cluster wait --converged --nodes 3 --timeout 30
   flockmq cluster wait --nodes 2 --timeout 1m
+  flockmq cluster wait --ready
 
 The exit code is 0 only when everything asked for holds, as the asked node sees it.")]
     Wait(Goal),
@@ -82,19 +83,27 @@ list the address in its cluster.node_address.")]
     },
     /// Shut the node down gracefully, disconnecting its clients and leaving the cluster
     #[command(after_help = "Examples:
+  flockmq cluster leave node3
   flockmq cluster leave --node 10.0.0.5:8080
 
 The same as SIGTERM. The others drop its routes at once and count it as left. The command ends when the node has \
 closed its HTTP port, the last step visible from outside.")]
-    Leave,
+    Leave {
+        /// The node's name or id; by default the asked node
+        #[arg(value_name = "NODE")]
+        whom: Option<String>,
+    },
     /// Move the node's clients and unreplicated data to other nodes, then shut it down
     #[command(after_help = "Examples:
-  flockmq cluster drain --node 10.0.0.5:8080
+  flockmq cluster drain node3
   flockmq cluster drain --node 10.0.0.5:8080 --timeout 10m --json
 
 The exit code is 0 only when the node has handed over all state that it alone held; then it leaves. After a \
 timeout the node continues to drain: the same command shows its progress, and `cluster leave` stops it regardless.")]
     Drain {
+        /// The node's name or id; by default the asked node
+        #[arg(value_name = "NODE")]
+        whom: Option<String>,
         /// Longest time to wait: seconds, or a duration such as 500ms or 2m
         #[arg(long, value_name = "S", default_value = "5m", value_parser = parse_seconds)]
         timeout: Duration,
@@ -141,8 +150,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Command::Routes => routes(&address, arguments.json).await,
             Command::Verify => verify::run(&address, arguments.json).await,
             Command::Join { address: by } => join(&address, by, arguments.json).await,
-            Command::Leave => leave(&address, arguments.json).await,
-            Command::Drain { timeout } => drain::run(&address, *timeout, arguments.json).await,
+            Command::Leave { whom: None } => leave(&address, arguments.json).await,
+            Command::Leave { whom: Some(whom) } => {
+                leave(&address_of(&address, whom).await?, arguments.json).await
+            }
+            Command::Drain { whom, timeout } => {
+                drain::run(&address, whom.as_deref(), *timeout, arguments.json).await
+            }
             Command::Plan(command) => plan::run(&address, command, arguments.json).await,
             Command::Raft(command) => raft::run(&address, command, arguments.json).await,
             Command::Forget { whom, force } => forget(&address, whom, *force, arguments.json).await,
@@ -198,18 +212,41 @@ async fn join(address: &str, by: &str, json: bool) -> Result<(), Failure> {
     }
 }
 
+/// The HTTP address at which this command reaches the named node.
+async fn address_of(first: &str, whom: &str) -> Result<String, Failure> {
+    let (status, _) = get_status(first).await?;
+    let node = status.live_node(whom)?;
+    if node.is_self {
+        return Ok(first.to_owned());
+    }
+    // A loopback address of another machine leads to the node of this one.
+    if get_status(&node.http).await.is_ok_and(|(_, answer)| answer["id"] == node.id) {
+        return Ok(node.http.clone());
+    }
+    Err(Failure::new(format!("{whom} cannot be asked at {} from here: run this on its machine", node.http)))
+}
+
 async fn leave(address: &str, json: bool) -> Result<(), Failure> {
     let answer = post(address, "/api/v1/cluster/leave", &serde_json::json!({})).await?;
     let NodeName { id, name } = parse(address, answer["leaving"].clone())?;
     let node = visible(&format!("{name} ({id})"));
-    await_end(address, &node, &answer["leaving"]).await?;
+    await_end(address, &node, &answer["leaving"], false).await?;
     if json { say_json(&answer) } else { say(format_args!("{node} has left")) }
 }
 
-/// Waits until this incarnation of a leaving node has ended.
-pub(super) async fn await_end(address: &str, node: &str, leaving: &Value) -> Result<(), Failure> {
+/// Waits until this incarnation of a leaving node has ended: the node at `address`, or a peer of it.
+pub(super) async fn await_end(
+    address: &str,
+    node: &str,
+    leaving: &Value,
+    is_peer: bool,
+) -> Result<(), Failure> {
     let deadline = now() + LEAVE_MAX;
-    while still_answers(address, leaving).await {
+    let remains = async || match is_peer {
+        true => is_still_live(address, leaving).await,
+        false => Ok(still_answers(address, leaving).await),
+    };
+    while remains().await? {
         if deadline <= now() {
             let waited = humantime::format_duration(LEAVE_MAX);
             return Err(Failure::new(format!("{node} is leaving, and still answers after {waited}")));
@@ -217,6 +254,13 @@ pub(super) async fn await_end(address: &str, node: &str, leaving: &Value) -> Res
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// Whether the node at `address` still counts that incarnation of a peer as live.
+async fn is_still_live(address: &str, leaving: &Value) -> Result<bool, Failure> {
+    let (status, _) = get_status(address).await?;
+    let mut live = status.nodes.iter().filter(|node| node.is_live());
+    Ok(live.any(|node| leaving["id"] == node.id && leaving["incarnation"] == node.incarnation))
 }
 
 /// Whether that incarnation still holds its HTTP port. A new one may have been started there already.
@@ -283,6 +327,9 @@ async fn routes(address: &str, json: bool) -> Result<(), Failure> {
 #[derive(Clone, Debug, clap::Args)]
 #[command(group(ArgGroup::new("wanted").required(true).multiple(true)))]
 pub(super) struct Goal {
+    /// Until the asked node takes clients; also for a node without a cluster
+    #[arg(long, group = "wanted")]
+    pub(super) ready: bool,
     /// Until every live node has the routes of every live node
     #[arg(long, group = "wanted")]
     pub(super) converged: bool,
@@ -311,6 +358,7 @@ pub(super) async fn wait(address: &str, goal: &Goal) -> Result<Value, Failure> {
         let asked = tokio::time::timeout(left.max(POLL_INTERVAL), get_status(address)).await;
         let missing = match asked {
             Ok(Ok((status, value))) => match goal.missing(&status) {
+                None if goal.ready && !status.ready => not_ready(address).await,
                 None => return Ok(value),
                 Some(missing) => missing,
             },
@@ -328,7 +376,7 @@ pub(super) async fn wait(address: &str, goal: &Goal) -> Result<Value, Failure> {
 }
 
 impl Goal {
-    /// Describes the unmet conditions; `None` if the goal is reached.
+    /// Describes the unmet conditions of the cluster; `None` if all hold.
     fn missing(&self, status: &Status) -> Option<String> {
         let mut missing = Vec::new();
         let live = status.nodes.iter().filter(|node| node.is_live()).count();
@@ -378,7 +426,7 @@ mod tests {
         });
         let status: Status = serde_json::from_value(value).unwrap();
         let nodes = goal.1.and_then(NonZeroUsize::new);
-        let goal = Goal { converged: goal.0, nodes, timeout: Duration::ZERO };
+        let goal = Goal { ready: false, converged: goal.0, nodes, timeout: Duration::ZERO };
         assert_eq!(goal.missing(&status).as_deref(), expected, "{status:?}");
     }
 

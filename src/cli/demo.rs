@@ -66,7 +66,7 @@ async fn play(arguments: &Arguments, nodes: &mut Vec<Node>) -> Result<(), Failur
     let mqtt: Vec<String> = nodes.iter().flat_map(Node::mqtt_addresses).map(SocketAddr::to_string).collect();
 
     let begun = now();
-    let goal = Goal { converged: true, nodes: NonZeroUsize::new(NODES), timeout: PATIENCE };
+    let goal = Goal { ready: true, converged: true, nodes: NonZeroUsize::new(NODES), timeout: PATIENCE };
     for node in nodes.iter() {
         wait(&node.http_address().to_string(), &goal).await?;
     }

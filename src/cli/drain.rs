@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::api::{get, parse, post};
 use super::cluster::await_end;
 use super::console::{Failure, Progress, say, say_json, visible};
+use super::status::get_status;
 
 const PATH: &str = "/api/v1/cluster/drain";
 /// Polling interval.
@@ -40,9 +41,20 @@ struct Report {
     retained: u64,
 }
 
-pub(super) async fn run(address: &str, timeout: Duration, json: bool) -> Result<(), Failure> {
+/// Drains the node at `address`, or through it the node that `whom` names.
+pub(super) async fn run(
+    address: &str,
+    whom: Option<&str>,
+    timeout: Duration,
+    json: bool,
+) -> Result<(), Failure> {
     let deadline = now() + timeout;
-    let mut value = post(address, PATH, &json!({})).await?;
+    let peer = peer_id(address, whom).await?;
+    let (order_path, progress_path) = match &peer {
+        Some(id) => (format!("{PATH}/{id}"), format!("/api/v1/at/{id}/cluster/drain")),
+        None => (PATH.to_owned(), PATH.to_owned()),
+    };
+    let mut value = post(address, &order_path, &json!({})).await?;
     let mut progress = Progress::new();
     let mut most = 0;
     let mut line_at = now();
@@ -53,7 +65,7 @@ pub(super) async fn run(address: &str, timeout: Duration, json: bool) -> Result<
         let report = answer.drain.unwrap_or_default();
         if report.done {
             drop(progress);
-            await_end(address, &node, &value).await?;
+            await_end(address, &node, &value, peer.is_some()).await?;
             return if json { say_json(&value) } else { say(format_args!("{node} is drained and has left")) };
         }
         most = most.max(report.things());
@@ -71,14 +83,22 @@ pub(super) async fn run(address: &str, timeout: Duration, json: bool) -> Result<
             say(format_args!("{text}"))?;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        value = look(address).await?;
+        value = look(address, &progress_path).await?;
     }
+}
+
+/// The id of the named node; `None` if the node at `address` is meant.
+async fn peer_id(address: &str, whom: Option<&str>) -> Result<Option<String>, Failure> {
+    let Some(whom) = whom else { return Ok(None) };
+    let (status, _) = get_status(address).await?;
+    let node = status.live_node(whom)?;
+    Ok((!node.is_self).then(|| node.id.clone()))
 }
 
 /// Polls the progress. A drained node waits for this command before exiting, so if it is gone it stopped for
 /// another reason.
-async fn look(address: &str) -> Result<Value, Failure> {
-    get(address, PATH).await.map_err(|failure| match failure {
+async fn look(address: &str, path: &str) -> Result<Value, Failure> {
+    get(address, path).await.map_err(|failure| match failure {
         Failure::Message(message) => {
             Failure::new(format!("the node went away before it reported the end of the drain: {message}"))
         }

@@ -57,6 +57,16 @@ impl Scope {
         name: &'static str,
         filters: &[(&str, Option<&String>)],
     ) -> Result<List, Failure> {
+        self.list_where(name, filters, &|_| true).await
+    }
+
+    /// Like [`Scope::list`], and keeps only the wanted rows.
+    pub(super) async fn list_where(
+        &self,
+        name: &'static str,
+        filters: &[(&str, Option<&String>)],
+        is_wanted: &dyn Fn(&Value) -> bool,
+    ) -> Result<List, Failure> {
         let address = self.address()?;
         let own = self.parameters();
         let given = filters.iter().filter_map(|(name, value)| Some((*name, value.as_ref()?.as_str())));
@@ -68,7 +78,10 @@ impl Scope {
             let mut page = parameters.clone();
             page.push(("limit", &limit));
             page.extend(list.next.as_deref().map(|after| ("after", after)));
-            let answer = get(&address, &path(&format!("/api/v1/{name}"), &page)).await?;
+            let mut answer = get(&address, &path(&format!("/api/v1/{name}"), &page)).await?;
+            if let Some(Value::Array(rows)) = answer.get_mut(name) {
+                rows.retain(is_wanted);
+            }
             list.add(&address, answer)?;
             if list.next.is_none() || self.limit.get() <= list.rows.len() {
                 return Ok(list);
@@ -78,6 +91,11 @@ impl Scope {
 }
 
 impl List {
+    /// The list under another name; `None` if it has no rows.
+    pub(super) fn found_as(self, name: &'static str) -> Option<Self> {
+        (!self.rows.is_empty()).then_some(Self { name, ..self })
+    }
+
     fn add(&mut self, address: &str, mut answer: Value) -> Result<(), Failure> {
         let rows: Vec<Value> = parse(address, answer[self.name].take())?;
         self.rows.extend(rows);

@@ -5,6 +5,7 @@ mod alarms;
 mod api;
 mod bans;
 mod bench;
+mod broker_address;
 mod cert;
 mod check_config;
 mod client;

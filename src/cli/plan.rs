@@ -68,12 +68,8 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
     let Command::Remove { whom } = command;
     let (status, own_report) = get_status(address).await?;
     let live: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.is_live()).collect();
-    let is_meant = |node: &NodeStatus| node.name == *whom || 8 <= whom.len() && node.id.starts_with(whom);
-    let gone = match (0..live.len()).filter(|at| is_meant(live[*at])).collect::<Vec<_>>()[..] {
-        [at] => at,
-        [] => return Err(Failure::new(visible(&format!("no live node has the name or id {whom:?}")))),
-        _ => return Err(Failure::new(visible(&format!("several nodes are {whom:?}: give the id")))),
-    };
+    let meant = status.live_node(whom)?;
+    let gone = live.iter().take_while(|node| node.id != meant.id).count();
     let mut members = Vec::new();
     for node in &live {
         let copies = match node.is_self {

@@ -10,6 +10,7 @@ use flockmq_runtime::net::{TcpStream, TlsStream, dial_tls};
 use flockmq_runtime::tls::{KeyPairSettings, client_config};
 use tokio_util::either::Either;
 
+use super::broker_address::{BrokerAddress, default_port};
 use super::client::{Client, ClientError, Session};
 use super::cluster::parse_seconds;
 use super::console::Failure;
@@ -21,15 +22,16 @@ const PAYLOAD_BYTES_MAX: u64 = 256 << 20;
 /// Connection options shared by `pub` and `sub`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Connection {
-    /// The broker; the port is 1883, or 8883 with TLS
+    /// The broker, also as a URL with mqtt:// or mqtts://; the port is 1883, or 8883 with TLS
     #[arg(
         short = 'h',
         long,
         visible_alias = "host",
         value_name = "HOST[:PORT]",
-        default_value = "127.0.0.1"
+        default_value = "127.0.0.1",
+ value_parser = BrokerAddress::parse
     )]
-    broker: String,
+    broker: BrokerAddress,
     /// The broker's port; overrides a port given with HOST
     #[arg(short = 'p', long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
@@ -86,25 +88,12 @@ impl Connection {
     }
 
     fn uses_tls(&self) -> bool {
-        self.tls || self.cafile.is_some() || self.cert.is_some()
+        self.tls || self.broker.has_tls || self.cafile.is_some() || self.cert.is_some()
     }
 
     /// `host:port`.
     pub(super) fn address(&self) -> String {
-        let has_port = match self.broker.rsplit_once(':') {
-            Some((host, _)) => !host.contains(':') || host.ends_with(']'),
-            None => false,
-        };
-        let (host, port) = match self.broker.rsplit_once(':').filter(|_| has_port) {
-            Some((host, port)) => (host, port),
-            None => (self.broker.as_str(), if self.uses_tls() { "8883" } else { "1883" }),
-        };
-        let port = self.port.map_or_else(|| port.to_owned(), |port| port.to_string());
-        if host.contains(':') && !host.starts_with('[') {
-            format!("[{host}]:{port}")
-        } else {
-            format!("{host}:{port}")
-        }
+        self.broker.at(self.port.or(self.broker.port).unwrap_or(default_port(self.uses_tls())))
     }
 
     pub(super) fn client_id(&self) -> String {
@@ -314,6 +303,9 @@ mod tests {
         check("localhost", "localhost:1883");
         check("localhost:1884", "localhost:1884");
         check("10.0.0.5", "10.0.0.5:1883");
+        check("mqtt://b:1/", "b:1");
+        check("MQTTS://b", "b:8883");
+        check("tcp://[::1]", "[::1]:1883");
         check("::1", "[::1]:1883");
         check("[::1]", "[::1]:1883");
         check("[::1]:1884", "[::1]:1884");
@@ -345,6 +337,9 @@ mod tests {
         check("-m x", false);
         check("-t a -m x -q 3", false);
         check("-t a -m x -V 6", false);
+        for broker in ["ws://b", "mqtt://", "mqtt://b:x", "mqtt://u:p@b", "mqtt://b/topic"] {
+            check(&format!("-t a -m x -h {broker}"), false);
+        }
         check("-t a -m x -D novalue", false);
     }
 

@@ -1,5 +1,6 @@
 //! `flockmq retained`: lists and removes retained messages.
 
+use flockmq_mqtt::sorting::SortCold as _;
 use serde::Deserialize;
 
 use super::api::{delete, parse};
@@ -17,6 +18,9 @@ use super::serve::runtime;
 Every live node is asked. One that does not answer, and may have others than these, is named, and then the exit code is \
 not 0. Payloads are shown, and messages removed, only where http.allow_changes allows it.")]
 pub(super) struct Arguments {
+    /// The same as --filter
+    #[arg(value_name = "FILTER", conflicts_with_all = ["filter", "remove"])]
+    topics: Option<String>,
     /// Only topics that match this Topic Filter; by default all except those that begin with $
     #[arg(short, long, value_name = "FILTER")]
     filter: Option<String>,
@@ -50,14 +54,15 @@ struct Retained {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { filter, payload, remove, scope } = arguments;
+    let Arguments { topics, filter, payload, remove, scope } = arguments;
     runtime()?.block_on(async {
         if let Some(topic) = remove {
             return forget(topic, scope).await;
         }
         let bytes = payload.map(|bytes| bytes.to_string());
-        let list =
-            scope.list("retained", &[("filter", filter.as_ref()), ("payload", bytes.as_ref())]).await?;
+        let list = scope
+            .list("retained", &[("filter", filter.as_ref().or(topics.as_ref())), ("payload", bytes.as_ref())])
+            .await?;
         list.show(scope, |rows| show(rows, payload.is_some()))
     })
 }
@@ -91,7 +96,8 @@ async fn forget(topic: &str, scope: &Scope) -> Result<(), Failure> {
     if scope.json {
         return say_json(&answer);
     }
-    let nodes: Vec<String> = parse(&address, answer["removed"].clone())?;
+    let mut nodes: Vec<String> = parse(&address, answer["removed"].clone())?;
+    nodes.sort_cold();
     say(visible(&format!("{topic} is not retained any more at {}", nodes.join(", "))))
 }
 

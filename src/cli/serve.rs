@@ -1,6 +1,6 @@
 //! `flockmq serve`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,8 @@ use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
 use crate::node::{Node, Process, Renewal};
 
 const FAILED: &str = "the node failed: its log says why";
+/// The name that the documentation gives a configuration file.
+const USUAL_FILE: &str = "flockmq.toml";
 /// Time that startup may continue after a stop signal, so that a nearly started node shuts down gracefully
 /// and notifies its peers.
 const START_GRACE: Duration = Duration::from_secs(1);
@@ -127,9 +129,20 @@ struct Sources {
     overrides: Overrides,
 }
 
+impl Sources {
+    /// The warning for a node that is started without a file, beside one that looks like its own.
+    fn unused_file(&self) -> Option<String> {
+        (self.file.is_none() && Path::new(USUAL_FILE).is_file()).then(|| {
+            format!("{USUAL_FILE} in this directory is not read: start the node with --config {USUAL_FILE}")
+        })
+    }
+}
+
 impl Process for Sources {
     fn read_config(&self, basis: Basis) -> Result<Config, ConfigError> {
-        config::load_again(basis, self.file.as_deref(), environment(), &self.overrides)
+        let mut config = config::load_again(basis, self.file.as_deref(), environment(), &self.overrides)?;
+        config.warnings.extend(self.unused_file());
+        Ok(config)
     }
 
     fn set_log_level(&self, level: &str) {
@@ -153,7 +166,7 @@ impl Start {
                     config::load_for(Machine::here, source.file.as_deref(), environment(), &source.overrides)
                         .map_err(refused)?;
                 logging::start(&config).map_err(refused)?;
-                config.warnings.iter().for_each(|warning| warn!("{warning}"));
+                config.warnings.iter().chain(&source.unused_file()).for_each(|warning| warn!("{warning}"));
                 info!(machine = %config.machine, limits = config.chosen_limits.join(" "), "limits chosen for this machine");
                 (Box::new(config), None)
             }

@@ -6,7 +6,7 @@ use flockmq_mqtt::sorting::SortCold as _;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::api::{get, parse};
+use super::api::{get, look_up, parse};
 use super::console::{Failure, say, say_json, say_table, visible};
 
 /// The displayed fields of GET /api/v1/cluster.
@@ -14,7 +14,7 @@ use super::console::{Failure, say, say_json, say_table, visible};
 pub(super) struct Status {
     pub(super) cluster: String,
     name: String,
-    ready: bool,
+    pub(super) ready: bool,
     pub(super) converged: bool,
     partition_suspected: bool,
     #[serde(default)]
@@ -46,6 +46,18 @@ pub(super) struct NodeStatus {
     alarm: String,
 }
 
+impl Status {
+    /// The one live node with this name, id or short id.
+    pub(super) fn live_node(&self, whom: &str) -> Result<&NodeStatus, Failure> {
+        let is_meant = |node: &&NodeStatus| node.name == whom || 8 <= whom.len() && node.id.starts_with(whom);
+        match self.nodes.iter().filter(|node| node.is_live()).filter(is_meant).collect::<Vec<_>>()[..] {
+            [node] => Ok(node),
+            [] => Err(Failure::new(format!("no live node has the name or id {whom:?}"))),
+            _ => Err(Failure::new(format!("several nodes are {whom:?}: give the id"))),
+        }
+    }
+}
+
 impl NodeStatus {
     pub(super) fn is_live(&self) -> bool {
         self.state == "live"
@@ -62,12 +74,20 @@ pub(super) async fn get_status(address: &str) -> Result<(Status, Value), Failure
     Ok((parse(address, value.clone())?, value))
 }
 
+/// The words "not ready", followed by the reasons that the node's health check gives.
+pub(super) async fn not_ready(address: &str) -> String {
+    let health = look_up(address, "/health/ready").await.map(|(health, _)| health).unwrap_or_default();
+    let reasons: Vec<String> = parse(address, health["reasons"].clone()).unwrap_or_default();
+    let separator = if reasons.is_empty() { "" } else { ": " };
+    visible(&format!("not ready{separator}{}", reasons.join("; ")))
+}
+
 pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
     let (mut status, value) = get_status(address).await?;
     if json {
         return say_json(&value);
     }
-    let ready = if status.ready { "ready" } else { "not ready" };
+    let ready = if status.ready { "ready".to_owned() } else { not_ready(address).await };
     let name = visible(&status.name);
     if status.cluster.is_empty() {
         say(format_args!("{name} stands alone, {ready}"))?;

@@ -16,6 +16,9 @@ use super::serve::runtime;
 Every live node is asked. One that does not answer is named, and then the exit code is not 0. To see how a \
 message would be delivered, use flockmq explain.")]
 pub(super) struct Arguments {
+    /// The same as --id
+    #[arg(value_name = "ID", conflicts_with = "id")]
+    client: Option<String>,
     /// Only subscriptions that match this topic
     #[arg(short, long, value_name = "TOPIC")]
     topic: Option<String>,
@@ -46,12 +49,12 @@ struct Subscription {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { topic, filter, share, id, scope } = arguments;
+    let Arguments { client, topic, filter, share, id, scope } = arguments;
     let filters = [
         ("topic", topic.as_ref()),
         ("filter", filter.as_ref()),
         ("share", share.as_ref()),
-        ("client", id.as_ref()),
+        ("client", id.as_ref().or(client.as_ref())),
     ];
     runtime()?.block_on(async { scope.list("subscriptions", &filters).await?.show(scope, show) })
 }

@@ -27,13 +27,16 @@ const FAILURES_MAX: usize = 5;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq trace --client lamp-7
+  flockmq trace lamp-7
   flockmq trace --topic 'sensors/#' --for 1h --output sensors.trace
   flockmq trace --list
 
 The trace ends after its time or at Ctrl-C, and can be read again for an hour. It shows no passwords and no payloads.")]
-#[command(group = clap::ArgGroup::new("subject").required(true).args(["client", "topic", "list", "read", "stop"]))]
+#[command(group = clap::ArgGroup::new("subject").required(true).args(["name", "client", "topic", "list", "read", "stop"]))]
 pub(super) struct Arguments {
+    /// A client to follow, or a Topic Filter if it has /, + or #
+    #[arg(value_name = "CLIENT|FILTER")]
+    name: Option<String>,
     /// Follow the packets and messages of this client, on whichever node it connects
     #[arg(long, value_name = "ID")]
     client: Option<String>,
@@ -108,7 +111,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             return output.follow(&address, &path_of(id), &mut signals).await.map(drop);
         }
         let seconds = whole_seconds(arguments.time);
-        let order = json!({ "client": arguments.client, "topic": arguments.topic, "seconds": seconds });
+        let (client, topic) = match &arguments.name {
+            Some(name) if name.contains(['/', '+', '#']) => (None, Some(name)),
+            Some(name) => (Some(name), None),
+            None => (arguments.client.as_ref(), arguments.topic.as_ref()),
+        };
+        let order = json!({ "client": client, "topic": topic, "seconds": seconds });
         let trace: Trace = parse(&address, post(&address, PATH, &order).await?["trace"].take())?;
         let (subject, nodes, path) = (trace.subject(), trace.nodes.join(", "), path_of(&trace.id));
         complain(&format!("trace {} follows {subject} for {} on {nodes}", trace.id, span(seconds)));

@@ -42,6 +42,14 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
                 "passwords and tokens cross the network in clear text: set cert and key in [http.tls]";
             section.warn(&users_file.place, problem);
         }
+    } else if !settings.bind.ip().is_loopback() {
+        let rights = match allow_changes.as_ref().is_some_and(|it| it.value) {
+            true => "read messages, add users and stop this node",
+            false => "see clients, topics and settings",
+        };
+        let problem =
+            format!("anybody who reaches this port can {rights} without a login: set http.users_file");
+        section.warn(&bind, &problem);
     }
     reader.close(section);
     let files =

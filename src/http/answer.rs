@@ -153,7 +153,7 @@ fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
 #[utoipa::path(get, path = "/api/v1/cluster",
     responses((status = 200, description = "The status. A standalone node is a cluster of one.", body = Status)))]
 async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
-    let mut status = state.cluster.as_ref().map_or_else(|| alone(&state), |cluster| cluster.admin().status());
+    let mut status = status(&state);
     if let Some(own) = status.nodes.iter_mut().find(|node| node.is_self) {
         let mut alarms = state.certificates.alarms();
         alarms.extend(Some(own.alarm.to_string()).filter(|alarm| !alarm.is_empty()));
@@ -164,8 +164,17 @@ async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
     Json(status)
 }
 
+/// The cluster as this node sees it, with the readiness of `/health/ready`.
+pub(super) fn status(state: &State) -> Status {
+    let ready = state.readiness.obstacles().is_empty();
+    match &state.cluster {
+        Some(cluster) => Status { ready, ..cluster.admin().status() },
+        None => alone(state, ready),
+    }
+}
+
 /// The status of a standalone node: a cluster of one, always converged.
-pub(super) fn alone(state: &State) -> Status {
+fn alone(state: &State, ready: bool) -> Status {
     let identity = &state.identity;
     let node = NodeStatus {
         id: identity.id,
@@ -192,7 +201,7 @@ pub(super) fn alone(state: &State) -> Status {
         cluster: String::new(),
         id: identity.id,
         name: identity.name.clone(),
-        ready: state.readiness.obstacles().is_empty(),
+        ready,
         converged: true,
         partition_suspected: false,
         shared_names: Vec::new(),

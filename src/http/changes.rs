@@ -9,8 +9,9 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, State as Shared};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use flockmq_auth::managed::KEY_PREFIX;
 use flockmq_broker::{DrainOrder, DrainReport};
 use flockmq_cluster::{
     AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod,
@@ -24,16 +25,19 @@ use utoipa::ToSchema;
 use super::answer::refuse;
 use super::configuration::Configuration;
 use super::flock::ask_one;
-use super::logins::Accounts;
+use super::logins::{Accounts, Caller};
 use super::openapi::{Routes, serve};
 use super::origin;
 use super::state::State;
+use super::token::credentials;
 
 /// The permissions for mutating requests, and the handles through which they control the node.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// `http.allow_changes`, or what follows from `http.bind`.
     pub allowed: bool,
+    /// Whether `http.allow_changes` is unset, so that `http.bind` decides.
+    pub follows_bind: bool,
     /// The token and the users. Their rights do not depend on `allowed`.
     pub accounts: Accounts,
     /// The users, rules and keys of the API; `None` where nothing would put them in force.
@@ -130,16 +134,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 /// Refuses a mutating request unless changes are allowed. Also prevents CSRF: an HTML form can send neither
 /// JSON nor DELETE, and the requests of another site's script carry a foreign `Origin` header.
 pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
-    if !state.changes.allowed && state.changes.accounts.has_users() {
-        let error = "changes and payloads need the role operator: `flockmq passwd FILE USER --role operator`";
-        return Err(Refusal(StatusCode::FORBIDDEN, error.to_owned()));
-    }
-    if !state.changes.allowed {
-        let error = "changes over HTTP are not allowed here: the API key is a viewer's, or http.allow_changes is false, \
-                     the default unless http.bind is loopback; with the token of http.token_file they are (--token-file), \
-                     and with an operator's API key";
-        return Err(Refusal(StatusCode::FORBIDDEN, error.to_owned()));
-    }
+    check_rights(&state.changes, headers, "set http.token_file, and send that token")?;
     if origin::is_foreign(headers) {
         return Err(Refusal(
             StatusCode::FORBIDDEN,
@@ -147,6 +142,27 @@ pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
         ));
     }
     Ok(())
+}
+
+/// Refuses a caller who may not make changes, with the one cause that applies and its remedy. `without_accounts` is
+/// the remedy on a node where no credentials would help.
+fn check_rights(changes: &Changes, headers: &HeaderMap, without_accounts: &str) -> Result<(), Refusal> {
+    if changes.allowed {
+        return Ok(());
+    }
+    let has_key = credentials(headers, "Bearer").is_some_and(|it| it.starts_with(KEY_PREFIX.as_bytes()));
+    let (cause, remedy) = if has_key {
+        ("need the role operator", "`flockmq keys create NAME --role operator` makes such a key")
+    } else if changes.accounts.has_users() {
+        ("need the role operator", "`flockmq passwd FILE USER --role operator`")
+    } else if changes.accounts.has_any() {
+        ("need a token, and none was sent", "give commands an operator's with --token-file FILE")
+    } else if changes.follows_bind {
+        ("are refused because http.bind is open to other machines", without_accounts)
+    } else {
+        ("are refused because http.allow_changes is false", without_accounts)
+    };
+    Err(Refusal(StatusCode::FORBIDDEN, format!("changes and payloads {cause}: {remedy}")))
 }
 
 /// Like `allow`, and extracts the request's JSON body.
@@ -260,11 +276,14 @@ async fn reload(
     headers: HeaderMap,
     body: Body<Nothing>,
 ) -> Result<Response, Refusal> {
+    // A key that would allow this request could only take effect by a reload.
+    check_rights(&state.changes, &headers, "send the node's process SIGHUP, which reloads too")?;
     let Nothing {} = permit(&state, &headers, body)?;
     let Some(reload) = &state.changes.reload else {
         return Err(Refusal(
             StatusCode::CONFLICT,
-            "this node has no configuration that can be read again".to_owned(),
+            "this node has no configuration that can be read again: restart the program that runs it"
+                .to_owned(),
         ));
     };
     let reloaded = reload.reload().await.map_err(|error| Refusal(StatusCode::CONFLICT, error))?;
@@ -352,9 +371,11 @@ async fn drain_node(
 /// Get the progress of this node's drain.
 #[utoipa::path(get, path = "/api/v1/cluster/drain",
     responses((status = 200, description = "The progress.", body = DrainProgress)))]
-async fn drained(Shared(state): Shared<State>) -> Response {
+async fn drained(Shared(state): Shared<State>, extensions: Extensions) -> Response {
     let answer = Json(progress(&state)).into_response();
-    if state.changes.drain.report().is_some_and(|report| report.done) {
+    // The answer to a peer has yet to cross a link, which the node must not close before.
+    let is_direct = extensions.get::<Caller>().is_some();
+    if is_direct && state.changes.drain.report().is_some_and(|report| report.done) {
         state.changes.drain.on_end_known();
     }
     answer

@@ -39,6 +39,7 @@ async fn find(Shared(state): Shared<State>, id: Id, RawQuery(query): RawQuery) -
     let audience = Audience::of(&state, &query)?;
     let own =
         audience.is_here.then(|| state.broker.admin().listings.find_session(clock::now(), &id)).flatten();
+    let has_session = own.is_some();
     let own = own.map(|session| {
         let is_persistent = session.expiry_seconds != Some(0);
         let mut row = session_row(session, &state.identity);
@@ -49,7 +50,7 @@ async fn find(Shared(state): Shared<State>, id: Id, RawQuery(query): RawQuery) -
         row
     });
     let mut found = audience.gather(&Method::GET, &path(&id, ""), "clients", own).await;
-    found.troubles.extend(audience.is_here.then(|| trouble(&state, &id)).flatten());
+    found.troubles.extend(audience.is_here.then(|| trouble(&state, &id, has_session)).flatten());
     Ok(found.answer(&state, "clients", &format!("client {id:?}")))
 }
 
@@ -92,14 +93,22 @@ async fn kick(
     Ok(found.answer(&state, "kicked", &format!("client {id:?}")))
 }
 
-/// The client's latest incident on this node, such as a refusal.
-fn trouble(state: &State, id: &str) -> Option<Value> {
-    let Trouble { kind, reason, detail, user, address, at } = state.metrics.incidents.last_of(id)?;
+/// The client's latest incident on this node, such as a refusal. A name that is no client's is taken for a user's.
+fn trouble(state: &State, id: &str, has_session: bool) -> Option<Value> {
+    let incidents = &state.metrics.incidents;
+    let (subject, Trouble { kind, reason, detail, user, address, at }) = match incidents.last_of(id) {
+        Some(trouble) => (String::new(), trouble),
+        None if has_session => return None,
+        None => {
+            let (client, trouble) = incidents.last_of_user(id)?;
+            (format!("client {client:?} of user {id:?}: "), trouble)
+        }
+    };
     let seconds_ago = at.map_or(0, |at| clock::now().saturating_duration_since(at).as_secs());
     let (node, remedy) = (&state.identity.name, remedy(reason));
     let ago = humantime::format_duration(Duration::from_secs(seconds_ago));
     let because = if detail.is_empty() { reason.to_owned() } else { format!("{reason} ({detail})") };
-    let mut text = format!("{} {ago} ago at {node}: {because}", kind.name());
+    let mut text = format!("{subject}{} {ago} ago at {node}: {because}", kind.name());
     if !remedy.is_empty() {
         text.extend([": ", remedy]);
     }

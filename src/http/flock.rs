@@ -11,6 +11,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use flockmq_cluster::{Cluster, NodeId, NodeStatus, QueryMethod, RemoteQuery};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::{Answer, AskError, Method, ask};
 use flockmq_runtime::net::clock;
 use futures_util::future::join_all;
@@ -158,6 +159,7 @@ impl Audience {
                 Err(reason) => unreachable.push(Unreachable::new(peer, &reason)),
             }
         }
+        unreachable.sort_cold_by(|a, b| a.name.cmp(&b.name));
         (replies, unreachable)
     }
 }

@@ -10,6 +10,7 @@ use flockmq_broker::{
     Broker, Listed, Page, Pattern, RetainedQuery, SessionListing, SessionQuery, SubscriptionQuery,
 };
 use flockmq_cluster::{Identity, NodeId};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::Method;
 use flockmq_runtime::net::clock;
 use serde::Serialize;
@@ -308,6 +309,9 @@ fn one_for_all(rows: Vec<Value>) -> Vec<Value> {
                 kept.push(row);
             }
         }
+    }
+    for nodes in kept.iter_mut().filter_map(|row| row["nodes"].as_array_mut()) {
+        nodes.sort_cold_by(|a, b| a.as_str().cmp(&b.as_str()));
     }
     kept
 }

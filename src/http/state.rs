@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRef;
 use flockmq_broker::Broker;
-use flockmq_cluster::{Cluster, FORGOTTEN_ADVICE, Identity};
+use flockmq_cluster::{Cluster, Identity};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::tls::Watcher;
@@ -48,22 +48,8 @@ impl State {
         cluster: Option<Arc<Cluster>>,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (asked, storing) = (cluster.clone(), Arc::clone(&broker));
-        let of_cluster = move || match &asked {
-            Some(cluster) if cluster.membership().is_forgotten() => {
-                vec![FORGOTTEN_ADVICE.to_owned()]
-            }
-            Some(cluster) if cluster.membership().is_draining() => {
-                vec!["this node is being drained: it takes no clients any more".to_owned()]
-            }
-            Some(cluster) if !cluster.is_ready() => {
-                vec!["the routes of the live peers are not all here yet".to_owned()]
-            }
-            Some(cluster) => cluster.raft().and_then(|raft| raft.operator().obstacle()).into_iter().collect(),
-            None => Vec::new(),
-        };
-        let readiness =
-            move || storing.storage_obstacle().into_iter().chain(of_cluster()).collect::<Vec<_>>();
+        let (own_broker, own_cluster) = (Arc::clone(&broker), cluster.clone());
+        let readiness = move || obstacles(&own_broker, own_cluster.as_deref());
         Self {
             certificates: Watcher::new(&metrics),
             monitor: Arc::new(Monitor::new(&identity)),
@@ -104,6 +90,14 @@ impl State {
     pub fn with_readiness(self, readiness: Arc<dyn Readiness>) -> Self {
         Self { readiness, ..self }
     }
+}
+
+/// The reasons for which a node takes no clients. Every answer that says "ready" comes from here.
+fn obstacles(broker: &Broker, cluster: Option<&Cluster>) -> Vec<String> {
+    if broker.clients().is_stopping() {
+        return vec!["this node is stopping".to_owned()];
+    }
+    broker.storage_obstacle().into_iter().chain(cluster.and_then(Cluster::obstacle)).collect()
 }
 
 /// Lets a handler take only the metrics.

@@ -33,6 +33,8 @@ pub(super) const CLIENTS_AT_ONCE: usize = 200;
 /// Longest time for which a reload waits until the sources have renewed the grants of connected clients.
 const GRANTS_WAIT_MAX: Duration = Duration::from_secs(2);
 const STOPPING: &str = "the node is stopping";
+const LISTENERS_DIFFER: &str = "the listeners are not those that are open, so all changes of [[listener]], [mqtt], \
+                                auth.allow_anonymous and auth.password_file wait: restart the node";
 
 /// The process around a node, which has the sources of the configuration and the log.
 pub trait Process: Send + Sync + 'static {
@@ -61,7 +63,10 @@ struct Prepared {
 impl Prepared {
     /// Reads files, so it blocks.
     fn read(process: &dyn Process, mut config: Config) -> Result<Self, ConfigError> {
-        let new = process.read_config(config.basis())?;
+        let mut new = process.read_config(config.basis())?;
+        if !config.server.can_become(&new.server) {
+            new.warnings.push(LISTENERS_DIFFER.to_owned());
+        }
         let changed = config.adopt(&new);
         config.places = new.places;
         let (listeners, session) =

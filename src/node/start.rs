@@ -25,11 +25,10 @@ use tokio_util::sync::CancellationToken;
 use super::http_files::{self, HttpFiles};
 use super::managed_access::ManagedAccess;
 use super::reload::{self, Process, Reloader};
+use super::start_notes::{self, LOG_TARGET};
 use super::{Drained, Node, all_metrics, authenticator, cluster_credentials, moment, offered, span_exporter};
 use crate::config::{Config, ConfigError};
 
-/// The lines of a start and of a stop have one target, by which users select them.
-const LOG_TARGET: &str = "flockmq::node";
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
 const BROKER_TICK: Duration = Duration::from_millis(200);
 /// Time that a starting node waits for a locked data directory, and its polling interval.
@@ -64,7 +63,7 @@ impl Node {
         server.certificates().for_each(|certificates| watcher.add(certificates));
         let http = http::Server::bind(&config.http)
             .await
-            .map_err(|error| config.places.error("http.bind", error))?;
+            .map_err(|error| start_notes::http_bind_error(config, &error))?;
         let cluster = base.bind_cluster(cluster_certificates.clone()).await?;
         let (store, mut recovered) = base.open_store(cluster.as_deref())?;
 
@@ -98,7 +97,8 @@ impl Node {
         let state = running.http_state().with_changes(changes).with_tracer(tracer);
         http.with_tls(http_certificates).start(state.with_certificates(watcher.clone()), tasks);
         watcher.start(tasks);
-        log_started(identity, &mqtt_addresses);
+        start_notes::log(config, &mqtt_addresses, http_address);
+        info!(target: LOG_TARGET, node = %identity.id, name = identity.name, "node started");
         Ok(Self {
             id: identity.id,
             tasks: base.tasks,
@@ -246,6 +246,7 @@ impl Base {
         configuration.renew(http_files::settings(&self.config), Vec::new());
         http::Changes {
             allowed: self.config.http.changes_allowed(),
+            follows_bind: self.config.http.allow_changes.is_none(),
             accounts,
             access: Some(registry),
             has_data_dir: self.data_dir.is_some(),
@@ -327,17 +328,6 @@ fn bind_listeners(config: &Config) -> Result<(Server, session::Settings), Config
     let away_limits = widest_queue(&listeners, &session);
     let server = Server::bind(listeners, session).map_err(|error| config.places.error(&error.key, &error))?;
     Ok((server, away_limits))
-}
-
-fn log_started(identity: &Identity, mqtt_addresses: &[SocketAddr]) {
-    if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
-        info!(
-            target: LOG_TARGET,
-            remedy = "bind = '0.0.0.0:1883' below [[listener]], or --listen 0.0.0.0:1883",
-            "only this machine can connect: every listener is on loopback"
-        );
-    }
-    info!(target: LOG_TARGET, node = %identity.id, name = identity.name, "node started");
 }
 
 /// Removes the Raft log of a node in gossip mode, which would be out of date at a later switch back.

@@ -9,7 +9,7 @@ use crate::support::{PATIENCE, wait_until};
 use crate::terminal::{Terminal, assert_has, repository_file};
 
 /// Starts a node with these flags, and returns its log up to the end of the start.
-fn startup_log(terminal: &Terminal, flags: &str) -> String {
+pub(crate) fn startup_log(terminal: &Terminal, flags: &str) -> String {
     let _node =
         terminal.start(&format!("flockmq serve --http 127.0.0.1:0 --allow-anonymous false {flags}"), "log");
     wait_until("the node starts", PATIENCE, || terminal.read("log"), |log| log.contains("node started"))

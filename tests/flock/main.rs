@@ -8,6 +8,7 @@
 mod support;
 
 mod admission;
+mod answers;
 mod authorization;
 mod backpressure;
 mod bad_config;
@@ -35,6 +36,7 @@ mod from_mosquitto;
 mod guide;
 mod hasty;
 mod history;
+mod home_server;
 mod hopping;
 mod hostile;
 mod http_logins;
@@ -88,4 +90,5 @@ mod tenants;
 mod terminal;
 mod tls;
 mod traces;
+mod typed;
 mod wills;

@@ -99,6 +99,12 @@ impl AccessReload {
         self.access.authenticator().is_in_file(user)
     }
 
+    /// The users of each password file, with the name of its listener; `None` stands for `auth.password_file`.
+    #[must_use]
+    pub fn password_files(&self) -> Vec<(Option<String>, Arc<flockmq_auth::Credentials>)> {
+        self.access.authenticator().password_files()
+    }
+
     /// The users and rules of the configuration, in numbers.
     #[must_use]
     pub fn configured(&self) -> ConfiguredAccess {

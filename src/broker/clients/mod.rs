@@ -82,8 +82,9 @@ impl Clients {
         self.is_stopping.store(true, Ordering::SeqCst);
     }
 
-    /// Whether [`Self::start_stopping`] has been called.
-    pub(super) fn is_stopping(&self) -> bool {
+    /// Whether the node has begun to stop, and refuses clients.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst)
     }
 

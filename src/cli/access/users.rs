@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{date, report};
-use crate::cli::api::{Target, delete, get, parse, post};
+use crate::cli::api::{Target, delete, look_up, parse, post};
 use crate::cli::console::{Failure, Progress, complain, say_json, say_list};
 use crate::cli::listing::path;
 use crate::cli::passwd::read_password;
@@ -27,7 +27,7 @@ const IMPORT_BYTES: usize = 60 << 10;
   flockmq users add fin
   flockmq users remove fin
 
-The users of auth.password_file are not listed; `flockmq passwd` changes those.")]
+The list includes the password files of the asked node; `flockmq passwd` changes those.")]
 pub(in crate::cli) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -83,9 +83,22 @@ The users keep their passwords. An import that was interrupted can be repeated."
 #[derive(Deserialize)]
 struct User {
     name: String,
-    created_ms: u64,
-    changed_ms: u64,
+    created_ms: Option<u64>,
+    changed_ms: Option<u64>,
     in_file: bool,
+    #[serde(default)]
+    listeners: Vec<String>,
+}
+
+impl User {
+    fn row(self) -> Vec<String> {
+        let file =
+            if self.created_ms.is_some() { "auth.password_file wins" } else { "in auth.password_file" };
+        let listeners = self.listeners.iter().map(|name| format!("in the file of listener {name}"));
+        let notes: Vec<String> = self.in_file.then(|| file.to_owned()).into_iter().chain(listeners).collect();
+        let [added, changed] = [self.created_ms, self.changed_ms].map(|ms| ms.map(date).unwrap_or_default());
+        vec![self.name, added, changed, notes.join(", ")]
+    }
 }
 
 pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
@@ -117,12 +130,24 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 async fn list(address: &str, arguments: &Arguments) -> Result<(), Failure> {
     let (mut rows, mut after) = (Vec::<Value>::new(), None::<String>);
+    let mut has_files = true;
     let mut answer = loop {
         let limit = arguments.limit.get().saturating_sub(rows.len()).clamp(1, PAGE_ROWS).to_string();
         let mut parameters = vec![("limit", limit.as_str())];
         parameters.extend(arguments.pattern.as_deref().map(|pattern| ("name", pattern)));
         parameters.extend(after.as_deref().map(|after| ("after", after)));
-        let answer = get(address, &path(USERS, &parameters)).await?;
+        parameters.extend(has_files.then_some(("files", "true")));
+        let answer = match look_up(address, &path(USERS, &parameters)).await? {
+            (answer, None) => answer,
+            // A node of 0.2.0 refuses the parameter by its name.
+            (answer, Some(_))
+                if has_files && answer["error"].as_str().is_some_and(|it| it.contains("files")) =>
+            {
+                has_files = false;
+                continue;
+            }
+            (_, Some(failure)) => return Err(failure),
+        };
         rows.extend(parse::<Vec<Value>>(address, answer["users"].clone())?);
         after = answer["next"].as_str().map(str::to_owned);
         if after.is_none() || arguments.limit.get() <= rows.len() {
@@ -133,17 +158,13 @@ async fn list(address: &str, arguments: &Arguments) -> Result<(), Failure> {
         answer["users"] = rows.into();
         return say_json(&answer);
     }
-    let row = |user: User| {
-        let note = if user.in_file { "auth.password_file wins" } else { "" };
-        vec![user.name, date(user.created_ms), date(user.changed_ms), note.to_owned()]
-    };
-    let rows = parse::<Vec<User>>(address, rows.into())?.into_iter().map(row).collect();
+    let rows = parse::<Vec<User>>(address, rows.into())?.into_iter().map(User::row).collect();
     say_list(&["user", "added", "password set", "note"], rows, "there are no such users")?;
     if after.is_some() {
         complain("there are more users than these; --limit N lists up to N");
     }
-    if let Some(count) = answer["file_users"].as_u64().filter(|count| 0 < *count) {
-        complain(&format!("auth.password_file has {count} users, which are not listed"));
+    if let Some(count) = answer["file_users"].as_u64().filter(|count| 0 < *count && !has_files) {
+        complain(&format!("auth.password_file has {count} users, which this node's release cannot list"));
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::agreement;
 use super::clients::{Changes, Pace, churn, connect, hold, run_all, subscribe};
 use super::latencies::Summary;
+use crate::cli::broker_address::parse_plain;
 use crate::cli::client::Client;
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
@@ -32,6 +33,7 @@ live peer, unless the nodes have cluster.suback = \"local\". The subscriptions e
 pub(super) struct Arguments {
     /// MQTT addresses of the nodes that clients connect to, in turn
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
+    #[arg(value_parser = parse_plain)]
     nodes: Vec<String>,
     /// HTTP addresses of the nodes that have to know the routes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]

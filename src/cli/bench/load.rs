@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::clients::{KEEP_ALIVE_S, run_all};
 use super::process::Usage;
+use crate::cli::broker_address::parse_plain;
 use crate::cli::client::{Client, ClientError, Session};
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress};
@@ -23,6 +24,7 @@ pub(super) const CONNECTING_MAX: usize = 256;
 pub(super) struct Load {
     /// MQTT addresses; clients connect to them in turn. Any broker will do
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:1883")]
+    #[arg(value_parser = parse_plain)]
     pub(super) nodes: Vec<String>,
     /// Version of the protocol
     #[arg(short = 'V', long, value_name = "3.1|3.1.1|5", default_value = "5", value_parser = parse_version)]

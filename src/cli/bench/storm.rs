@@ -18,6 +18,7 @@ use super::clients::run_all;
 use super::latencies::{Latencies, Summary};
 use super::load::CONNECTING_MAX;
 use crate::cli::api::{get, log_in_by_environment, parse};
+use crate::cli::broker_address::parse_plain;
 use crate::cli::client::{Client, ClientError, Session};
 use crate::cli::cluster::parse_seconds;
 use crate::cli::console::{Failure, Progress, say_json, say_table};
@@ -41,6 +42,7 @@ connects to the others in turn: at once, and again after a refusal that asks for
 pub(super) struct Arguments {
     /// MQTT addresses: of the node that is killed, then of those that survive
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
+    #[arg(value_parser = parse_plain)]
     nodes: Vec<String>,
     /// HTTP addresses of the surviving nodes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]

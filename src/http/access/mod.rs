@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use flockmq_cluster::{AccessEdit, AccessEntry, AccessRegistry, Confirmation, NodeId, NodeStatus, TableFull};
+use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -112,6 +113,8 @@ async fn change<T>(
             obstacle(peer, confirmation),
         );
     }
+    spread.applied.sort_cold_by(|a, b| a.name.cmp(&b.name));
+    spread.pending.sort_cold_by(|a, b| a.name.cmp(&b.name));
     let warning = "this node has met no peer since its start: other nodes get the change when they meet it";
     spread.warn_if(state.cluster.is_some() && peers.is_empty(), warning);
     if !state.changes.has_data_dir {

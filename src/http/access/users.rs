@@ -37,23 +37,25 @@ struct UserPage {
     next: Option<String>,
     /// The number of all users of the API.
     total: usize,
-    /// The number of users in the password file of the answering node, which are not listed; `null` without one.
+    /// The number of users in the password file of the answering node; `null` without one.
     file_users: Option<usize>,
     /// Whether the answering node accepts anonymous clients.
     allow_anonymous: bool,
 }
 
 /// An MQTT user.
-#[derive(Serialize, ToSchema)]
+#[derive(Default, Serialize, ToSchema)]
 struct UserRow {
     /// The user name.
     name: String,
-    /// The time at which the user was added, in milliseconds since 1970.
-    created_ms: u64,
-    /// The time at which the password was last set.
-    changed_ms: u64,
-    /// Whether the password file of the answering node has this name too, and wins.
+    /// The time at which the user was added, in milliseconds since 1970; `null` if only a file has the user.
+    created_ms: Option<u64>,
+    /// The time at which the password was last set; `null` if only a file has the user.
+    changed_ms: Option<u64>,
+    /// Whether the password file of the answering node has this name. It wins over the API.
     in_file: bool,
+    /// With `files`, the listeners whose own password file has this name.
+    listeners: Vec<String>,
 }
 
 /// A user and a password.
@@ -105,25 +107,39 @@ struct UsersImported {
 
 /// List the MQTT users of the API.
 #[utoipa::path(get, path = "/api/v1/users",
-    params(Paging, ("name" = Option<String>, Query, description = "A part of the name, or a pattern with `*` and `?`.")),
+    params(Paging, ("name" = Option<String>, Query, description = "A part of the name, or a pattern with `*` and `?`."),
+        ("files" = Option<bool>, Query, description = "Whether to list the users of this node's password files too.")),
     responses((status = 200, description = "One page.", body = UserPage)))]
 async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<UserPage>, Refusal> {
-    let query = parse_query(query.as_deref(), &["name", "limit", "after"])?;
+    let query = parse_query(query.as_deref(), &["name", "files", "limit", "after"])?;
+    let has_files = query.get("files").map_or(Ok(false), str::parse);
+    let has_files = has_files.map_err(|_| Refusal::wrong("files is true or false"))?;
     let pattern = query.get("name").map(Pattern::parse).transpose();
     let pattern = pattern.map_err(|error| Refusal::wrong(format!("name: {error}")))?;
     let (limit, after) = (page(&query)?.limit(), query.get("after").unwrap_or_default().to_owned());
     let (registry, broker) = (Arc::clone(registry(&state)?), Arc::clone(&state.broker));
     let page = state.readers.read(move || {
         let access = &broker.admin().access_reload;
-        let found = entries(&registry, USER, &after)
-            .filter(|(name, ..)| pattern.as_ref().is_none_or(|pattern| pattern.matches(name)));
-        let rows = found.take(limit + 1).map(|(name, _, entry)| UserRow {
-            in_file: access.is_in_file(&name),
-            name,
-            created_ms: entry.since.unix_ms(),
-            changed_ms: entry.stamp.unix_ms(),
-        });
-        let mut users: Vec<UserRow> = rows.collect();
+        let is_wanted = |name: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(name));
+        let row = |name: &str| UserRow {
+            name: name.to_owned(),
+            in_file: access.is_in_file(name),
+            ..UserRow::default()
+        };
+        // The first names of all sources together are among the first names of each.
+        let mut rows = BTreeMap::new();
+        for (name, _, entry) in
+            entries(&registry, USER, &after).filter(|(name, ..)| is_wanted(name)).take(limit + 1)
+        {
+            let (created_ms, changed_ms) = (Some(entry.since.unix_ms()), Some(entry.stamp.unix_ms()));
+            rows.insert(name.clone(), UserRow { created_ms, changed_ms, ..row(&name) });
+        }
+        for (listener, file) in access.password_files().iter().filter(|_| has_files) {
+            for name in file.names_after(&after).filter(|name| is_wanted(name)).take(limit + 1) {
+                rows.entry(name.to_owned()).or_insert_with(|| row(name)).listeners.extend(listener.clone());
+            }
+        }
+        let mut users: Vec<UserRow> = rows.into_values().collect();
         let has_more = limit < users.len();
         users.truncate(limit);
         let configured = access.configured();

@@ -14,7 +14,7 @@ use super::events::{FlockEvent, Membership};
 use super::reports::{self, Fetching, Occasion};
 use super::series::{Sample, Step, add};
 use super::{Flock, Peer, Record, unix_ms_of};
-use crate::answer::alone;
+use crate::answer::status;
 use crate::state::State;
 
 /// Time after a full second at which it is sampled. A timer that ends a little early still finds it over.
@@ -65,7 +65,7 @@ impl Sampler {
 
     fn look(&mut self, state: &State) -> Status {
         let clocks @ (_, now_ms) = clock::both();
-        let status = state.cluster.as_ref().map_or_else(|| alone(state), |cluster| cluster.admin().status());
+        let status = status(state);
         let mut sample = self.sample(&state.metrics, (now_ms / 1_000).saturating_sub(1));
         if state.cluster.is_some() {
             let connects = state.metrics.incidents.journal.take_connects();

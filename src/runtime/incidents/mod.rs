@@ -234,6 +234,15 @@ impl Incidents {
         self.state.lock().last.get(client).map(|(_, trouble)| trouble.clone())
     }
 
+    /// The latest incident of any client that gave this User Name, and the name of that client.
+    #[must_use]
+    pub fn last_of_user(&self, user: &str) -> Option<(String, Trouble)> {
+        let state = self.state.lock();
+        let of_user = state.last.iter().filter(|(_, (_, trouble))| trouble.user.as_deref() == Some(user));
+        let (client, (_, trouble)) = of_user.max_by_key(|(_, (number, _))| *number)?;
+        Some((client.clone(), trouble.clone()))
+    }
+
     /// The number of connections that were refused so far.
     #[must_use]
     pub fn refusals(&self) -> u64 {

@@ -1,144 +1,45 @@
-//! The README's quick-start sections work as printed on a fresh machine.
+//! The README works as printed on a fresh machine, from top to bottom in one shell.
 //!
-//! A section's first TOML block is the file that the reader saves; its indented lines are the commands.
+//! Its first TOML block is the file that the reader saves; its indented lines are the commands.
 #![cfg(unix)]
-#![expect(clippy::disallowed_methods, reason = "process tests run in real time against real processes")]
 
 use std::collections::BTreeSet;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use serde_json::Value;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_flockmq");
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A section of the README as its reader follows it.
-struct Section {
-    /// The file to save.
-    file: String,
-    commands: Vec<String>,
-}
-
-impl Section {
-    fn read(title: &str) -> Self {
-        let page = std::fs::read_to_string(Path::new(ROOT).join("README.md")).unwrap();
-        let (_, rest) = page.split_once(&format!("\n## {title}\n")).unwrap();
-        let section = rest.split("\n## ").next().unwrap();
-        let file = section.split_once("```toml\n").and_then(|(_, rest)| rest.split("```").next());
-        // Commands are the indented lines that start with `flockmq`.
-        let commands = section.lines().filter(|line| line.starts_with("    ") && !line.starts_with("    $"));
-        let commands = commands.filter(|line| line.trim_start().starts_with("flockmq"));
-        Self {
-            file: file.unwrap_or_default().to_owned(),
-            commands: commands.map(|line| line.trim().to_owned()).collect(),
-        }
-    }
-}
-
-/// Commands that run on until the end of the test.
-#[derive(Default)]
-struct Background(Vec<Child>);
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            _ = child.kill();
-            _ = child.wait();
-        }
-    }
-}
-
-fn shell(directory: &Path, line: &str) -> Command {
-    let programs = Path::new(PROGRAM).parent().unwrap().display().to_string();
-    let path = std::env::var("PATH").unwrap_or_default();
-    let mut command = Command::new("bash");
-    // `exec` replaces the shell, so that killing the child kills the program.
-    command.args(["-c", &format!("exec {line}")]).current_dir(directory);
-    command.env("PATH", format!("{programs}:{path}")).stdin(Stdio::piped()).stdout(Stdio::piped());
-    command
-}
-
-/// Runs the commands in order, as a reader would. Returns the subscriber's output.
-fn follow(section: &Section, directory: &Path, ports: &[u16], expected: &str) -> String {
-    let mut background = Background::default();
-    let mut subscriber = None;
-    for line in &section.commands {
-        let (command, runs_on) = match line.split(" #").next().unwrap().trim().strip_suffix('&') {
-            Some(command) => (command.trim(), true),
-            None => (line.split(" #").next().unwrap().trim(), false),
-        };
-        if command.starts_with("flockmq pub") {
-            wait_for_subscriber(directory, expected.split(' ').next().unwrap());
-        }
-        let mut child = shell(directory, command).spawn().unwrap();
-        if !runs_on {
-            // The password for `passwd`.
-            _ = child.stdin.take().unwrap().write_all(b"secret\n");
-            let output = child.wait_with_output().unwrap();
-            assert!(output.status.success(), "{command}: {output:?}");
-            continue;
-        }
-        if command.starts_with("flockmq sub") {
-            subscriber = child.stdout.take();
-            background.0.push(child);
-            continue;
-        }
-        let at = background.0.len();
-        background.0.push(child);
-        let begun = Instant::now();
-        while TcpStream::connect(("127.0.0.1", ports[at])).is_err() {
-            assert!(begun.elapsed() < PATIENCE, "{command} does not listen on port {}", ports[at]);
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    }
-    let mut printed = Vec::new();
-    let mut subscriber = subscriber.unwrap();
-    while printed.len() < expected.len() {
-        let mut byte = [0];
-        assert_eq!(subscriber.read(&mut byte).unwrap(), 1, "{:?}", String::from_utf8_lossy(&printed));
-        printed.push(byte[0]);
-    }
-    String::from_utf8(printed).unwrap()
-}
-
-/// Waits until a message that is published at the first node would reach a subscriber.
-fn wait_for_subscriber(directory: &Path, topic: &str) {
-    let begun = Instant::now();
-    loop {
-        let explained = shell(directory, &format!("flockmq explain {topic}")).output().unwrap();
-        if explained.stdout.starts_with(b"1 client") {
-            return;
-        }
-        assert!(begun.elapsed() < PATIENCE, "nobody subscribes to {topic}: {explained:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
-/// Both sections use the default ports, so they run in sequence.
+/// Runs every command below the first heading, without a pause. Those above it install, test and start the demo.
 #[test]
 fn one_node_for_a_home_and_three_nodes_work_as_printed() {
     let directory = tempfile::tempdir().unwrap();
-    let home = Section::read("One node for your home");
-    let settings = home.file.lines().filter(|line| !line.trim().is_empty()).count();
-    assert_eq!((settings, home.commands.len()), (6, 4), "{:?}", home.commands);
-    std::fs::write(directory.path().join("flockmq.toml"), &home.file).unwrap();
-    let expected = "home/lamp on\n";
-    assert_eq!(follow(&home, directory.path(), &[1883], expected), expected);
+    let path = |name: &str| directory.path().join(name);
+    let page = fs::read_to_string(Path::new(ROOT).join("README.md")).unwrap();
+    let (_, sections) = page.split_once("\n## ").unwrap();
+    let file = sections.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
+    let commands: Vec<&str> = sections.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    assert!(file.lines().count() == 6 && commands.len() <= 18, "the quick start stays short: {commands:?}");
+    fs::write(path("flockmq.toml"), file).unwrap();
+    fs::write(path("keyboard"), "secret\n").unwrap();
+    std::os::unix::fs::symlink(Path::new(ROOT).join("config"), path("config")).unwrap();
 
-    let three = Section::read("Three nodes");
-    assert_eq!(three.commands.len(), 6, "{:?}", three.commands);
-    std::fs::create_dir(directory.path().join("config")).unwrap();
-    for number in 1..=3 {
-        let name = format!("config/node{number}.toml");
-        std::fs::copy(Path::new(ROOT).join(&name), directory.path().join(&name)).unwrap();
+    // The last `wait` returns only if the README has stopped all that it has started.
+    let script = format!("trap 'jobs -pr | xargs -r kill -9' EXIT\n{}\nwait", commands.join("\n"));
+    let programs = Path::new(PROGRAM).parent().unwrap().display();
+    let screen = File::options().create(true).append(true).open(path("screen")).unwrap();
+    let mut shell = Command::new("timeout");
+    shell.args(["180", "bash", "-exc", &script]).current_dir(&directory);
+    shell.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap_or_default()));
+    shell.stdin(File::open(path("keyboard")).unwrap()).stdout(screen.try_clone().unwrap()).stderr(screen);
+    let (status, screen) = (shell.status().unwrap(), fs::read_to_string(path("screen")).unwrap());
+    assert!(status.success(), "{status}:\n{screen}");
+    for answer in ["home/lamp on\n", "weather/oslo sunny\n", "3 of 3 nodes live", "on weather/oslo from"] {
+        assert!(screen.contains(answer), "{answer:?} is missing in:\n{screen}");
     }
-    let expected = "weather/oslo sunny\n";
-    assert_eq!(follow(&three, directory.path(), &[1883, 1884, 1885], expected), expected);
 }
 
 /// The names of the programs that the packages in and below `folder` build.

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use flockmq_runtime::tls::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
 
 use super::error::ConfigError;
-use super::kind::{path, word};
+use super::kind::{boolean, path, word};
 use super::section::{Place, Placed, Reader, Section};
 
 /// Most certificates of one server. Each handshake searches them.
 const SNI_MAX: usize = 1_000;
+const NEEDS_CA: &str = "needs client_ca, the authority of the clients";
 
 /// Reads `[parent.tls]` with the keys `cert` and `key`; `name` is its full dotted name. The place is that of `cert`.
 pub(super) fn read(
@@ -31,6 +32,11 @@ pub(super) fn read_listener(
     let mut section = listener.subsection("tls", "listener.tls")?;
     let key_pair = read_key_pair(&mut section)?;
     let client_cert = read_client_cert(&mut section)?;
+    let mut admits_legacy_certificates = false;
+    let legacy_place = section.fill("legacy_certificates", boolean, &mut admits_legacy_certificates)?;
+    if admits_legacy_certificates && client_cert.is_none() {
+        return Err(legacy_place.error(NEEDS_CA));
+    }
     let mut min_version = MinVersion::default();
     section.fill("min_version", word(MinVersion::WORDS), &mut min_version)?;
     let entries = section.sections("sni", "listener.tls.sni")?;
@@ -44,7 +50,7 @@ pub(super) fn read_listener(
     }
     reader.close(section);
     Ok(key_pair.map(|Placed { value, place }| Placed {
-        value: Settings { key_pair: value, sni, client_cert, min_version },
+        value: Settings { key_pair: value, sni, client_cert, min_version, admits_legacy_certificates },
         place,
     }))
 }
@@ -71,8 +77,7 @@ fn read_client_cert(section: &mut Section) -> Result<Option<ClientCertSettings>,
     let Some(ca) = ca else {
         let places = [is_required.map(|it| it.place), crl.map(|it| it.place), user_name.map(|it| it.place)];
         let needless = places.into_iter().flatten().next();
-        return needless
-            .map_or(Ok(None), |it| Err(it.error("needs client_ca, the authority of the clients")));
+        return needless.map_or(Ok(None), |it| Err(it.error(NEEDS_CA)));
     };
     Ok(Some(ClientCertSettings {
         ca: ca.value,

@@ -3,10 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use flockmq_server::{Carrier, Listener, WebSocketSettings};
+use flockmq_server::{
+    Carrier, ForwardedHeader, ForwardedSettings, Listener, ProxyRequirement, WebSocketSettings,
+};
 
 use super::error::ConfigError;
-use super::kind::{Fit, entries, list, network, path, socket_address, text, word};
+use super::kind::{Fit, bytes, entries, list, network, path, socket_address, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::tls;
 use super::tree::{Node, Value};
@@ -80,17 +82,46 @@ pub(super) fn read(
             type_place.error("needs [listener.tls] with cert and key; `flockmq cert demo` makes them")
         );
     }
+    let record_size = section.take("max_record_size", bytes(256..=16_384_u16))?;
+    listener.record_bytes_max = only_if(matches!(kind, Type::Tls | Type::Wss), "tls or wss", record_size)?;
 
+    read_proxy_protocol(section, &mut listener)?;
+    listener.forwarded = only_if(is_websocket, "ws or wss", read_forwarded(section)?)?.map(Arc::new);
+    Ok((Placed { value: listener, place }, tls_place))
+}
+
+fn read_proxy_protocol(section: &mut Section, listener: &mut Listener) -> Result<(), ConfigError> {
+    let needs_proxies = "needs proxy_protocol_from, the addresses of the load balancers";
     let proxies_place = section.fill("proxy_protocol_from", list(network), &mut listener.proxies)?;
-    if kind == Type::Quic && !listener.proxies.is_empty() {
+    if listener.carrier == Carrier::Quic && !listener.proxies.is_empty() {
         return Err(proxies_place.error("QUIC has no PROXY protocol"));
     }
     let name_place =
         section.fill("proxy_user_name", word(&[("cn", true)]), &mut listener.trusts_proxied_name)?;
     if listener.trusts_proxied_name && listener.proxies.is_empty() {
-        return Err(name_place.error("needs proxy_protocol_from, the addresses of the load balancers"));
+        return Err(name_place.error(needs_proxies));
     }
-    Ok((Placed { value: listener, place }, tls_place))
+    if let Some(Placed { value, place }) = section.take("proxy_require", word(ProxyRequirement::WORDS))? {
+        if listener.proxies.is_empty() {
+            return Err(place.error(needs_proxies));
+        }
+        listener.proxy_requirement = Some(value);
+    }
+    Ok(())
+}
+
+fn read_forwarded(section: &mut Section) -> Result<Option<Placed<ForwardedSettings>>, ConfigError> {
+    let proxies = section.take("forwarded_from", list(network))?.filter(|it| !it.value.is_empty());
+    match (proxies, section.take("forwarded_header", word(ForwardedHeader::WORDS))?) {
+        (Some(Placed { value: proxies, place }), header) => Ok(Some(Placed {
+            value: ForwardedSettings { proxies, header: header.map(|it| it.value) },
+            place,
+        })),
+        (None, Some(header)) => {
+            Err(header.place.error("needs forwarded_from, the addresses of the HTTP proxies"))
+        }
+        (None, None) => Ok(None),
+    }
 }
 
 /// Refuses a key that has no meaning for the listener's type, since its writer expects an effect.

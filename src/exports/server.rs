@@ -7,4 +7,6 @@ pub use flockmq_server::{
     Acceptor, BindError, Listeners, Prepared, Security, Server, Shared, Socket, read_certificates, wrap,
 };
 #[doc(inline)]
-pub use flockmq_server::{Carrier, Listener, Settings, WebSocketSettings};
+pub use flockmq_server::{
+    Carrier, ForwardedHeader, ForwardedSettings, Listener, ProxyRequirement, Settings, WebSocketSettings,
+};

@@ -108,7 +108,7 @@ impl Acceptor {
         }
         // QUIC brings its own TLS.
         let certificates = self.certificates.as_deref().filter(|_| settings.carrier != Carrier::Quic);
-        let socket = transport::wrap(socket, settings, certificates);
+        let socket = transport::wrap_from(socket, Some(address.ip()), settings, certificates);
         let came = clock::now();
         let turn = gate.as_ref().map_or(Turn::Now, |gate| gate.lock().arrive(came, rand::random()));
         match turn {

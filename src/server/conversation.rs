@@ -511,9 +511,12 @@ impl Conversation {
             if let Some(entrance) = &mut self.entrance {
                 entrance.address = self.connection.socket().client_address().unwrap_or(entrance.address);
             }
+            let has_framing = self.charge_framing(now);
             let read = match read {
                 Ok(0) => return Err(End::Network),
                 Ok(read) => read,
+                // Pings alone can use up the rate, and the next round then pauses the client.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock && has_framing => continue,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return self.note_unfinished(),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(self.on_transport_error(&error)),
@@ -524,6 +527,14 @@ impl Conversation {
             self.on_read(now, &scratch[..read], burst)?;
         }
         Ok(())
+    }
+
+    /// Charges the last read's WebSocket framing to the client's rate, and returns whether any was charged.
+    fn charge_framing(&mut self, now: Instant) -> bool {
+        let Some(throttle) = &mut self.throttle else { return false };
+        let bytes = self.connection.socket().framing_bytes();
+        throttle.on_read(now, bytes);
+        0 < bytes
     }
 
     /// Handles newly read bytes, appended to the remainder of earlier reads.

@@ -54,7 +54,9 @@ use newcomers::Newcomers;
 use parking_lot::Mutex;
 use password_checks::PasswordChecks;
 use port::Port;
-pub use settings::{Carrier, Listener, Settings, WebSocketSettings};
+pub use settings::{
+    Carrier, ForwardedHeader, ForwardedSettings, Listener, ProxyRequirement, Settings, WebSocketSettings,
+};
 pub use socket::Socket;
 use tokio_util::sync::CancellationToken;
 pub use transport::{Security, wrap};

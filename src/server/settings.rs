@@ -42,6 +42,44 @@ pub struct WebSocketSettings {
     pub origins: Option<Vec<String>>,
 }
 
+/// The HTTP proxies that may name the clients of a WebSocket listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardedSettings {
+    /// The networks of the proxies. Headers from elsewhere are ignored.
+    pub proxies: Vec<IpNet>,
+    /// The header that they set; `None` reads both, and refuses a request in which they disagree.
+    pub header: Option<ForwardedHeader>,
+}
+
+/// A header in which an HTTP proxy names its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForwardedHeader {
+    /// `X-Forwarded-For`.
+    XForwardedFor,
+    /// `Forwarded`, of RFC 7239.
+    Forwarded,
+}
+
+impl ForwardedHeader {
+    /// The values in the configuration, which are the headers' names.
+    pub const WORDS: &[(&str, Self)] =
+        &[("X-Forwarded-For", Self::XForwardedFor), ("Forwarded", Self::Forwarded)];
+}
+
+/// The protection that a load balancer must report for each client in its PROXY header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProxyRequirement {
+    /// The client has reached the balancer over TLS.
+    Tls,
+    /// The balancer has also verified a certificate of the client.
+    Certificate,
+}
+
+impl ProxyRequirement {
+    /// The values in the configuration.
+    pub const WORDS: &[(&str, Self)] = &[("tls", Self::Tls), ("certificate", Self::Certificate)];
+}
+
 /// One listener for MQTT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
@@ -73,6 +111,12 @@ pub struct Listener {
     pub proxies: Vec<IpNet>,
     /// Whether the Common Name of a certificate that the load balancer has verified is the client's user name.
     pub trusts_proxied_name: bool,
+    /// The protection without which a load balancer's client is refused.
+    pub proxy_requirement: Option<ProxyRequirement>,
+    /// Set if HTTP proxies name the clients of a `ws` or `wss` listener.
+    pub forwarded: Option<Arc<ForwardedSettings>>,
+    /// Most plaintext in one TLS record to a client, which may ask for less. `None` means 16 KiB, the most that TLS allows.
+    pub record_bytes_max: Option<u16>,
     /// Session limits for this listener's clients; `None` uses the node-wide limits.
     pub session: Option<session::Settings>,
 }
@@ -100,6 +144,9 @@ impl Listener {
             connect_timeout: Duration::from_secs(10),
             proxies: Vec::new(),
             trusts_proxied_name: false,
+            proxy_requirement: None,
+            forwarded: None,
+            record_bytes_max: None,
             session: None,
         }
     }

@@ -89,6 +89,12 @@ pub trait Socket: Send + Sync + 'static {
         0
     }
 
+    /// Bytes of WebSocket headers and control frames that the last read has used up. Together with the bytes that it
+    /// returned, they are at most as many as its buffer holds.
+    fn framing_bytes(&self) -> usize {
+        0
+    }
+
     /// The client's address, once a load balancer has reported it.
     fn client_address(&self) -> Option<SocketAddr> {
         None
@@ -97,7 +103,7 @@ pub trait Socket: Send + Sync + 'static {
     /// Adds the transport's facts about the client. Called once, at the CONNECT.
     ///
     /// # Errors
-    /// The client's certificate is to prove a user name and has none.
+    /// The client's certificate is to prove a user name and has none, or its load balancer reports too little protection.
     fn describe(&self, _security: &mut Security) -> io::Result<()> {
         Ok(())
     }

@@ -277,6 +277,20 @@ fn listener_keys_must_fit_its_type() {
             "type = \"ws\"\nallowed_origins = [\"example.org\"]",
             "3: listener.0.allowed_origins.0: expected an origin such as \"https://app.example.org\", found \"example.org\"",
         ),
+        ("max_record_size = 1024", "2: listener.0.max_record_size: needs a listener of type tls or wss"),
+        ("forwarded_from = [\"::1\"]", "2: listener.0.forwarded_from: needs a listener of type ws or wss"),
+        (
+            "forwarded_header = \"forwarded\"",
+            "2: listener.0.forwarded_header: needs forwarded_from, the addresses of the HTTP proxies",
+        ),
+        (
+            "proxy_require = \"tls\"",
+            "2: listener.0.proxy_require: needs proxy_protocol_from, the addresses of the load balancers",
+        ),
+        (
+            &format!("type = \"tls\"\n{tls}\nlegacy_certificates = true"),
+            "6: listener.0.tls.legacy_certificates: needs client_ca, the authority of the clients",
+        ),
         ("type = \"unix\"", "1: listener.0.bind: is missing: the path of the socket"),
         (
             "type = \"unix\"\nmode = 660",

@@ -39,7 +39,9 @@ impl Entry {
         let needed = match self.key().as_str() {
             "listener.path" | "listener.allowed_origins" => "type = \"ws\"",
             "listener.mode" => "type = \"unix\"\nbind = \"mqtt.sock\"",
-            "listener.proxy_user_name" => "proxy_protocol_from = [\"127.0.0.1\"]",
+            "listener.forwarded_header" => "type = \"ws\"\nforwarded_from = [\"127.0.0.1\"]",
+            "listener.max_record_size" => "type = \"tls\"\ntls = { cert = \"c\", key = \"k\" }",
+            "listener.proxy_user_name" | "listener.proxy_require" => "proxy_protocol_from = [\"127.0.0.1\"]",
             _ if self.section.contains(".tls") => {
                 let section = entries().into_iter().filter(|entry| entry.section == self.section);
                 return section.map(|entry| entry.line + "\n").collect();

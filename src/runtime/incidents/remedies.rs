@@ -97,7 +97,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "certificate_missing" => "give the client a certificate of listener.tls.client_ca",
         "certificate_revoked" => "listener.tls.crl names the certificate: give the client a new one",
         "certificate_invalid" => {
-            "the certificate must be from listener.tls.client_ca, valid now, of X.509 version 3 and no CA itself"
+            "the certificate must be from listener.tls.client_ca, valid now, and of X.509 version 3 and no CA itself unless listener.tls.legacy_certificates is set"
         }
         "certificate_name" => {
             "the certificate needs exactly one name in the field that is to be the user name"
@@ -109,6 +109,12 @@ pub fn remedy(reason: &str) -> &'static str {
         "proxy" => "the balancer sends the PROXY header: name its address in listener.proxy_protocol_from",
         "proxy_header" | "proxy_source" => {
             "listener.proxy_protocol_from names the balancers, and these send the header"
+        }
+        "proxy_require" => {
+            "the client must meet listener.proxy_require, and the balancer must say so in a version 2 header"
+        }
+        "forwarded_header" => {
+            "the proxy must append the client's address to one header: name it in listener.forwarded_header"
         }
         "unfinished_bytes" => "too many clients send long CONNECTs at the same time",
         "control_characters" => {

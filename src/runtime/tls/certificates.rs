@@ -14,6 +14,7 @@ use super::files::{self, FileError, Fingerprint};
 use super::nodes::NodeConfig;
 use super::settings::{ClientCertSettings, MinVersion, Settings};
 use super::sni::Resolver;
+use super::verifier::ClientVerifier;
 
 /// A server's current TLS configuration. A handshake takes the configuration of its moment, so a replacement
 /// disconnects nobody.
@@ -93,7 +94,7 @@ impl Loaded {
             keys.push(key);
         }
         let verifier = match &settings.client_cert {
-            Some(client_cert) => verifier(client_cert, &mut expiries)?,
+            Some(client_cert) => verifier(client_cert, settings.admits_legacy_certificates, &mut expiries)?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let versions: &[&SupportedProtocolVersion] = match settings.min_version {
@@ -163,26 +164,13 @@ impl Loaded {
 
 fn verifier(
     settings: &ClientCertSettings,
+    admits_legacy: bool,
     expiries: &mut Vec<(PathBuf, i64)>,
 ) -> Result<Arc<dyn ClientCertVerifier>, FileError> {
     let authorities = files::read_certificates(&settings.ca)?;
     // During a rotation the file holds the old and the new authority, and the new one decides.
     expiries.extend(ends(&settings.ca, &authorities).max().map(|end| (settings.ca.clone(), end)));
-    let roots = files::roots(&settings.ca, &authorities)?;
-    let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), super::provider());
-    if let Some(path) = &settings.crl {
-        builder = builder.with_crls(files::read_crls(path)?).only_check_end_entity_revocation();
-    }
-    if !settings.is_required {
-        builder = builder.allow_unauthenticated();
-    }
-    builder.build().map_err(|error| match &settings.crl {
-        Some(path) => {
-            let remedy = "`openssl ca -gencrl` writes version 2 if its configuration has `crlnumber`";
-            FileError::new(path, format!("expected revocation lists of version 2 ({error}): {remedy}"))
-        }
-        None => FileError::new(&settings.ca, error),
-    })
+    Ok(Arc::new(ClientVerifier::read(settings, &authorities, admits_legacy)?))
 }
 
 fn ends(path: &Path, certificates: &[CertificateDer<'_>]) -> impl Iterator<Item = i64> {

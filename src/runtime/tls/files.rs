@@ -132,7 +132,7 @@ fn has(bytes: &[u8], text: &str) -> bool {
     memchr::memmem::find(bytes, text.as_bytes()).is_some()
 }
 
-/// Reads a regular file. Text loses its byte order mark and the spaces around its lines.
+/// Reads a regular file. Text loses its byte order marks and the spaces around its lines.
 fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let unreadable = |error| FileError::new(path, format!("cannot read: {error}"));
     // Opening a pipe would wait for a writer.
@@ -145,8 +145,10 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     if is_der(&bytes) {
         return Ok(bytes);
     }
-    let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    let lines: Vec<&[u8]> =
-        text.split(|byte| matches!(byte, b'\n' | b'\r')).map(<[u8]>::trim_ascii).collect();
-    Ok(lines.join(&b'\n'))
+    // Files that were joined keep each part's mark, and may lack a line end between two blocks.
+    let text = String::from_utf8_lossy(&bytes)
+        .replace('\u{feff}', "")
+        .replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let lines: Vec<&str> = text.split(['\n', '\r']).map(str::trim_ascii).collect();
+    Ok(lines.join("\n").into_bytes())
 }

@@ -12,6 +12,7 @@ mod settings;
 mod sni;
 #[cfg(test)]
 mod tests;
+mod verifier;
 mod watcher;
 
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use x509_parser::asn1_rs::Tag;
-use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509Certificate};
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509Certificate, X509Name};
 
 use super::settings::UserNameField;
 
@@ -60,6 +60,19 @@ pub(super) fn host_names(der: &[u8]) -> Vec<String> {
     let dns_name = |name| if let GeneralName::DNSName(name) = name { Some(name.to_owned()) } else { None };
     let names: Vec<String> = alternative_names(&certificate).into_iter().filter_map(dns_name).collect();
     if names.is_empty() { common_name(&certificate).into_iter().collect() } else { names }
+}
+
+/// Returns a form in which two names are equal if OpenSSL takes them as equal: string type, ASCII case and repeated
+/// spaces make no difference. The form is a list in brackets.
+pub(super) fn canonical_name(name: &X509Name<'_>) -> Vec<u8> {
+    let folded =
+        |text: String| text.split_ascii_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
+    let canonical = |it: &AttributeTypeAndValue<'_>| match text_of(it) {
+        Some(text) => format!("{:?}={:?}", it.attr_type().as_bytes(), folded(text)),
+        None => format!("{:?}={:?}", it.attr_type().as_bytes(), it.attr_value().data),
+    };
+    let parts: Vec<String> = name.iter().map(|part| part.iter().map(canonical).collect()).collect();
+    format!("[{}]", parts.join(",")).into_bytes()
 }
 
 fn alternative_names<'a>(certificate: &X509Certificate<'a>) -> Vec<GeneralName<'a>> {

@@ -13,6 +13,8 @@ pub struct Settings {
     pub client_cert: Option<ClientCertSettings>,
     /// The oldest protocol version that is accepted.
     pub min_version: MinVersion,
+    /// Whether clients' certificates are judged as OpenSSL does, which admits X.509 version 1 and other older forms.
+    pub admits_legacy_certificates: bool,
 }
 
 /// A certificate chain and its private key.
@@ -74,7 +76,13 @@ impl Settings {
     #[must_use]
     pub fn new(cert: PathBuf, key: PathBuf) -> Self {
         let key_pair = KeyPairSettings { cert, key };
-        Self { key_pair, sni: Vec::new(), client_cert: None, min_version: MinVersion::default() }
+        Self {
+            key_pair,
+            sni: Vec::new(),
+            client_cert: None,
+            min_version: MinVersion::default(),
+            admits_legacy_certificates: false,
+        }
     }
 
     /// A node that links with the holders of certificates of `ca`.

@@ -54,6 +54,7 @@ impl<L: Layer> Layered<L> {
         }
         let unsent_before = state.unsent.len();
         let outcome = state.layer.read(&mut |into| read(&*self.below, into), into, &mut state.unsent);
+        state.layer.settle_address(|| self.below.client_address());
         self.is_readable.store(state.layer.is_readable(), Ordering::Release);
         // Only a new answer is sent here. Older bytes wait for room, in `poll_flush`.
         if unsent_before < state.unsent.len() {
@@ -200,6 +201,11 @@ impl<L: Layer> Socket for Layered<L> {
     fn held_bytes(&self) -> usize {
         let own = self.state.lock().layer.held_bytes();
         own + self.below.held_bytes()
+    }
+
+    fn framing_bytes(&self) -> usize {
+        let state = self.state.lock();
+        if state.is_finished { 0 } else { state.layer.framing_bytes() }
     }
 
     fn client_address(&self) -> Option<SocketAddr> {

@@ -4,6 +4,7 @@
 //! first reads, so the listener's timeout and handshake limits cover it as they cover the CONNECT. An idle layer
 //! holds no buffer.
 
+mod client_hello;
 mod layered;
 mod proxy;
 #[cfg(feature = "quic")]
@@ -13,7 +14,7 @@ mod tests;
 mod tls;
 mod websocket;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -95,6 +96,14 @@ trait Layer: Send + 'static {
     /// Bytes that were read from below and not passed on.
     fn held_bytes(&self) -> usize;
 
+    /// See [`Socket::framing_bytes`].
+    fn framing_bytes(&self) -> usize {
+        0
+    }
+
+    /// Called after each read. `reported` gives the client's address according to the layers below.
+    fn settle_address(&mut self, _reported: impl FnOnce() -> Option<SocketAddr>) {}
+
     /// The client's address, if the protocol reports one.
     fn client_address(&self) -> Option<SocketAddr> {
         None
@@ -109,18 +118,34 @@ trait Layer: Send + 'static {
 /// Puts the layers of a listener on a new connection. `certificates` are those of a listener with TLS over TCP.
 #[must_use]
 pub fn wrap(
+    socket: Box<dyn Socket>,
+    listener: &Listener,
+    certificates: Option<&Certificates>,
+) -> Box<dyn Socket> {
+    wrap_from(socket, None, listener, certificates)
+}
+
+/// Like [`wrap`], for a connection from `peer`. Only a known peer can be a trusted HTTP proxy.
+pub(super) fn wrap_from(
     mut socket: Box<dyn Socket>,
+    peer: Option<IpAddr>,
     listener: &Listener,
     certificates: Option<&Certificates>,
 ) -> Box<dyn Socket> {
     if !listener.proxies.is_empty() {
-        socket = Box::new(Layered::new(socket, Proxy::new(listener.trusts_proxied_name)));
+        let proxy = Proxy::new(listener.trusts_proxied_name).requiring(listener.proxy_requirement);
+        socket = Box::new(Layered::new(socket, proxy));
     }
     if let Some(certificates) = certificates {
-        socket = Box::new(Layered::new(socket, Tls::new(&certificates.loaded())));
+        let tls = Tls::new(&certificates.loaded()).with_record_bytes_max(listener.record_bytes_max);
+        socket = Box::new(Layered::new(socket, tls));
     }
     if let Some(settings) = &listener.websocket {
-        socket = Box::new(Layered::new(socket, WebSocket::new(Arc::clone(settings))));
+        let mut websocket = WebSocket::new(Arc::clone(settings));
+        if let Some((forwarded, peer)) = listener.forwarded.clone().zip(peer) {
+            websocket.trust_proxies(forwarded, peer);
+        }
+        socket = Box::new(Layered::new(socket, websocket));
     }
     socket
 }

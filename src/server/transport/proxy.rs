@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use proxy_header::{Error, ParseConfig, ProxyHeader};
 
 use super::{Layer, Security, Source, Violation, discard, take_held};
+use crate::settings::ProxyRequirement;
 
 /// Longest accepted header: the addresses, plus more TLV data than any load balancer sends.
 const HEADER_BYTES_MAX: usize = 4 << 10;
@@ -21,6 +22,7 @@ const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 pub(super) struct Proxy {
     /// Whether the Common Name that the balancer has verified is the client's user name.
     trusts_name: bool,
+    requirement: Option<ProxyRequirement>,
     is_through: bool,
     /// The incomplete header, and later the bytes that came behind it.
     held: Vec<u8>,
@@ -41,13 +43,20 @@ struct Introduction {
     len: usize,
     /// The facts in the TLVs of version 2.
     security: Security,
+    /// The client has reached the balancer over TLS.
+    has_tls: bool,
     /// The balancer has verified a certificate of the client.
     is_certified: bool,
 }
 
 impl Proxy {
     pub(super) fn new(trusts_name: bool) -> Self {
-        Self { trusts_name, is_through: false, held: Vec::new(), introduction: None }
+        Self { trusts_name, requirement: None, is_through: false, held: Vec::new(), introduction: None }
+    }
+
+    /// Refuses the CONNECT of a client whose header reports less. A health check sends none, and so causes no log line.
+    pub(super) fn requiring(self, requirement: Option<ProxyRequirement>) -> Self {
+        Self { requirement, ..self }
     }
 }
 
@@ -89,6 +98,15 @@ impl Layer for Proxy {
 
     fn describe(&mut self, security: &mut Security) -> Result<(), Violation> {
         let Some(introduction) = self.introduction.take() else { return Ok(()) };
+        let lack = self.requirement.and_then(|requirement| match requirement {
+            ProxyRequirement::Tls => (!introduction.has_tls).then_some("no TLS"),
+            ProxyRequirement::Certificate => {
+                (!introduction.is_certified).then_some("no verified certificate")
+            }
+        });
+        if let Some(lack) = lack {
+            return Err(Violation::new("proxy_require", format!("the balancer reports {lack}")));
+        }
         *security = introduction.security;
         if self.trusts_name && introduction.is_certified {
             let name = security.common_name.clone().ok_or_else(|| Violation::new("certificate_name", ""))?;
@@ -133,7 +151,13 @@ fn parse(bytes: &[u8]) -> Result<Option<Introduction>, NoHeader> {
         subject: None,
         user_name: None,
     };
-    Ok(Some(Introduction { client, len, security, is_certified: certified.is_some() }))
+    Ok(Some(Introduction {
+        client,
+        len,
+        security,
+        has_tls: ssl.is_some(),
+        is_certified: certified.is_some(),
+    }))
 }
 
 /// Whether `address` is in one of the networks. An IPv4-mapped IPv6 address counts as IPv4.

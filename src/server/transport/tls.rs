@@ -13,6 +13,7 @@ use rustls::unbuffered::{
 };
 use rustls::{AlertDescription, CertificateError, Error, ProtocolVersion, ServerConfig};
 
+use super::client_hello::{self, HANDSHAKE, HelloProgress, RECORD_BYTES, RECORD_HEADER_BYTES};
 use super::{Layer, Security, Source, Violation, discard, protocol_of, take_held};
 
 /// Most and fewest bytes of one read from below.
@@ -20,11 +21,8 @@ const READ_BYTES_MAX: usize = 64 << 10;
 const READ_BYTES_MIN: usize = 4 << 10;
 /// Most bytes of incomplete records: the largest handshake message that rustls takes, and one more record.
 const HELD_BYTES_MAX: usize = (64 + 18) << 10;
-/// Plaintext of one record, and more than the bytes that any cipher adds to it.
-const RECORD_BYTES: usize = 16 << 10;
+/// More than the bytes that any cipher adds to a record.
 const RECORD_OVERHEAD: usize = 64;
-/// The first byte of a ClientHello's record.
-const HANDSHAKE: u8 = 0x16;
 
 thread_local! {
     static RECORDS: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES_MAX].into());
@@ -34,7 +32,10 @@ thread_local! {
 pub(super) struct Tls {
     config: Arc<ServerConfig>,
     user_name: Option<UserNameField>,
-    /// Made at the first byte, so that a silent connection costs nothing.
+    /// Most plaintext in one record: the listener's limit, which the ClientHello may lower.
+    record_bytes: u16,
+    hello: HelloProgress,
+    /// Made once the ClientHello is complete, because rustls fixes the size of records then.
     connection: Option<Box<UnbufferedServerConnection>>,
     /// The beginning of records that are not complete.
     held: Vec<u8>,
@@ -63,11 +64,17 @@ impl Tls {
         Self {
             config: loaded.server_config(),
             user_name: loaded.settings().user_name(),
+            record_bytes: RECORD_BYTES as u16,
+            hello: HelloProgress::default(),
             connection: None,
             held: Vec::new(),
             plain: Vec::new(),
             end: None,
         }
+    }
+
+    pub(super) fn with_record_bytes_max(self, limit: Option<u16>) -> Self {
+        Self { record_bytes: limit.unwrap_or(self.record_bytes), ..self }
     }
 
     /// Processes newly read bytes behind the held ones, and holds the incomplete rest.
@@ -78,14 +85,16 @@ impl Tls {
         out: &mut Vec<u8>,
     ) -> Result<(), Violation> {
         if self.connection.is_none() {
-            if bytes.first() != Some(&HANDSHAKE) {
+            if self.held.is_empty() && bytes.first() != Some(&HANDSHAKE) {
                 let reason = protocol_of(bytes).filter(|protocol| *protocol == "proxy");
                 return Err(Violation::new(reason.unwrap_or("not_tls"), ""));
             }
-            let connection = UnbufferedServerConnection::new(Arc::clone(&self.config));
-            self.connection = Some(Box::new(connection.map_err(|error| violation(&error))?));
-        }
-        if self.held.is_empty() {
+            self.held.extend_from_slice(bytes);
+            if !self.hello.needs_more(&self.held) {
+                self.open()?;
+                self.process_held(plain, Outgoing::Nothing, out)?;
+            }
+        } else if self.held.is_empty() {
             let used = self.process(bytes, plain, Outgoing::Nothing, out)?;
             self.held.extend_from_slice(&bytes[used..]);
         } else {
@@ -95,6 +104,20 @@ impl Tls {
         if HELD_BYTES_MAX < self.held.len() && self.end.is_none() {
             return Err(Violation::new("tls_protocol", "a handshake message is too long"));
         }
+        Ok(())
+    }
+
+    /// Makes the connection for the held ClientHello. A limit in it is obeyed without being confirmed, since rustls
+    /// cannot add the extension to its answer.
+    fn open(&mut self) -> Result<(), Violation> {
+        let asked = client_hello::record_bytes_max(&self.held).unwrap_or(RECORD_BYTES);
+        let limit = asked.min(self.record_bytes.into());
+        if limit < RECORD_BYTES {
+            self.record_bytes = limit as u16;
+            Arc::make_mut(&mut self.config).max_fragment_size = Some(RECORD_HEADER_BYTES + limit);
+        }
+        let connection = UnbufferedServerConnection::new(Arc::clone(&self.config));
+        self.connection = Some(Box::new(connection.map_err(|error| violation(&error))?));
         Ok(())
     }
 
@@ -152,7 +175,8 @@ impl Tls {
                         Outgoing::Data(bytes) => bytes.len(),
                         Outgoing::CloseNotify => 0,
                     };
-                    append(out, len + (len / RECORD_BYTES + 1) * RECORD_OVERHEAD, |room| {
+                    let count = len / usize::from(self.record_bytes) + 1;
+                    append(out, len + count * RECORD_OVERHEAD, |room| {
                         let encrypted = match outgoing {
                             Outgoing::Data(bytes) => traffic.encrypt(bytes, room),
                             Outgoing::Nothing | Outgoing::CloseNotify => traffic.queue_close_notify(room),
@@ -292,6 +316,15 @@ fn violation(error: &Error) -> Violation {
     let reason = match error {
         Error::NoCertificatesPresented => "certificate_missing",
         Error::InvalidCertificate(CertificateError::Revoked) => "certificate_revoked",
+        Error::InvalidCertificate(CertificateError::UnknownRevocationStatus) => {
+            return Violation::new(
+                "certificate_invalid",
+                "listener.tls.crl has no list of the certificate's issuer",
+            );
+        }
+        Error::InvalidCertificate(CertificateError::Other(fault)) => {
+            return Violation::new("certificate_invalid", fault);
+        }
         Error::InvalidCertificate(_) => "certificate_invalid",
         Error::AlertReceived(
             BadCertificate | CertificateExpired | CertificateUnknown | DecryptError | UnknownCA,

@@ -1,17 +1,20 @@
 //! WebSocket (RFC 6455) as a layer. The payloads of binary frames form one stream, so packets and frames need
 //! not be aligned [MQTT5-6.0.0-2]. Payload is passed on as it arrives: no frame is ever collected.
 
+mod forwarded;
 mod upgrade;
 
 use std::io::{self, Cursor};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
+use self::forwarded::Forwarded;
 use super::{Layer, Source, Violation, discard, take_held};
-use crate::settings::WebSocketSettings;
+use crate::settings::{ForwardedSettings, WebSocketSettings};
 
 /// The longest frame header, and the longest payload of a control frame.
 const HEADER_BYTES_MAX: usize = 14;
@@ -24,6 +27,10 @@ pub(super) struct WebSocket {
     /// The incomplete HTTP request, and later the bytes that came behind it.
     held: Vec<u8>,
     frames: Frames,
+    /// Bytes of the last read that were no payload.
+    framing_bytes: usize,
+    /// Set if the listener trusts HTTP proxies.
+    forwarded: Option<Box<Forwarded>>,
     /// The end of the input, which is reported after the payload before it.
     end: Option<Result<(), Box<Violation>>>,
 }
@@ -51,7 +58,19 @@ struct Frame {
 
 impl WebSocket {
     pub(super) fn new(settings: Arc<WebSocketSettings>) -> Self {
-        Self { upgrade: Some(settings), held: Vec::new(), frames: Frames::default(), end: None }
+        Self {
+            upgrade: Some(settings),
+            held: Vec::new(),
+            frames: Frames::default(),
+            framing_bytes: 0,
+            forwarded: None,
+            end: None,
+        }
+    }
+
+    /// Takes the client's address from the request, if `peer` or the sender behind its PROXY header is a trusted proxy.
+    pub(super) fn trust_proxies(&mut self, settings: Arc<ForwardedSettings>, peer: IpAddr) {
+        self.forwarded = Some(Box::new(Forwarded::new(settings, peer)));
     }
 
     /// Handles newly read bytes, and returns the length of the payload that is now at their beginning.
@@ -61,7 +80,8 @@ impl WebSocket {
             None => self.frames.decode(bytes, &mut len, out),
             Some(settings) => {
                 self.held.extend_from_slice(bytes);
-                upgrade::answer(&self.held, bytes.len(), settings, out).map(|request_len| {
+                let forwarded = self.forwarded.as_deref_mut();
+                upgrade::answer(&self.held, bytes.len(), settings, forwarded, out).map(|request_len| {
                     if let Some(request_len) = request_len {
                         discard(&mut self.held, request_len);
                         self.upgrade = None;
@@ -72,6 +92,7 @@ impl WebSocket {
         if outcome.is_err() || self.frames.close_code.is_some() {
             self.end = Some(outcome.map_err(Box::new));
         }
+        self.framing_bytes = bytes.len() - len;
         len
     }
 
@@ -83,6 +104,7 @@ impl WebSocket {
 impl Layer for WebSocket {
     fn read(&mut self, source: Source<'_>, into: &mut [u8], out: &mut Vec<u8>) -> io::Result<Option<usize>> {
         let mut len = 0;
+        self.framing_bytes = 0;
         if self.end.is_none() {
             match if self.has_frames_held() { take_held(&mut self.held, into) } else { source(into)? } {
                 0 => self.end = Some(Ok(())),
@@ -118,6 +140,21 @@ impl Layer for WebSocket {
 
     fn held_bytes(&self) -> usize {
         self.held.len()
+    }
+
+    fn framing_bytes(&self) -> usize {
+        self.framing_bytes
+    }
+
+    fn settle_address(&mut self, reported: impl FnOnce() -> Option<SocketAddr>) {
+        if let Some(Err(violation)) = self.forwarded.as_mut().map(|it| it.settle(reported)) {
+            self.frames.close_code = Some(CloseCode::Policy);
+            self.end = Some(Err(Box::new(violation)));
+        }
+    }
+
+    fn client_address(&self) -> Option<SocketAddr> {
+        self.forwarded.as_ref()?.client()
     }
 }
 

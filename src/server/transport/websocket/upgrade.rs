@@ -2,6 +2,7 @@
 
 use tungstenite::handshake::derive_accept_key;
 
+use super::forwarded::Forwarded;
 use crate::settings::WebSocketSettings;
 use crate::transport::{Violation, protocol_of};
 
@@ -22,6 +23,7 @@ pub(super) fn answer(
     bytes: &[u8],
     new: usize,
     settings: &WebSocketSettings,
+    forwarded: Option<&mut Forwarded>,
     out: &mut Vec<u8>,
 ) -> Result<Option<usize>, Violation> {
     let protocol = protocol_of(bytes);
@@ -34,7 +36,7 @@ pub(super) fn answer(
     if !has_end && bytes.len() <= REQUEST_BYTES_MAX {
         return Ok(None);
     }
-    match accept(&bytes[..bytes.len().min(REQUEST_BYTES_MAX)], settings) {
+    match accept(&bytes[..bytes.len().min(REQUEST_BYTES_MAX)], settings, forwarded) {
         Ok((len, response)) => {
             out.extend_from_slice(response.as_bytes());
             Ok(Some(len))
@@ -50,7 +52,11 @@ pub(super) fn answer(
 }
 
 /// Checks a request, and returns its length and the response.
-fn accept(bytes: &[u8], settings: &WebSocketSettings) -> Result<(usize, String), Refusal> {
+fn accept(
+    bytes: &[u8],
+    settings: &WebSocketSettings,
+    forwarded: Option<&mut Forwarded>,
+) -> Result<(usize, String), Refusal> {
     let refusal = |status, reason, detail: &str| Refusal(status, Violation::new(reason, detail));
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -63,6 +69,9 @@ fn accept(bytes: &[u8], settings: &WebSocketSettings) -> Result<(usize, String),
         }
         Err(error) => return Err(refusal("400 Bad Request", "not_websocket", &error.to_string())),
     };
+    if let Some(forwarded) = forwarded {
+        forwarded.on_headers(request.headers);
+    }
     let values = |name: &'static str| {
         request
             .headers

@@ -15,12 +15,16 @@ use crate::support::{PATIENCE, http, wait_until};
 const WS: &str = "[[listener]]\ntype = \"ws\"\nbind = \"ADDRESS0\"\n";
 
 /// The binary messages of a WebSocket, as a stream.
-struct Binary<S>(WebSocket<S>, Vec<u8>);
+pub(crate) struct Binary<S>(WebSocket<S>, Vec<u8>);
 
 impl<S: Read + Write> Binary<S> {
     fn open(stream: S, origin: &str) -> Result<Self, String> {
+        Self::with_header(stream, ("Origin", origin))
+    }
+
+    pub(crate) fn with_header(stream: S, header: (&'static str, &str)) -> Result<Self, String> {
         let mut request = "ws://localhost/mqtt".into_client_request().expect("an address");
-        for (name, value) in [("Sec-WebSocket-Protocol", "mqtt"), ("Origin", origin)] {
+        for (name, value) in [("Sec-WebSocket-Protocol", "mqtt"), header] {
             request.headers_mut().insert(name, value.parse().expect("a value"));
         }
         let opened = tungstenite::client(request, stream).map_err(|error| error.to_string())?;
@@ -98,6 +102,26 @@ fn websocket_listener_closes_on_text_frames_plain_mqtt_and_web_requests() {
     assert_eq!(plain.read(&mut [0; 8]).ok(), Some(0));
     door.wait_line(&["client refused", "not_websocket", "ws://"]);
     assert_eq!(http::get(door.at[0], "/mqtt").expect("an answer").status, 426);
+}
+
+#[test]
+fn byte_rate_counts_websocket_frames_without_mqtt() {
+    let door = Door::new().start(&format!("{WS}[listener.mqtt]\nmax_byte_rate = 10000\n"));
+    let pauses = || door.node().metric_of("flockmq_throttled_total", "bytes");
+    // Pings, pongs and empty binary frames, each for twice the burst.
+    for (first_byte, len) in [(0x89, 125), (0x8a, 0), (0x82, 0)] {
+        let mut peer =
+            Peer::connect(Binary::open(tcp(door.at[0]), "null").expect("an upgrade"), "").expect("a client");
+        let (before, socket) = (pauses(), &mut peer.stream.0);
+        let frame = [vec![first_byte, 0x80 | len], vec![0; 4 + usize::from(len)]].concat();
+        let count = 20_000 / frame.len();
+        socket.get_mut().write_all(&frame.repeat(count)).expect("the connection is open");
+        if first_byte == 0x89 {
+            assert!((0..count).all(|_| socket.read().is_ok_and(|answer| answer.is_pong())));
+        }
+        assert_eq!(peer.subscribe("still/served"), 1);
+        assert!(before < pauses(), "{first_byte:#x}");
+    }
 }
 
 #[test]

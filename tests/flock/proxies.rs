@@ -5,7 +5,8 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use crate::door::{Door, Peer, TLS, publish_packet, tls};
+use crate::door::{Door, Peer, TLS, publish_packet, tcp, tls};
+use crate::listeners::Binary;
 use crate::process::Process;
 use crate::support::flock::Flock;
 use crate::support::{PATIENCE, wait_for};
@@ -49,6 +50,89 @@ fn haproxy_tlvs_name_the_user_of_a_verified_certificate() {
     for (client, own) in [("foreign", Some("b/pump")), ("none", None)] {
         assert!(Peer::connect(door.tls("a", own), client).is_err());
         door.wait_line(&["client refused", client, "anonymous"]);
+    }
+}
+
+#[test]
+fn proxy_require_admits_only_clients_that_haproxy_vouches_for() {
+    let door = Door::new()
+        .start(&format!("[[listener]]\nbind = \"ADDRESS1\"\n{BEHIND_PROXY}proxy_require = \"tls\"\n"));
+    door.copy("a/server.key", "a/server.crt.key");
+    let config = "listen mqtt\n timeout connect 1m\n timeout client 1m\n timeout server 1m\n bind ADDRESS2\n \
+        bind ADDRESS0 ssl crt DIR/a/server.crt ca-file DIR/a/ca.crt verify optional ca-ignore-err all crt-ignore-err all\n \
+        server node ADDRESS1 send-proxy-v2-ssl\n";
+    fs::write(door.path("haproxy.cfg"), door.fill(config)).expect("a writable directory");
+    let _balancer = start(&door, &["haproxy", "-db", "-q", "-f", "DIR/haproxy.cfg"]);
+    let check = |wanted: [bool; 3]| {
+        let admitted =
+            [None, Some("b/lamp"), Some("a/lamp")].map(|own| Peer::connect(door.tls("a", own), "").is_ok());
+        assert_eq!(admitted, wanted);
+        assert!(Peer::connect(tcp(door.at[2]), "plain").is_err());
+        // Version 1 and the balancer's own connections report no protection.
+        for header in
+            [&b"PROXY TCP4 203.0.113.7 10.0.0.1 51000 8883\r\n"[..], b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"]
+        {
+            let mut stream = tcp(door.at[1]);
+            stream.write_all(header).expect("the port is open");
+            assert!(Peer::connect(stream, "unreported").is_err());
+        }
+    };
+    check([true; 3]);
+    door.wait_line(&["client refused", "proxy_require", "the balancer reports no TLS"]);
+    assert!(door.reload(&[("require = \"tls\"", "require = \"certificate\"")]).0);
+    check([false, false, true]);
+    assert_eq!(door.node().metric_of("flockmq_connections_refused_total", "proxy_require"), 8.0);
+}
+
+#[test]
+fn client_behind_nginx_has_its_own_address_and_cannot_name_another() {
+    let listener =
+        "[[listener]]\ntype = \"ws\"\nbind = \"ADDRESS1\"\nforwarded_from = [\"127.0.0.2\"]\n#HEADER\n";
+    let door = Door::new().start(&format!("{listener}[log]\nconnections = true\n"));
+    let page = repository_file("docs/listeners.md");
+    let location =
+        page.split("```").find_map(|block| block.strip_prefix("nginx")).expect("the manual's example");
+    let location = location.replace("127.0.0.1:8083", "ADDRESS1");
+    let folders =
+        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|it| format!("{it}_temp_path DIR/nginx;"));
+    let config = format!(
+        "daemon off; master_process off; pid DIR/nginx.pid; error_log stderr; events {{}}\n\
+         http {{ access_log off; {} server {{ listen ADDRESS0; proxy_bind 127.0.0.2; {location} }} }}",
+        folders.concat()
+    );
+    fs::write(door.path("nginx.conf"), door.fill(&config)).expect("a writable directory");
+    let _proxy = start(&door, &["/usr/sbin/nginx", "-e", "stderr", "-c", "DIR/nginx.conf"]);
+    let connect =
+        |at, client, header| Peer::connect(Binary::with_header(tcp(at), header).expect("an upgrade"), client);
+    let assert_is_itself = |at, client, header| {
+        connect(at, client, header).expect(client);
+        door.wait_line(&["client connected", client, "address=127.0.0.1:"]);
+    };
+    let (same, other) = (("X-Forwarded-For", "203.0.113.7"), ("Forwarded", "for=203.0.113.7"));
+    assert_is_itself(door.at[0], "honest", ("Origin", "null"));
+    assert_is_itself(door.at[0], "same-header", same);
+    assert_is_itself(door.at[1], "direct", same);
+    assert_is_itself(door.at[1], "unreadable", ("Forwarded", "for=unknown"));
+    assert!(connect(door.at[0], "other-header", other).is_err());
+    door.wait_line(&["client refused", "forwarded_header", "name different clients"]);
+    assert!(door.reload(&[("#HEADER", "forwarded_header = \"x-forwarded-for\"")]).0);
+    assert_is_itself(door.at[0], "other-header", other);
+}
+
+#[test]
+fn behind_a_proxy_header_its_source_must_be_the_trusted_http_proxy() {
+    let listener =
+        "[[listener]]\ntype = \"ws\"\nbind = \"ADDRESS0\"\nforwarded_from = [\"127.0.0.1\", \"192.0.2.1\"]\n";
+    let door = Door::new().start(&format!("{listener}{BEHIND_PROXY}[log]\nconnections = true\n"));
+    for (source, wanted) in
+        [("192.0.2.1", "address=[2001:db8::7]:4711"), ("192.0.2.2", "address=192.0.2.2:51000")]
+    {
+        let mut stream = tcp(door.at[0]);
+        write!(stream, "PROXY TCP4 {source} 10.0.0.1 51000 80\r\n").expect("the port is open");
+        let stream =
+            Binary::with_header(stream, ("Forwarded", "for=\"[2001:db8::7]:4711\"")).expect("an upgrade");
+        Peer::connect(stream, "lamp").expect(source);
+        door.wait_line(&["client connected", wanted]);
     }
 }
 

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 
+use flockmq_runtime::logs::streams::STDERR;
+
 use super::table;
 
 /// Why a command ends without success.
@@ -33,7 +35,7 @@ impl From<io::Error> for Failure {
 /// Prints one line on stderr. A failure to do so cannot be reported and is ignored.
 pub(super) fn complain(message: &str) {
     let line = message.replace('\n', "; ");
-    let _ = writeln!(io::stderr(), "flockmq: {}", visible(&line));
+    STDERR.print(&format!("flockmq: {}", visible(&line)));
 }
 
 /// Prints a line on stdout and flushes it.

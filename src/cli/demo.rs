@@ -38,6 +38,7 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    logging::guard_stderr()?;
     runtime()?.block_on(async {
         let mut nodes = Vec::with_capacity(NODES);
         let played = tokio::select! {

@@ -47,7 +47,7 @@ enum Command {
 The level lies over log.level until its time is over, it is reset, or the node restarts. A reload leaves it.")]
     Level {
         /// The new level
-        #[arg(value_parser = LEVELS)]
+        #[arg(value_parser = LEVELS, ignore_case = true)]
         level: String,
         /// Only this module, such as cluster, cluster::raft, broker, server, storage or http
         #[arg(long, value_name = "MODULE")]

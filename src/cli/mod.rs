@@ -135,17 +135,13 @@ pub fn run() -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return not_understood(&error),
     };
-    let outcome = dispatch(arguments.command);
-    logging::finish();
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        // The reader closed the pipe, as in `flockmq sub | head -1`.
-        Err(Failure::OutputClosed) => ExitCode::SUCCESS,
-        Err(Failure::Message(message)) => {
-            complain(&message);
-            ExitCode::FAILURE
-        }
-    }
+    let failure = match dispatch(arguments.command) {
+        // The reader may close the pipe, as in `flockmq sub | head -1`.
+        Ok(()) | Err(Failure::OutputClosed) => None,
+        Err(Failure::Message(message)) => Some(message),
+    };
+    logging::finish(failure.as_deref());
+    if failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 fn dispatch(command: Command) -> Result<(), Failure> {

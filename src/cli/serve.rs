@@ -87,6 +87,7 @@ impl Arguments {
 }
 
 pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
+    logging::guard_stderr()?;
     let runtime = runtime()?;
     let (mut signals, mut hang_ups) = {
         let _context = runtime.enter();
@@ -136,6 +137,15 @@ impl Sources {
             format!("{USUAL_FILE} in this directory is not read: start the node with --config {USUAL_FILE}")
         })
     }
+
+    /// Opens the log file of a refused configuration, so that the refusal reaches it.
+    fn open_log_file(&self) {
+        let settings = config::log::salvage(self.file.as_deref(), environment(), &self.overrides);
+        if let Some(settings) = settings.filter(|settings| settings.file.is_some()) {
+            // Stderr gets the refusal in any case.
+            _ = logging::open(&settings);
+        }
+    }
 }
 
 impl Process for Sources {
@@ -164,6 +174,7 @@ impl Start {
             Self::First => {
                 let config =
                     config::load_for(Machine::here, source.file.as_deref(), environment(), &source.overrides)
+                        .inspect_err(|_| source.open_log_file())
                         .map_err(refused)?;
                 logging::start(&config).map_err(refused)?;
                 config.warnings.iter().chain(&source.unused_file()).for_each(|warning| warn!("{warning}"));
@@ -254,8 +265,7 @@ async fn exit_unavailable(
         _ = node.stop() => {}
         () = signals.requested() => {}
     }
-    super::console::complain("stopped because the node was unavailable: see cluster.health");
-    logging::finish();
+    logging::finish(Some("stopped because the node was unavailable: see cluster.health"));
     std::process::exit(code.into())
 }
 

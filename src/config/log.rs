@@ -1,14 +1,18 @@
 //! `[log]`: logging.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use flockmq_runtime::logs::file::Rotation;
 use tracing_subscriber::EnvFilter;
 
+use super::environment::overlay_environment;
 use super::error::ConfigError;
 use super::kind::{Fit, boolean, bytes, integer, path, text, word};
 use super::section::{Place, Reader};
-use super::tree::Node;
+use super::tree::{Node, salvage_file};
+use super::{FILE_BYTES_MAX, Overrides, text_file};
+
+const FORMATS: &[(&str, Format)] = &[("text", Format::Text), ("json", Format::Json)];
 
 /// Log settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,13 +58,36 @@ pub(super) fn read(reader: &mut Reader) -> Result<(Settings, Place), ConfigError
     let mut settings = Settings::default();
     let mut section = reader.section("log")?;
     section.fill("level", level, &mut settings.level)?;
-    section.fill("format", word(&[("text", Format::Text), ("json", Format::Json)]), &mut settings.format)?;
+    section.fill("format", word(FORMATS), &mut settings.format)?;
     section.fill("connections", boolean, &mut settings.connections)?;
     let file = section.fill("file", |node| path(node).map(Some), &mut settings.file)?;
     section.fill("rotation", rotation, &mut settings.rotation)?;
     section.fill("keep", integer(1..=1_000), &mut settings.keep)?;
     reader.close(section);
     Ok((settings, file))
+}
+
+/// The log's file and format in a configuration that is refused, as far as they can be read.
+pub(crate) fn salvage(
+    file: Option<&Path>,
+    environment: impl Iterator<Item = (String, String)>,
+    flags: &Overrides,
+) -> Option<Settings> {
+    let read = |file: &Path| {
+        let bytes = text_file::read_bytes(file, FILE_BYTES_MAX).ok()?;
+        Some(salvage_file(&file.display().to_string(), &text_file::decode(&bytes).ok()?))
+    };
+    // A pipe cannot be read a second time.
+    let mut root = file.filter(|file| file.is_file()).and_then(read).unwrap_or_default();
+    // The caller reports the first error, so further ones are passed over.
+    _ = overlay_environment(&mut root, environment);
+    _ = flags.overlay(&mut root);
+    let mut section = Reader::new(root).section("log").ok()?;
+    // A rotation by default values could delete files that are to be kept.
+    let mut settings = Settings { rotation: Rotation::Never, ..Settings::default() };
+    section.fill("file", |node| path(node).map(Some), &mut settings.file).ok()?;
+    _ = section.fill("format", word(FORMATS), &mut settings.format);
+    Some(settings)
 }
 
 fn rotation(node: &Node) -> Fit<Rotation> {
@@ -71,9 +98,12 @@ fn rotation(node: &Node) -> Fit<Rotation> {
 }
 
 fn level(node: &Node) -> Fit<String> {
-    let level = text(node)?.trim().to_owned();
-    // Lower-case only a bare level, since module names are case-sensitive.
-    let level = if level.contains('=') { level } else { level.to_ascii_lowercase() };
+    // Lower-case only the levels, since module names are case-sensitive.
+    let lowered = |part: &str| {
+        let (module, level) = part.split_at(part.rfind('=').unwrap_or(0));
+        format!("{module}{}", level.to_ascii_lowercase())
+    };
+    let level = text(node)?.trim().split(',').map(lowered).collect::<Vec<_>>().join(",");
     let is_word = |part: &str| {
         let level = part.rsplit_once('=').map_or(part, |(_, level)| level);
         matches!(level.trim(), "off" | "error" | "warn" | "info" | "debug" | "trace")

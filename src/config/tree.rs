@@ -68,6 +68,12 @@ pub(super) fn parse_file(path: &str, text: &str) -> Result<Table, ConfigError> {
     Ok(convert_table(document.into_inner(), &|at| places.origin(at)))
 }
 
+/// Reads the parts of a file that are valid TOML.
+pub(super) fn salvage_file(path: &str, text: &str) -> Table {
+    let places = Places::new(path, text);
+    convert_table(DeTable::parse_recoverable(text).0.into_inner(), &|at| places.origin(at))
+}
+
 /// Reads one TOML value that stands in an environment variable or flag.
 pub(super) fn parse_value(text: &str, origin: &Origin) -> Result<Value, String> {
     let value = DeValue::parse(text).map_err(|error| error.message().to_owned())?;

@@ -59,7 +59,7 @@ struct LogOfNode {
     configured: String,
     /// The log file; null for stdout.
     file: Option<String>,
-    /// Lines that could not be written to the file.
+    /// Lines that could not be written to the log.
     lines_dropped: u64,
     /// The levels that replace the configured ones.
     overrides: Vec<LogOverride>,

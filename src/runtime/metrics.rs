@@ -157,7 +157,7 @@ impl Metrics {
         );
         catalog.registry.register(
             "log_lines_dropped",
-            "Lines that could not be written to the log file",
+            "Lines that could not be written to the log",
             crate::logs::LINES_DROPPED.clone(),
         );
         Self {

@@ -5,9 +5,11 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::process::Process;
+use crate::support::log::wait_written;
 use crate::support::node::PROGRAM;
 
 const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
@@ -20,12 +22,15 @@ pub(crate) struct Terminal {
     /// Printed paths and addresses, each with the test's own.
     replacements: Vec<(String, String)>,
     environment: Vec<(String, String)>,
+    /// The ids of the background processes.
+    started: Mutex<Vec<u32>>,
 }
 
 impl Terminal {
     pub(crate) fn new() -> Self {
         let root = tempfile::tempdir().expect("a directory");
-        let mut terminal = Self { root, replacements: Vec::new(), environment: Vec::new() };
+        let mut terminal =
+            Self { root, replacements: Vec::new(), environment: Vec::new(), started: Mutex::default() };
         for directory in ["etc/", "var/lib/"] {
             let own = terminal.path(directory);
             fs::create_dir_all(&own).expect("a writable directory");
@@ -83,14 +88,15 @@ impl Terminal {
     /// Starts a command in the background, with its output in the file `log`.
     pub(crate) fn start(&self, command: &str, log: &str) -> Process {
         self.save(log, "");
-        Process(
-            self.shell(Command::new("bash"), &format!("exec >{log} 2>&1 {command}"))
-                .spawn()
-                .expect("bash starts"),
-        )
+        let mut shell = self.shell(Command::new("bash"), &format!("exec >{log} 2>&1 {command}"));
+        let process = Process(shell.spawn().expect("bash starts"));
+        self.started.lock().push(process.0.id());
+        process
     }
 
+    /// The text of a file. A node's log has all lines so far.
     pub(crate) fn read(&self, file: &str) -> String {
+        self.started.lock().iter().copied().for_each(wait_written);
         fs::read_to_string(self.path(file)).expect("the file is there")
     }
 

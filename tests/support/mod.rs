@@ -7,6 +7,7 @@ pub(crate) mod driver;
 pub(crate) mod flock;
 pub(crate) mod http;
 pub(crate) mod inbox;
+pub(crate) mod log;
 pub(crate) mod mosquitto;
 pub(crate) mod mqtt;
 pub(crate) mod node;

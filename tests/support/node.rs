@@ -219,6 +219,7 @@ impl Node {
 
     /// Everything that the node has logged so far, restarts included.
     pub(crate) fn log(&self) -> String {
+        super::log::wait_written(self.pid());
         fs::read_to_string(log_path(&self.directory, &self.spec.name)).unwrap_or_default()
     }
 

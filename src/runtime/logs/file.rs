@@ -1,4 +1,4 @@
-//! The log file. Threads that log only append to a bounded queue; a thread of its own writes and rotates.
+//! The log file, which the thread of its queue writes and rotates.
 //!
 //! A failing disk costs lines, which are counted, and never stops the node. The file is opened again for the next
 //! lines, also after somebody has moved or deleted it.
@@ -9,13 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use parking_lot::{Condvar, Mutex};
+use super::queue::LineQueue;
+use super::streams::STDERR;
 
-use super::LINES_DROPPED;
-use crate::warn;
-
-/// Bytes of the lines that wait for the disk.
-const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// Time that the end of the process waits for the disk.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(5);
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -36,16 +32,7 @@ pub enum Rotation {
 /// The queue in front of the log file. Each `write` is one line.
 pub struct LogFile {
     path: PathBuf,
-    queue: Mutex<Queue>,
-    /// Notified when lines are added, and when lines have been written.
-    changed: Condvar,
-}
-
-#[derive(Default)]
-struct Queue {
-    lines: Vec<Vec<u8>>,
-    /// Bytes of `lines`, and of the lines that are being written.
-    bytes: usize,
+    queue: Arc<LineQueue>,
 }
 
 /// The log file of this process, if it has one.
@@ -66,9 +53,17 @@ impl LogFile {
     ) -> io::Result<Arc<Self>> {
         let mut files = Files { path: path.to_owned(), rotation, keep, open: None };
         files.open = Some(files.open(unix_ms())?);
-        let log = Arc::new(Self { path: path.to_owned(), queue: Mutex::default(), changed: Condvar::new() });
-        let own = Arc::clone(&log);
-        std::thread::Builder::new().name("log".to_owned()).spawn(move || own.run(files, unix_ms))?;
+        let mut is_failing = false;
+        let queue = LineQueue::start("file", move |lines| {
+            let outcome = files.append(lines, unix_ms());
+            let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());
+            let Err((lost, error)) = outcome else { return 0 };
+            if !was_failing {
+                STDERR.print(&format!("flockmq: cannot write {}: {error}", files.path.display()));
+            }
+            lost
+        })?;
+        let log = Arc::new(Self { path: path.to_owned(), queue });
         OF_PROCESS.get_or_init(|| Arc::clone(&log));
         Ok(log)
     }
@@ -81,50 +76,13 @@ impl LogFile {
 
     /// Waits a limited time until all lines are written.
     pub fn finish(&self) {
-        self.changed.wait_while_for(&mut self.queue.lock(), |queue| 0 < queue.bytes, FLUSH_TIME_MAX);
-    }
-
-    fn run(&self, mut files: Files, unix_ms: fn() -> u64) {
-        let (mut reported, mut is_failing) = (0, false);
-        loop {
-            let lines = {
-                let mut queue = self.queue.lock();
-                self.changed.wait_while(&mut queue, |queue| queue.lines.is_empty());
-                std::mem::take(&mut queue.lines)
-            };
-            let outcome = files.append(&lines, unix_ms());
-            let dropped = LINES_DROPPED.get();
-            match &outcome {
-                Err(error) if !is_failing => {
-                    // A failure of stderr cannot be reported anywhere.
-                    _ = writeln!(io::stderr(), "flockmq: cannot write {}: {error}", self.path.display());
-                }
-                Ok(()) if reported < dropped => {
-                    warn!(
-                        lines = dropped - reported,
-                        "lines are missing from this log: the disk was slow or failed"
-                    );
-                    reported = dropped;
-                }
-                Ok(()) | Err(_) => {}
-            }
-            is_failing = outcome.is_err();
-            self.queue.lock().bytes -= lines.iter().map(Vec::len).sum::<usize>();
-            self.changed.notify_all();
-        }
+        self.queue.drain(FLUSH_TIME_MAX);
     }
 }
 
 impl Write for &LogFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut queue = self.queue.lock();
-        if QUEUE_BYTES_MAX < queue.bytes + line.len() {
-            LINES_DROPPED.inc();
-        } else {
-            queue.bytes += line.len();
-            queue.lines.push(line.to_vec());
-            self.changed.notify_all();
-        }
+        self.queue.push(line.to_vec());
         Ok(line.len())
     }
 
@@ -151,20 +109,14 @@ struct Current {
 }
 
 impl Files {
-    /// Writes the lines, and counts those that fail. Returns the last error.
-    fn append(&mut self, lines: &[Vec<u8>], unix_ms: u64) -> io::Result<()> {
+    /// Writes the lines. Returns the number of those that failed, with the last error.
+    fn append(&mut self, lines: &[Vec<u8>], unix_ms: u64) -> Result<(), (u64, io::Error)> {
         let present = fs::metadata(&self.path).ok();
         self.open = self.open.take().zip(present).and_then(|(open, present)| {
             is_same_file(&open.opened, &present).then(|| Current { bytes: present.len(), ..open })
         });
-        let mut outcome = Ok(());
-        for line in lines {
-            if let Err(error) = self.append_line(line, unix_ms) {
-                LINES_DROPPED.inc();
-                outcome = Err(error);
-            }
-        }
-        outcome
+        let errors = lines.iter().filter_map(|line| self.append_line(line, unix_ms).err());
+        (1..).zip(errors).last().map_or(Ok(()), Err)
     }
 
     fn append_line(&mut self, line: &[u8], unix_ms: u64) -> io::Result<()> {
@@ -232,7 +184,7 @@ mod tests {
     use super::*;
 
     fn append(files: &mut Files, line: &str, day: u64) -> io::Result<()> {
-        files.append(&[line.as_bytes().to_vec()], day * DAY_MS)
+        files.append(&[line.as_bytes().to_vec()], day * DAY_MS).map_err(|(_, error)| error)
     }
 
     fn contents(directory: &Path) -> [String; 4] {
@@ -265,14 +217,5 @@ mod tests {
         fs::remove_file(directory.join("a")).unwrap();
         append(&mut files, "5\n", 1).unwrap();
         assert_eq!(contents(&directory), ["5\n", "3\n", "1\n", ""]);
-    }
-
-    #[test]
-    fn a_full_queue_drops_lines_and_counts_them() {
-        let log = LogFile { path: PathBuf::new(), queue: Mutex::default(), changed: Condvar::new() };
-        let before = LINES_DROPPED.get();
-        (0..10).for_each(|_| (&log).write_all(&vec![b'x'; QUEUE_BYTES_MAX / 8]).unwrap());
-        assert_eq!(log.queue.lock().lines.len(), 8);
-        assert!(before + 2 <= LINES_DROPPED.get());
     }
 }

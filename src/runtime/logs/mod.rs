@@ -1,7 +1,9 @@
-//! The log of the process: its levels, which operators change at run time, and its file.
+//! The log of the process: its levels, which operators change at run time, and its outputs.
 
 pub mod file;
 pub mod levels;
+pub mod queue;
+pub mod streams;
 #[doc(hidden)]
 pub mod target;
 
@@ -9,5 +11,5 @@ use std::sync::LazyLock;
 
 use prometheus_client::metrics::counter::Counter;
 
-/// Lines that were not written to the log file, because its queue was full or the disk refused them.
+/// Lines that were not written to the log or to stderr, because the queue was full or the output refused them.
 pub static LINES_DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);

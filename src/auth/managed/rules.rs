@@ -63,7 +63,7 @@ pub enum RuleAction {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ManagedRule {
-    /// The place among the rules: lower numbers are checked first, and of equal ones the older rule. Default 100.
+    /// The place among the rules: lower numbers are checked first, and of equal ones the one added first. Default 100.
     #[serde(default = "priority_default")]
     #[schema(maximum = 65535)]
     pub priority: u16,
@@ -131,6 +131,11 @@ impl ManagedRule {
         let settings = self.settings()?;
         if settings.topics.iter().chain(&settings.topics_eq).any(|it| it.has_unknown_gap()) {
             return Err("topic: only %c, %u, ${clientid} and ${username} stand for something".to_owned());
+        }
+        // A node of release 0.2.0 cannot read a rule with an IPv4-mapped address, and would deny everything.
+        let mut addresses = self.address.iter().zip(&settings.addresses);
+        if let Some((text, plain)) = addresses.find(|(text, it)| it.addr().is_ipv4() && text.contains(':')) {
+            return Err(format!("address {text:?}: write it without the prefix ::ffff:, as {plain}"));
         }
         let text = serde_json::to_string(self).map_err(|error| error.to_string())?;
         if TEXT_BYTES_MAX < text.len() {
@@ -201,13 +206,7 @@ fn each<T, E: fmt::Display>(
 }
 
 fn network(text: &str) -> Result<IpNet, &'static str> {
-    match parse_network(text).ok_or("expected an address, or a network such as 10.0.0.0/8")? {
-        // Clients are matched by their IPv4 addresses, so such a rule would never apply.
-        IpNet::V6(network) if network.addr().to_ipv4_mapped().is_some() => {
-            Err("expected an IPv4 address without the prefix ::ffff:")
-        }
-        network => Ok(network),
-    }
+    parse_network(text).ok_or("expected an address, or a network such as 10.0.0.0/8")
 }
 
 #[cfg(test)]

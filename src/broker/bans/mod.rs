@@ -178,9 +178,9 @@ impl Bans {
 
     /// Restores the bans loaded from disk.
     pub(super) fn recover(&self, bans: Vec<storage::Ban>) {
-        let mut table = self.table.lock();
+        let mut respelled = Vec::new();
         for ban in bans {
-            let storage::Ban { who, stamp, until, reason, is_lifted } = ban;
+            let storage::Ban { who: text, stamp, until, reason, is_lifted } = ban;
             let mut stamp = Stamp { time: stamp.time, node: NodeId::new(stamp.node) };
             if let Some(cluster) = &self.context.cluster {
                 if stamp == ALONE {
@@ -190,11 +190,32 @@ impl Bans {
                 stamp = cluster.context().recover_stamp(stamp);
             }
             // Ignore kinds of target that only a later release knows.
-            if let Ok(who) = who.parse() {
-                _ = table.set(who, BanEntry { stamp, until, reason, is_lifted });
+            let Ok(who) = text.parse::<Banned>() else { continue };
+            let entry = BanEntry { stamp, until, reason, is_lifted };
+            if who.to_string() == text {
+                _ = self.table.lock().set(who, entry);
+            } else {
+                respelled.push((text, who, entry));
             }
         }
-        table.on_read();
+        // A record under an earlier spelling is replaced, or it would outlive the lifting of its ban.
+        for (text, who, entry) in respelled {
+            if self.takes(&text, &who, &entry) && self.set_ban(who, entry).is_err() {
+                continue;
+            }
+            if let Some(store) = &self.context.store {
+                store.push(Write::Unbanned { who: text });
+            }
+        }
+        self.table.lock().on_read();
+    }
+
+    /// Whether an entry whose target is spelled as `text` replaces the known one. Up to release 0.2.0 a network with
+    /// `::ffff:` was a target of its own, so its entry must neither lift nor shorten the ban of the plain network.
+    fn takes(&self, text: &str, who: &Banned, entry: &BanEntry) -> bool {
+        let table = self.table.lock();
+        let only_adds = !entry.is_lifted && table.get(who).is_none();
+        table.is_news(who, entry.stamp) && (only_adds || who.to_string() == text)
     }
 
     fn stamp_of_ban(&self) -> Stamp {
@@ -266,13 +287,14 @@ impl cluster::Bans for Bans {
 
     fn take(&self, now: Instant, told: Vec<Ban>) {
         let mut has_news = false;
-        for Ban { who, stamp, left, reason, is_lifted } in told {
-            let Ok(who) = who.parse::<Banned>() else { continue };
-            if !self.table.lock().is_news(&who, stamp) {
+        for Ban { who: text, stamp, left, reason, is_lifted } in told {
+            let Ok(who) = text.parse::<Banned>() else { continue };
+            let until = left.and_then(|left| now.checked_add(left));
+            let entry = BanEntry { stamp, until, reason, is_lifted };
+            if !self.takes(&text, &who, &entry) {
                 continue;
             }
-            let until = left.and_then(|left| now.checked_add(left));
-            if let Err(error) = self.set_ban(who.clone(), BanEntry { stamp, until, reason, is_lifted }) {
+            if let Err(error) = self.set_ban(who.clone(), entry) {
                 warn!(%who, %error, "a ban from another node is not stored");
                 continue;
             }

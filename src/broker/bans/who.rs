@@ -73,14 +73,7 @@ impl FromStr for Banned {
             Some(("client", id)) => Ok(Self::Client(id.to_owned())),
             Some(("user", name)) => Ok(Self::User(name.to_owned())),
             Some(("address", address)) => {
-                let network = parse_network(address).ok_or(BannedError::Address)?;
-                // A single address loses the prefix `::ffff:`, as the addresses of clients do.
-                let is_single = !address.contains('/');
-                Ok(Self::Address(if is_single {
-                    network.addr().to_canonical().into()
-                } else {
-                    network.trunc()
-                }))
+                Ok(Self::Address(parse_network(address).ok_or(BannedError::Address)?.trunc()))
             }
             Some(("client-of", text)) => {
                 let (user, client) =

@@ -55,7 +55,7 @@ use flockmq_runtime::warn;
 use parking_lot::Mutex;
 
 use self::access::driver::AccessDriver;
-pub use self::access::driver::{AccessEdit, AccessRegistry, Confirmation};
+pub use self::access::driver::{AccessEdit, AccessRegistry, Confirmation, Freshness};
 pub use self::access::{AccessEntry, TableFull};
 pub use self::admin::explain::{Hop, HopRoute};
 use self::admin::remote_query::driver::QueryDriver;
@@ -452,6 +452,20 @@ impl Cluster {
             self.membership.is_forgotten() || self.membership.is_draining() || self.membership.is_leaving()
         };
         self.membership.readiness_changed.come_true(|| self.has_retained() || is_parting()).await;
+    }
+
+    /// The freshness of a user, rule or API key, by the key of its entry.
+    #[must_use]
+    pub fn access_freshness(&self, key: &str) -> Freshness {
+        self.access.freshness(key, self.rounds.seeds_are_known())
+    }
+
+    /// Waits while the freshness of an entry is [`Freshness::Starting`].
+    pub async fn access_started(&self, key: &str) {
+        self.membership
+            .readiness_changed
+            .come_true(|| self.access_freshness(key) != Freshness::Starting)
+            .await;
     }
 
     /// Leaves gracefully within `grace`: finishes outgoing session transfers, says goodbye on every link and

@@ -218,6 +218,7 @@ async fn forget(
 ) -> Result<Response, Refusal> {
     let Forget { node, force } = permit(&state, &headers, body)?;
     cluster(&state)?.standby().await_adoptions().await;
+    super::recheck::credentials().await?;
     let forgotten = cluster(&state)?.membership().forget(&node, force).map_err(|error| {
         let status = match error {
             ForgetError::Unknown(_) => StatusCode::NOT_FOUND,

@@ -8,6 +8,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::{Method, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use flockmq_auth::http_users::Role;
+use flockmq_cluster::Cluster;
 use flockmq_runtime::tasks::Tasks;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -18,7 +19,8 @@ use super::answer::{refuse, router};
 use super::audit::Entry;
 use super::changes::Changes;
 use super::hosts::HostNames;
-use super::logins::{Accounts, Caller, Logins};
+use super::logins::{Caller, Logins};
+use super::recheck::Login;
 use super::settings::BODY_BYTES_MAX;
 use super::state::State;
 use super::stream::Renewal;
@@ -41,7 +43,7 @@ pub(super) struct Gate {
     /// The router for callers that may make changes.
     changer: TowerToHyperService<Router>,
     anonymous_may_change: bool,
-    accounts: Accounts,
+    cluster: Option<Arc<Cluster>>,
     logins: Logins,
     host_names: Arc<HostNames>,
 }
@@ -56,7 +58,7 @@ impl Gate {
             reader,
             changer,
             anonymous_may_change: state.changes.allowed,
-            accounts: state.changes.accounts.clone(),
+            cluster: state.cluster.clone(),
             logins: Logins::new(state.changes.accounts.clone(), Arc::clone(&state.metrics), tasks),
             host_names: Arc::new(host_names),
         }
@@ -79,14 +81,14 @@ impl Gate {
             let error = "this port speaks HTTPS: use https:// in the address, and --cafile for a private CA";
             return refuse(StatusCode::BAD_REQUEST, error);
         }
-        let renewal = Renewal(self.accounts.next_renewal());
+        let renewal = self.logins.next_renewal();
         let caller = match self.logins.identify(sender.address.ip(), request.headers()).await {
             Ok(caller) => caller,
             Err(denial) => return denial.into_response(),
         };
         request.extensions_mut().insert(caller.clone());
         if caller != Caller::Anonymous {
-            request.extensions_mut().insert(renewal);
+            request.extensions_mut().insert(Renewal(renewal.clone()));
         }
         let may_change = match &caller {
             Caller::Anonymous => self.anonymous_may_change,
@@ -96,16 +98,27 @@ impl Gate {
         let router = if may_change { &self.changer } else { &self.reader };
         // Strangers who can change nothing must not be able to fill the log.
         let is_stranger = caller == Caller::Anonymous && !may_change;
+        let login = Login {
+            caller,
+            address: sender.address.ip(),
+            headers: request.headers().clone(),
+            renewal,
+            logins: self.logins.clone(),
+            cluster: self.cluster.clone(),
+        };
         if is_stranger || ![Method::POST, Method::DELETE].contains(request.method()) {
-            return route(router, request.map(Body::new)).await;
+            return match login.admit_reading().await {
+                Ok(()) => route(router, request.map(Body::new)).await,
+                Err(denial) => denial.into_response(),
+            };
         }
-        let mut entry = Entry::new(&caller, sender.address, request.method(), request.uri());
+        let mut entry = Entry::new(&login.caller, sender.address, request.method(), request.uri());
         let (head, body) = request.into_parts();
         let response = match Limited::new(body, BODY_BYTES_MAX).collect().await {
             Ok(body) => {
                 let body = body.to_bytes();
                 entry.on_body(&body);
-                route(router, Request::from_parts(head, body.into())).await
+                login.change(route(router, Request::from_parts(head, body.into()))).await.into_response()
             }
             Err(error) if error.is::<LengthLimitError>() => too_large(),
             Err(_) => refuse(StatusCode::BAD_REQUEST, "the request's body broke off"),

@@ -32,6 +32,7 @@ mod publish;
 mod query;
 mod raft;
 mod readers;
+mod recheck;
 mod remote_query;
 mod retained;
 mod retained_tree;

@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use flockmq_auth::http_users::{User, Users};
-use flockmq_auth::managed::{ApiKeys, KEY_PREFIX};
+use flockmq_auth::managed::{ApiKeys, KEY, KEY_PREFIX};
 use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::places::Source;
@@ -61,11 +61,6 @@ impl Accounts {
         self.renewal.swap(Arc::default()).cancel();
     }
 
-    /// A token that is cancelled when the accounts are replaced next.
-    pub(super) fn next_renewal(&self) -> CancellationToken {
-        CancellationToken::clone(&self.renewal.load())
-    }
-
     /// Whether requests need a login.
     pub(super) fn has_users(&self) -> bool {
         self.known.load().users.is_some()
@@ -90,6 +85,14 @@ pub(super) enum Caller {
     User(User),
 }
 
+impl Caller {
+    /// The entry of the caller's API key, such as `key:deploy`. The name of an HTTP user has no colon.
+    pub(super) fn key(&self) -> Option<&str> {
+        let Self::User(user) = self else { return None };
+        Some(user.name.as_str()).filter(|name| matches!(name.split_once(':'), Some((KEY, _))))
+    }
+}
+
 /// The reason why a request's sender is not let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Denial {
@@ -105,6 +108,8 @@ pub(super) enum Denial {
     LockedOut(Duration),
     /// The password cannot be checked, because the node stops.
     Stopping,
+    /// The API key cannot be checked, because the node has not heard from its peers yet.
+    Starting,
 }
 
 /// Checks the credentials of requests, and counts the failures of each address.
@@ -121,6 +126,11 @@ impl Logins {
     pub(super) fn new(accounts: Accounts, metrics: Arc<Metrics>, tasks: Tasks) -> Self {
         let checks = Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX));
         Self { accounts, failed: Arc::default(), checks, counters: HttpMetrics::new(&metrics), tasks }
+    }
+
+    /// A token that is cancelled when the accounts are replaced next.
+    pub(super) fn next_renewal(&self) -> CancellationToken {
+        CancellationToken::clone(&self.accounts.renewal.load())
     }
 
     pub(super) async fn identify(&self, address: IpAddr, headers: &HeaderMap) -> Result<Caller, Denial> {
@@ -229,6 +239,10 @@ impl IntoResponse for Denial {
                 let header = [(header::RETRY_AFTER, HeaderValue::from(seconds))];
                 (header, refuse(StatusCode::TOO_MANY_REQUESTS, &error)).into_response()
             }
+            Self::Starting => refuse(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node is waiting for its peers to confirm the API key: try again, or ask another node",
+            ),
             Self::Stopping => refuse(StatusCode::SERVICE_UNAVAILABLE, "the node stops"),
         }
     }

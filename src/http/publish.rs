@@ -115,6 +115,7 @@ async fn publish(
     let announcement = announcement(message)?;
     state.broker.caught_up().await;
     state.broker.admin().publisher.room_for(&announcement).await;
+    super::recheck::credentials().await?;
     let announced =
         state.broker.admin().publisher.publish(clock::now(), &announcement).map_err(|refused| {
             let status = match refused {

@@ -69,7 +69,7 @@ impl Table {
         Ok(())
     }
 
-    /// Sets a value, or removes it for `None`. `stamp` has to be above all stamps in the table.
+    /// Sets a value, or removes it for `None`. `stamp` has to be above the key's latest one.
     pub(super) fn write(&mut self, key: &str, value: Option<String>, stamp: Stamp) -> Result<(), TableFull> {
         if ENTRIES_MAX <= self.entries.len() && !self.entries.contains_key(key) {
             return Err(TableFull);
@@ -81,6 +81,11 @@ impl Table {
     /// The entry of a key, unless it is a tombstone.
     pub(super) fn get(&self, key: &str) -> Option<&AccessEntry> {
         self.entries.get(key).map(|(_, entry)| &**entry).filter(|entry| entry.value.is_some())
+    }
+
+    /// The number and the stamp of a key's latest change, which may be its removal.
+    pub(super) fn latest(&self, key: &str) -> Option<(u64, Stamp)> {
+        self.entries.get(key).map(|(number, entry)| (*number, entry.stamp))
     }
 
     pub(super) fn count(&self, kind: &str) -> usize {

@@ -18,6 +18,7 @@ use utoipa::ToSchema;
 use super::changes::Refusal;
 use super::openapi::Routes;
 use super::query::Query;
+use crate::recheck;
 use crate::state::State;
 
 /// Time that a change waits for the nodes that are present; shorter than the timeout of the caller.
@@ -82,6 +83,7 @@ async fn change<T>(
         let error = "this node has not caught up with its peers yet: try again, or ask another node";
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
     }
+    recheck::credentials_for_access().await?;
     let mut progress = registry.watch();
     let (result, number) = registry.edit(edit);
     let result = result?;

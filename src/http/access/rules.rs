@@ -143,7 +143,7 @@ async fn add(
         loop {
             let id = RuleId(rand::random()).to_string();
             if !edit.has(&entry_key(RULE, &id)) {
-                return edit.write(&entry_key(RULE, &id), Some(text)).map(|()| id).map_err(full);
+                return edit.append(RULE, &id, text).map(|()| id).map_err(full);
             }
         }
     });

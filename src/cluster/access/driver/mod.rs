@@ -23,6 +23,19 @@ pub struct AccessDriver {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     registry: OnceLock<Arc<AccessRegistry>>,
+    /// This node's last change at the moment when it first had the whole table of any peer.
+    first_exchange: OnceLock<u64>,
+}
+
+/// The trust that an entry deserves, which may have been removed while this node was down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// A peer's entries are in force here, the entry is new, or the node has no peers.
+    Current,
+    /// The node has just started, and waits for the entries of its peers.
+    Starting,
+    /// The node has given up waiting without meeting a peer.
+    Unconfirmed,
 }
 
 /// A peer's state with regard to one change of this node.
@@ -46,6 +59,7 @@ impl AccessDriver {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
             registry: OnceLock::new(),
+            first_exchange: OnceLock::new(),
         })
     }
 
@@ -70,6 +84,24 @@ impl AccessDriver {
         }
         let is_given = link.state::<Exchange>().0.lock().as_ref().is_some_and(|it| number <= it.confirmed);
         if is_given { Confirmation::Given } else { Confirmation::Awaited }
+    }
+
+    /// The freshness of the entry `key`.
+    pub(crate) fn freshness(&self, key: &str, seeds_are_known: bool) -> Freshness {
+        let Some(registry) = self.registry.get() else { return Freshness::Current };
+        let is_join_over = self.context.is_join_over();
+        let is_confirmed = match self.first_exchange.get() {
+            Some(number) => *number <= registry.applied(),
+            // A node without seeds is ready at once, but its former peers need a moment to find it.
+            None => {
+                seeds_are_known && (is_join_over || self.context.is_grace_over() && self.is_caught_up(false))
+            }
+        };
+        match is_confirmed || registry.is_recent(key) {
+            true if is_join_over || self.membership.has_been_ready() => Freshness::Current,
+            false if is_join_over => Freshness::Unconfirmed,
+            true | false => Freshness::Starting,
+        }
     }
 
     /// Whether the entries of the present peers are in force here. After the grace period, only peers that have
@@ -99,12 +131,6 @@ impl Feature for AccessDriver {
     fn on_control(&self, link: &Link, from: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
         let frame = AccessFrame::decode(kind, body)?;
         let Some(registry) = self.registry.get() else { return Ok(()) };
-        if let AccessFrame::Entries { entries, .. } = &frame
-            && let Some(latest) = entries.iter().map(|entry| entry.stamp).max()
-        {
-            // This reports a clock that is far ahead. The registry refuses the entries concerned.
-            self.context.observe(link.peer, latest);
-        }
         let mut exchange = link.state::<Exchange>().0.lock();
         let is_known = exchange.as_ref().is_some_and(|peer| peer.incarnation == from.incarnation);
         if !is_known && matches!(frame, AccessFrame::Digests(_)) {
@@ -123,6 +149,9 @@ impl Feature for AccessDriver {
                     self.context.count_rejected("access_entry");
                 }
                 peer.on_entries(&table, complete, has_taken_all);
+                if let Some(number) = peer.caught_up_at {
+                    self.first_exchange.get_or_init(|| number);
+                }
             }
             AccessFrame::Confirmed(number) => {
                 peer.on_confirmed(&table, number);

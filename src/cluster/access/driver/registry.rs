@@ -14,6 +14,9 @@ use crate::access::{AccessEntry, TableFull};
 use crate::node_id::NodeId;
 use crate::stamp::{Stamp, StampClock};
 
+/// Highest time in the stamp of a peer, in the year 6429. It leaves room for later writes above every entry.
+const STAMP_TIME_MAX: u64 = u64::MAX / 2;
+
 /// The entries of this node, and the progress of putting them in force and storing them.
 ///
 /// Changes are numbered. The node reads them with [`AccessRegistry::since`], and reports the numbers up to which it
@@ -21,6 +24,8 @@ use crate::stamp::{Stamp, StampClock};
 pub struct AccessRegistry {
     pub(super) table: Mutex<Table>,
     clock: StampClock,
+    /// The last change that was read from the data directory.
+    restored: u64,
     applied: AtomicU64,
     stored: AtomicU64,
     store_error: Mutex<Option<String>>,
@@ -53,7 +58,31 @@ impl AccessEdit<'_> {
     /// # Errors
     /// The key is new and the table is full.
     pub fn write(&mut self, key: &str, value: Option<String>) -> Result<(), TableFull> {
-        self.table.write(key, value, self.clock.stamp(unix_ms()))
+        self.write_after(key, value, None)
+    }
+
+    /// Adds a value whose `since` is above that of all other values of its kind, whichever clocks those come from.
+    ///
+    /// # Errors
+    /// The table is full.
+    pub fn append(&mut self, kind: &str, name: &str, value: String) -> Result<(), TableFull> {
+        let prefix = format!("{kind}:");
+        let others = self.table.after(&prefix).take_while(|entry| entry.kind() == kind);
+        let last = others.filter(|entry| entry.value.is_some()).map(|entry| entry.since).max();
+        self.write_after(&format!("{prefix}{name}"), Some(value), last)
+    }
+
+    /// Writes with a stamp above `earlier` and above the key's own, which may both be far ahead of the clock.
+    fn write_after(
+        &mut self,
+        key: &str,
+        value: Option<String>,
+        earlier: Option<Stamp>,
+    ) -> Result<(), TableFull> {
+        let earlier = earlier.max(self.table.latest(key).map(|(_, stamp)| stamp));
+        let now = self.clock.stamp(unix_ms());
+        let time = earlier.map_or(now.time, |earlier| now.time.max(earlier.time.saturating_add(1)));
+        self.table.write(key, value, Stamp { time, ..now })
     }
 }
 
@@ -63,16 +92,16 @@ impl AccessRegistry {
     #[must_use]
     pub fn new(node: NodeId, stored: Vec<AccessEntry>) -> Self {
         let (mut table, clock, unix_ms) = (Table::default(), StampClock::new(node), unix_ms());
-        // A stamp that is too far ahead was written with a wrong clock. Its real time is unknown.
-        let corrected = |stamp| clock.observe(stamp, unix_ms).map_or(Stamp { time: 1, ..stamp }, |_| stamp);
         let latest: BTreeMap<String, AccessEntry> =
             stored.into_iter().map(|it| (it.key.clone(), it)).collect();
         for entry in latest.into_values() {
-            let stamp = corrected(entry.stamp);
+            // The clock ignores a stamp that is too far ahead. The entry keeps it, and so its rank and order.
+            _ = clock.observe(entry.stamp, unix_ms);
             // The file is written from a table, so its entries fit into one.
-            _ = table.merge(AccessEntry { since: entry.since.min(stamp), stamp, ..entry });
+            _ = table.merge(entry);
         }
         Self {
+            restored: table.last(),
             stored: AtomicU64::new(table.last()),
             table: Mutex::new(table),
             clock,
@@ -98,7 +127,9 @@ impl AccessRegistry {
         let unix_ms = unix_ms();
         let mut has_taken_all = true;
         for entry in entries {
-            has_taken_all &= self.clock.observe(entry.stamp, unix_ms).is_ok() && table.merge(entry).is_ok();
+            // An entry from a wrong clock counts too: it may be a revocation, and a later write still replaces it.
+            _ = self.clock.observe(entry.stamp, unix_ms);
+            has_taken_all &= entry.stamp.time <= STAMP_TIME_MAX && table.merge(entry).is_ok();
         }
         has_taken_all
     }
@@ -159,6 +190,14 @@ impl AccessRegistry {
         }
         *self.store_error.lock() = outcome.err();
         self.on_progress();
+    }
+
+    /// Whether a key's latest change has come since the node's start, and is in force.
+    pub(super) fn is_recent(&self, key: &str) -> bool {
+        self.table
+            .lock()
+            .latest(key)
+            .is_some_and(|(number, _)| self.restored < number && number <= self.applied())
     }
 
     pub(super) fn applied(&self) -> u64 {

@@ -131,7 +131,7 @@ impl Rounds {
     }
 
     /// Whether every seed is a peer that is in step, or this node itself.
-    fn seeds_are_known(&self) -> bool {
+    pub(crate) fn seeds_are_known(&self) -> bool {
         self.seeds_are_known.load(Ordering::Acquire)
     }
 

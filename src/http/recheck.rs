@@ -1,0 +1,94 @@
+//! Checks a request's credentials again at the moment of its change.
+//!
+//! Credentials can become stale in two ways. They are revoked while the request waits, perhaps for its own body. Or
+//! an API key was revoked while this node was down, and the node has not heard of it yet.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{HeaderMap, StatusCode};
+use flockmq_cluster::{Cluster, Freshness};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::changes::Refusal;
+use super::logins::{Caller, Denial, Logins};
+
+/// Time that a request with an API key waits for a starting node; shorter than the timeout of the commands.
+const START_TIME_MAX: Duration = Duration::from_secs(3);
+
+tokio::task_local! {
+    /// The login of the change that this task serves. A peer's query has none, because the peer has checked it.
+    static LOGIN: Arc<Login>;
+}
+
+/// The credentials of a request, and the caller that they proved when its head arrived.
+pub(super) struct Login {
+    pub(super) caller: Caller,
+    pub(super) address: IpAddr,
+    pub(super) headers: HeaderMap,
+    /// Cancelled once the accounts differ from those of the first check.
+    pub(super) renewal: CancellationToken,
+    pub(super) logins: Logins,
+    pub(super) cluster: Option<Arc<Cluster>>,
+}
+
+impl Login {
+    /// Gives a starting node a moment to hear of revoked keys. A node that cannot catch up still answers, so that
+    /// its operator can find out why.
+    pub(super) async fn admit_reading(&self) -> Result<(), Denial> {
+        match &self.cluster {
+            Some(cluster) if self.freshness() == Freshness::Starting => {
+                _ = timeout(START_TIME_MAX, cluster.caught_up()).await;
+                self.confirm().await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs the handler of a change, if the credentials are still valid.
+    pub(super) async fn change<T>(self, handler: impl Future<Output = T>) -> Result<T, Denial> {
+        if let (Some(cluster), Some(key)) = (&self.cluster, self.caller.key()) {
+            timeout(START_TIME_MAX, cluster.access_started(key)).await.map_err(|_| Denial::Starting)?;
+        }
+        self.confirm().await?;
+        Ok(LOGIN.scope(Arc::new(self), handler).await)
+    }
+
+    async fn confirm(&self) -> Result<(), Denial> {
+        // A key may expire without a renewal.
+        let mut is_due = self.renewal.is_cancelled() || self.caller.key().is_some();
+        while is_due {
+            let renewal = self.logins.next_renewal();
+            if self.logins.identify(self.address, &self.headers).await? != self.caller {
+                return Err(Denial::Wrong);
+            }
+            is_due = renewal.is_cancelled();
+        }
+        Ok(())
+    }
+
+    fn freshness(&self) -> Freshness {
+        let stored = self.cluster.as_ref().zip(self.caller.key());
+        stored.map_or(Freshness::Current, |(cluster, key)| cluster.access_freshness(key))
+    }
+}
+
+/// Refuses the current request if its credentials have ended. A handler calls this between a wait and its change.
+pub(super) async fn credentials() -> Result<(), Refusal> {
+    let Ok(login) = LOGIN.try_with(Arc::clone) else { return Ok(()) };
+    let ended = |_| Refusal::new(StatusCode::FORBIDDEN, "the credentials ended while the request waited");
+    login.confirm().await.map_err(ended)
+}
+
+/// Like [`credentials`], for a change of users, rules or keys. Such a change could give the holder of a revoked key
+/// lasting access, so a key that no peer has confirmed is refused too.
+pub(super) async fn credentials_for_access() -> Result<(), Refusal> {
+    if LOGIN.try_with(|login| login.freshness() != Freshness::Current).unwrap_or(false) {
+        let error = "this node has met no peer since its start, so the API key may have been revoked: ask another \
+                     node, or use http.token_file or http.users_file";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
+    }
+    credentials().await
+}

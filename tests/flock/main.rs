@@ -7,6 +7,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod access_clocks;
 mod admission;
 mod answers;
 mod authorization;
@@ -47,8 +48,10 @@ mod lifecycle;
 mod listeners;
 mod listings;
 mod live_config;
+mod log_output;
 mod logs;
 mod managed_access;
+mod mapped_addresses;
 mod matrix;
 mod monitoring;
 mod mutual_tls;
@@ -81,6 +84,7 @@ mod small_buffers;
 mod spans;
 mod spilling;
 mod spool;
+mod stale_credentials;
 mod standbys;
 mod standbys_loaded;
 mod starting;

@@ -35,7 +35,7 @@ pub(crate) fn ask_as(token: &str, node: &Node, request: &str, body: &Value) -> (
 
 /// The answer to a request that must succeed.
 #[track_caller]
-fn ask(node: &Node, request: &str, body: &Value) -> Value {
+pub(crate) fn ask(node: &Node, request: &str, body: &Value) -> Value {
     let (status, answer) = ask_as("", node, request, body);
     assert_eq!(status, 200, "{request}: {answer}");
     answer
@@ -44,7 +44,7 @@ fn ask(node: &Node, request: &str, body: &Value) -> Value {
 /// Makes a change and waits until these nodes have it. A busy machine may confirm later than the answer comes, so
 /// an empty import asks again.
 #[track_caller]
-fn change(node: &Node, request: &str, body: &Value, expected: &[&str]) -> Value {
+pub(crate) fn change(node: &Node, request: &str, body: &Value, expected: &[&str]) -> Value {
     let answer = ask(node, request, body);
     if names(&answer["applied"]) != expected {
         let look = || names(&ask(node, "POST /api/v1/users/import", &json!({ "users": [] }))["applied"]);
@@ -82,7 +82,7 @@ pub(crate) fn may_subscribe(node: &Node, filter: &str) -> bool {
     client.next_packet(PATIENCE).expect("a SUBACK").body.last() != Some(&NOT_AUTHORIZED)
 }
 
-fn set(spec: &mut Spec, key: &str, value: impl ToString) {
+pub(crate) fn set(spec: &mut Spec, key: &str, value: impl ToString) {
     spec.environment.push((format!("FLOCKMQ__{key}"), value.to_string()));
 }
 
@@ -93,7 +93,7 @@ fn patient(name: &str, seeds: Vec<String>) -> Spec {
     spec
 }
 
-fn alone(adapt: impl FnOnce(&mut Spec)) -> Flock {
+pub(crate) fn alone(adapt: impl FnOnce(&mut Spec)) -> Flock {
     let (mut flock, mut spec) = (Flock::empty(), Spec { in_cluster: false, ..Spec::new("alone") });
     adapt(&mut spec);
     flock.spawn(spec);

@@ -4,7 +4,6 @@
 mod admitted;
 mod last_packets;
 mod refusals;
-mod screening;
 mod sources;
 
 use std::cell::OnceCell;

@@ -17,6 +17,7 @@ mod outbound;
 mod outbox;
 mod outlook;
 mod overview;
+mod request;
 mod screening;
 mod settings;
 mod shared;
@@ -44,6 +45,7 @@ use outbound::{LazyOutbound, Window, release};
 pub use outbox::{Contents, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
 pub use outlook::{Ahead, Backlog, Outlook, Wait};
 pub use overview::Overview;
+pub use request::Request;
 pub use screening::BrokenRestriction;
 pub use settings::Settings;
 pub use shared::Returned;
@@ -59,40 +61,6 @@ use crate::codec::{
 use crate::message::Message;
 pub use crate::message::Room;
 use crate::topic::{SubscriptionFilter, SubscriptionKind, TopicName, TopicRef};
-
-/// The action that a packet requires of the driver.
-#[derive(Debug)]
-pub enum Request<'a> {
-    /// Nothing: the session has answered by itself.
-    None,
-    /// Publish; then call [`Session::on_published`] if it has a Packet Identifier.
-    Publish(Incoming<'a>),
-    /// Subscribe; then call [`Session::on_granted`] for each and [`Session::on_subscribed`] once.
-    Subscribe {
-        /// The Packet Identifier, for the SUBACK.
-        packet_id: PacketId,
-        /// One for each filter of the packet, in its order; an error stands for the filter's own code.
-        filters: Vec<Result<Subscription, ReasonCode>>,
-    },
-    /// Unsubscribe; then call [`Session::on_unsubscribed`].
-    Unsubscribe {
-        /// The Packet Identifier, for the UNSUBACK.
-        packet_id: PacketId,
-        /// One for each filter of the packet, in its order.
-        filters: Vec<Result<SubscriptionFilter, ReasonCode>>,
-    },
-    /// Re-authenticate the client; then call [`Session::on_authentication`], or close with 0x87.
-    Authenticate {
-        /// The Authentication Method of its CONNECT.
-        method: &'static str,
-        /// Whether an exchange begins; else it goes on.
-        begins: bool,
-        /// The client's Authentication Data, empty when there was none.
-        data: &'a [u8],
-    },
-    /// The client sent DISCONNECT: close the connection, then call [`Session::on_closed`].
-    Disconnect,
-}
 
 /// A subscription of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,8 +114,6 @@ struct Connected {
 pub struct Session {
     client_id: ClientId,
     user: Option<Arc<str>>,
-    /// The mountpoint of the current or last connection. Unlike the settings, it is stored and moves with the session.
-    mountpoint: Option<Mountpoint>,
     /// The settings of the client's current or last listener.
     settings: Arc<Settings>,
     connected: Option<Connected>,
@@ -165,7 +131,6 @@ impl Session {
         Self {
             client_id: negotiated.client_id.clone(),
             user: negotiated.user.clone(),
-            mountpoint: negotiated.mountpoint().cloned(),
             settings: Arc::clone(&negotiated.settings),
             connected: None,
             expiry: negotiated.expiry,
@@ -184,7 +149,6 @@ impl Session {
         out.push(version, &Packet::ConnAck(negotiated.connack(present)));
         self.settings = Arc::clone(&negotiated.settings);
         self.user.clone_from(&negotiated.user);
-        self.mountpoint = negotiated.mountpoint().cloned();
         self.expiry = negotiated.expiry;
         let is_persistent = self.is_persistent();
         if let Some(outbound) = self.outbound.if_needed(is_persistent) {
@@ -231,21 +195,10 @@ impl Session {
         self.user.as_ref()
     }
 
-    /// The mountpoint of the current or last connection; `None` also if an earlier release has not noted it.
-    #[must_use]
-    pub fn mountpoint(&self) -> Option<&Mountpoint> {
-        self.mountpoint.as_ref()
-    }
-
     /// The limits of the client's listener.
     #[must_use]
     pub fn settings(&self) -> &Arc<Settings> {
         &self.settings
-    }
-
-    /// Sets the limits that apply until the client connects.
-    pub fn set_limits(&mut self, settings: &Arc<Settings>) {
-        self.settings = Arc::clone(settings);
     }
 
     /// The version of the present connection.

@@ -182,6 +182,14 @@ impl Settings {
             && !(self.control_characters_refused && topic.chars().any(char::is_control))
     }
 
+    /// These limits for a restored session, with its mountpoint if it has one.
+    pub(super) fn with_mountpoint(self: &Arc<Self>, mountpoint: Option<&Mountpoint>) -> Arc<Self> {
+        match mountpoint {
+            Some(mountpoint) => Arc::new(Self { mountpoint: Some(mountpoint.clone()), ..Self::clone(self) }),
+            None => Arc::clone(self),
+        }
+    }
+
     /// Whether a payload is within `payload_size_max`.
     pub(super) fn takes_payload(&self, payload: &[u8]) -> bool {
         self.payload_size_max == 0 || payload.len() <= self.payload_size_max

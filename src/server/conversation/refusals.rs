@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use flockmq_broker::Wire as _;
 use flockmq_mqtt::codec::{
-    self, ConnAck, ConnAckProperties, DecodeError, ProtocolVersion, ReasonCode, UserProperties,
+    self, ConnAck, ConnAckProperties, Connect, DecodeError, ProtocolVersion, ReasonCode, UserProperties,
 };
 use flockmq_runtime::incidents::{Kind, Who};
 use flockmq_runtime::metrics::ReasonLabel;
@@ -110,6 +110,24 @@ impl Conversation {
         } else {
             cause
         }
+    }
+
+    /// Refuses a CONNECT that breaks a restriction. Returns it with the user name that its certificate proves, if any.
+    pub(super) fn screen<'a>(
+        &mut self,
+        connect: &Connect<'a>,
+        certified: Option<&'a str>,
+    ) -> Result<Connect<'a>, End> {
+        let user_name = certified.or(connect.user_name);
+        let connect = Connect { user_name, ..connect.clone() };
+        // Operators look for a refusal under the name that the session would have.
+        if let Some(names) = self.entrance.as_mut().and_then(|entrance| entrance.names.as_mut())
+            && let Some(id) = self.settings.replaced_client_id(&connect)
+        {
+            id.as_str().clone_into(&mut names.0);
+        }
+        self.settings.screen(&connect).map_err(|broken| self.refuse_connect(broken.reason, broken.cause))?;
+        Ok(connect)
     }
 
     /// Closes without an answer.

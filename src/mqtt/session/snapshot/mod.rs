@@ -456,7 +456,7 @@ impl Session {
     pub fn snapshot_of_self(&self) -> Snapshot {
         Snapshot {
             user: self.user.clone(),
-            mountpoint: self.mountpoint.clone(),
+            mountpoint: self.mountpoint().cloned(),
             expiry: self.expiry,
             history: self.outbound.history_to_store(),
             ..Snapshot::default()
@@ -469,7 +469,7 @@ impl Session {
     pub fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot {
             user: self.user.clone(),
-            mountpoint: self.mountpoint.clone(),
+            mountpoint: self.mountpoint().cloned(),
             expiry: self.expiry,
             subscriptions: self.subscriptions().collect(),
             unreleased: self.inbound.unreleased().collect(),
@@ -482,6 +482,18 @@ impl Session {
         snapshot
     }
 
+    /// The mountpoint of the current or last connection; `None` also if an earlier release has not noted it. It is the
+    /// one setting that is stored and moves with the session.
+    #[must_use]
+    pub fn mountpoint(&self) -> Option<&Mountpoint> {
+        self.settings.mountpoint.as_ref()
+    }
+
+    /// Sets the limits that apply until the client connects. The session keeps its mountpoint.
+    pub fn set_limits(&mut self, settings: &Arc<Settings>) {
+        self.settings = settings.with_mountpoint(self.mountpoint());
+    }
+
     /// Restores an offline session from a snapshot, with these settings. All messages are kept; the queue is
     /// trimmed to the limits only when the client connects.
     #[must_use]
@@ -490,8 +502,7 @@ impl Session {
         Self {
             client_id,
             user: snapshot.user,
-            mountpoint: snapshot.mountpoint,
-            settings: Arc::clone(settings),
+            settings: settings.with_mountpoint(snapshot.mountpoint.as_ref()),
             connected: None,
             expiry: snapshot.expiry,
             will: None,

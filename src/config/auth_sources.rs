@@ -1,0 +1,132 @@
+//! `[[auth.source]]`: the keys that every type has, and the table of the types.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use flockmq_identity::source::SourceType;
+use flockmq_identity::template::{Placeholders, Template};
+use flockmq_identity::{CommonSettings, Identity, OnError, Secret, SourceSettings};
+use flockmq_runtime::tls::KeyPairSettings;
+
+use super::error::ConfigError;
+use super::kind::{Fit, duration, integer, name, parsed, path, text, word};
+use super::section::{Placed, Reader, Section};
+use super::tree::Node;
+use super::{auth_http, auth_jwt, text_file};
+
+const AUTH_SOURCE: &str = "auth.source";
+const SOURCES_MAX: usize = 64;
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// Reads the keys of one type, `layout` among them. It takes all its keys before it reports a missing one, because it
+/// also runs on an empty section, and without its cargo feature, to make the keys known.
+type ReadType = fn(&mut Section, &CommonSettings) -> Result<Arc<dyn SourceType>, ConfigError>;
+
+/// Each type with whether it is built in. A type's cargo feature has the type's name.
+const TYPES: &[(&str, bool, ReadType)] = &[
+    // Services.
+    ("http", true, auth_http::read),
+    ("jwt", cfg!(feature = "jwt"), auth_jwt::read),
+];
+
+/// Reads every `[[auth.source]]`, each with the place of its `type`.
+pub(super) fn read(reader: &mut Reader, auth: &mut Section) -> Result<Vec<Placed<SourceSettings>>, ConfigError> {
+    let mut sources = Vec::new();
+    let mut known = reader.stand_in(AUTH_SOURCE, format!("{AUTH_SOURCE}.0"));
+    known.take("type", text)?;
+    let common = read_common(&mut known, "", &[])?;
+    for (_, _, read_type) in TYPES {
+        // The section is empty, so the only possible error is a missing key.
+        let _ = read_type(&mut known, &common);
+    }
+    for mut section in auth.sections("source", AUTH_SOURCE)?.unwrap_or_default() {
+        // An unknown key may be a misspelling of a missing one, and is reported instead.
+        if section.has_only_keys_of(&known) {
+            sources.push(read_source(&mut section, &sources)?);
+        } else {
+            section.drop_keys_of(&known);
+        }
+        reader.close(section);
+    }
+    reader.close(known);
+    Ok(sources)
+}
+
+fn read_source(
+    section: &mut Section,
+    earlier: &[Placed<SourceSettings>],
+) -> Result<Placed<SourceSettings>, ConfigError> {
+    let found = section.take("type", text)?;
+    let Placed { value: found, place } = required(section, "type", found)?;
+    let known = TYPES.iter().find(|(name, ..)| name.eq_ignore_ascii_case(found.trim()));
+    let Some(&(type_name, is_built_in, read_type)) = known else {
+        let names: Vec<String> = TYPES.iter().map(|(name, ..)| format!("{name:?}")).collect();
+        return Err(place.error(format!("expected {}, found {found:?}", names.join(" or "))));
+    };
+    if !is_built_in {
+        return Err(place.error(format!(
+            "this program was built without the feature {type_name}: build it with --features {type_name}"
+        )));
+    }
+    if earlier.len() == SOURCES_MAX {
+        return Err(place.error(format!("there are {SOURCES_MAX} sources already")));
+    }
+    let common = read_common(section, type_name, earlier)?;
+    let own = read_type(section, &common)?;
+    section.refuse(|_| true, &format!("a source of the type {type_name:?} has no such key"))?;
+    Ok(Placed { value: SourceSettings { common, own }, place })
+}
+
+fn read_common(
+    section: &mut Section,
+    type_name: &'static str,
+    earlier: &[Placed<SourceSettings>],
+) -> Result<CommonSettings, ConfigError> {
+    let mut common = CommonSettings::new(type_name);
+    let is_taken = |name: &str| earlier.iter().any(|it| *it.value.common.name == *name);
+    if let Some(Placed { value, place }) = section.take("name", name)? {
+        if is_taken(&value) {
+            return Err(place.error(format!("an earlier source is named {value:?} too")));
+        }
+        common.name = value.into();
+    }
+    let mut number = 1;
+    while is_taken(&common.name) {
+        number += 1;
+        common.name = format!("{type_name}-{number}").into();
+    }
+    section.fill("identity", word(Identity::WORDS), &mut common.identity)?;
+    section.fill("timeout", duration(Duration::from_millis(1)..=Duration::from_secs(600)), &mut common.timeout)?;
+    section.fill("max_pending", integer(1..=1_000_000_usize), &mut common.pending_max)?;
+    section.fill("cache", duration(Duration::ZERO..=WEEK), &mut common.cache)?;
+    section.fill("stale", duration(Duration::ZERO..=WEEK), &mut common.stale)?;
+    section.fill("on_error", word(OnError::WORDS), &mut common.on_error)?;
+    common.tls.cafile = section.take("cafile", path)?.map(|placed| placed.value);
+    common.tls.key_pair = match (section.take("cert", path)?, section.take("key", path)?) {
+        (Some(cert), Some(key)) => Some(KeyPairSettings { cert: cert.value, key: key.value }),
+        (None, None) => None,
+        (Some(one), None) | (None, Some(one)) => return Err(one.place.error("cert and key are set together")),
+    };
+    Ok(common)
+}
+
+/// Takes a secret that is set as `key`, or read from the file that `file_key` names. A variable overrides the other
+/// key in the configuration file.
+pub(super) fn take_secret(
+    section: &mut Section,
+    key: &'static str,
+    file_key: &'static str,
+) -> Result<Option<Placed<Secret>>, ConfigError> {
+    let placed = text_file::secret_of(section.take_secret(key)?, section.take(file_key, path)?)?;
+    Ok(placed.map(|Placed { value, place }| Placed { value: Secret::new(value), place }))
+}
+
+/// Unwraps the value of a mandatory key.
+pub(super) fn required<T>(section: &Section, key: &str, value: Option<T>) -> Result<T, ConfigError> {
+    value.ok_or_else(|| section.place(key).error("has to be set"))
+}
+
+/// Text that may have these placeholders.
+pub(super) fn template(allowed: Placeholders) -> impl Fn(&Node) -> Fit<Template> {
+    parsed(move |text| Template::parse(text, allowed))
+}

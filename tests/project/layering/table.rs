@@ -114,6 +114,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("config"),
             all("http"),
+            all("identity"),
             all("server"),
             all("spans"),
             all("trace"),
@@ -147,6 +148,8 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "config",
         &[
+            // The settings of a source are templates, URLs and queries, each with its parser.
+            all("identity"),
             only("http", SETTINGS),
             only("server", SETTINGS),
             only("spans", SETTINGS),
@@ -204,6 +207,11 @@ pub(crate) const TABLE: &[Row] = &[
             all("log_position"),
             all("seeded_bugs"),
         ],
+        true,
+    ),
+    row(
+        "identity",
+        &[all("auth"), only("session", &["ClientId"]), all("topic"), all("tls"), all("net")],
         true,
     ),
     row("auth", &[only("session", &["ClientId"]), all("topic"), all("net")], true),

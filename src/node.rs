@@ -3,6 +3,7 @@
 mod check;
 mod cluster_credentials;
 mod http_files;
+mod identity_sources;
 mod managed_access;
 mod reload;
 mod start;
@@ -304,6 +305,7 @@ pub fn all_metrics() -> Metrics {
     flockmq_broker::BrokerMetrics::new(&metrics);
     flockmq_server::ServerMetrics::new(&metrics);
     flockmq_http::HttpMetrics::new(&metrics);
+    flockmq_identity::IdentityMetrics::new(&metrics);
     metrics
 }
 

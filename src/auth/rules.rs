@@ -317,6 +317,16 @@ impl RulesSettings {
         self.rules.len() - self.managed.len()
     }
 
+    /// The index of the first `[[auth.rule]]` that matches every client, and every topic or `#`.
+    #[must_use]
+    pub fn first_for_everything(&self) -> Option<usize> {
+        self.rules[self.managed.len()..].iter().position(|rule| {
+            let RuleSettings { permission, action, topics, .. } = rule.clone();
+            (topics.is_empty() || topics.iter().any(|topic| topic.to_string() == "#"))
+                && *rule == RuleSettings { action, topics, ..RuleSettings::new(permission) }
+        })
+    }
+
     /// Whether there is an ACL file.
     #[must_use]
     pub fn has_acl_file(&self) -> bool {

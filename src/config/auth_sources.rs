@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_auth::RulesSettings;
 use flockmq_identity::source::SourceType;
 use flockmq_identity::template::{Placeholders, Template};
-use flockmq_identity::{CommonSettings, Identity, OnError, Secret, SourceSettings};
+use flockmq_identity::{CommonSettings, Endpoint, Identity, OnError, Secret, Settings, SourceSettings};
 use flockmq_runtime::tls::KeyPairSettings;
 
 use super::error::ConfigError;
-use super::kind::{Fit, duration, integer, name, parsed, path, text, word};
-use super::section::{Placed, Reader, Section};
+use super::kind::{Fit, duration, integer, name, parsed, path, table, text, word};
+use super::section::{Place, Placed, Reader, Section};
 use super::tree::Node;
 use super::{auth_http, auth_jwt, text_file};
 
@@ -29,8 +30,11 @@ const TYPES: &[(&str, bool, ReadType)] = &[
     ("jwt", cfg!(feature = "jwt"), auth_jwt::read),
 ];
 
-/// Reads every `[[auth.source]]`, each with the place of its `type`.
-pub(super) fn read(reader: &mut Reader, auth: &mut Section) -> Result<Vec<Placed<SourceSettings>>, ConfigError> {
+/// Reads every `[[auth.source]]`, each with its source location.
+pub(super) fn read(
+    reader: &mut Reader,
+    auth: &mut Section,
+) -> Result<Vec<Placed<SourceSettings>>, ConfigError> {
     let mut sources = Vec::new();
     let mut known = reader.stand_in(AUTH_SOURCE, format!("{AUTH_SOURCE}.0"));
     known.take("type", text)?;
@@ -74,6 +78,7 @@ fn read_source(
     let common = read_common(section, type_name, earlier)?;
     let own = read_type(section, &common)?;
     section.refuse(|_| true, &format!("a source of the type {type_name:?} has no such key"))?;
+    let place = Place { key: format!("{AUTH_SOURCE}.{}", earlier.len()), ..place };
     Ok(Placed { value: SourceSettings { common, own }, place })
 }
 
@@ -85,6 +90,9 @@ fn read_common(
     let mut common = CommonSettings::new(type_name);
     let is_taken = |name: &str| earlier.iter().any(|it| *it.value.common.name == *name);
     if let Some(Placed { value, place }) = section.take("name", name)? {
+        if value.contains(['"', '\\', ',']) {
+            return Err(place.error("a source's name has no quotes, backslashes or commas"));
+        }
         if is_taken(&value) {
             return Err(place.error(format!("an earlier source is named {value:?} too")));
         }
@@ -96,7 +104,11 @@ fn read_common(
         common.name = format!("{type_name}-{number}").into();
     }
     section.fill("identity", word(Identity::WORDS), &mut common.identity)?;
-    section.fill("timeout", duration(Duration::from_millis(1)..=Duration::from_secs(600)), &mut common.timeout)?;
+    section.fill(
+        "timeout",
+        duration(Duration::from_millis(1)..=Duration::from_secs(600)),
+        &mut common.timeout,
+    )?;
     section.fill("max_pending", integer(1..=1_000_000_usize), &mut common.pending_max)?;
     section.fill("cache", duration(Duration::ZERO..=WEEK), &mut common.cache)?;
     section.fill("stale", duration(Duration::ZERO..=WEEK), &mut common.stale)?;
@@ -105,7 +117,9 @@ fn read_common(
     common.tls.key_pair = match (section.take("cert", path)?, section.take("key", path)?) {
         (Some(cert), Some(key)) => Some(KeyPairSettings { cert: cert.value, key: key.value }),
         (None, None) => None,
-        (Some(one), None) | (None, Some(one)) => return Err(one.place.error("cert and key are set together")),
+        (Some(one), None) | (None, Some(one)) => {
+            return Err(one.place.error("cert and key are set together"));
+        }
     };
     Ok(common)
 }
@@ -129,4 +143,41 @@ pub(super) fn required<T>(section: &Section, key: &str, value: Option<T>) -> Res
 /// Text that may have these placeholders.
 pub(super) fn template(allowed: Placeholders) -> impl Fn(&Node) -> Fit<Template> {
     parsed(move |text| Template::parse(text, allowed))
+}
+
+/// An HTTP URL that may have these placeholders.
+pub(super) fn endpoint(allowed: Placeholders) -> impl Fn(&Node) -> Fit<Endpoint> {
+    parsed(move |text| Endpoint::parse(text, allowed))
+}
+
+/// A table with any keys.
+pub(super) fn named_values<T>(node: &Node, fit: impl Fn(&Node) -> Fit<T>) -> Fit<Vec<(String, T)>> {
+    let values = table(node)?.into_iter().map(|(name, node)| match fit(&node) {
+        Ok(value) => Ok((name, value)),
+        Err(misfit) => Err(format!("{name}: {}", misfit.problem).into()),
+    });
+    values.collect()
+}
+
+/// Refuses certificates for a source that would talk in plain text.
+pub(super) fn refuse_unused_tls(
+    section: &Section,
+    common: &CommonSettings,
+    has_tls: bool,
+) -> Result<(), ConfigError> {
+    let key = if common.tls.cafile.is_some() { "cafile" } else { "cert" };
+    if common.tls.is_set() && !has_tls {
+        Err(section.place(key).error("needs a URL with https://"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns a warning if a local rule decides on everything before the permissions of a source are read.
+pub(super) fn hidden_grants(rules: &RulesSettings, settings: &Settings) -> Option<String> {
+    let index = rules.first_for_everything().filter(|_| !settings.sources.is_empty())?;
+    Some(format!(
+        "auth.rule.{index} matches every client and topic, so it hides the rules and superusers of [[auth.source]]: \
+         remove it, and set auth.no_match"
+    ))
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use flockmq_cluster::{Consistency, Secret, Settings, SubackMode};
@@ -191,21 +191,9 @@ pub(super) fn host_names(settings: &Settings) -> impl Iterator<Item = String> {
 /// Reads the secret from the key whose source has higher precedence. Setting both keys in one source is an
 /// error.
 fn read_secret(keys: SecretKeys) -> Result<Option<Placed<Secret>>, ConfigError> {
-    let (text, place) = match (keys.text, keys.file) {
-        (None, None) => return Ok(None),
-        (Some(secret), Some(file)) if secret.place.origin.rank() == file.place.origin.rank() => {
-            return Err(file.place.error(format!("{} is set too: set one of the two", secret.place.key)));
-        }
-        (Some(secret), Some(file)) if secret.place.origin.rank() > file.place.origin.rank() => {
-            (secret.value, secret.place)
-        }
-        (Some(secret), None) => (secret.value, secret.place),
-        (_, Some(file)) => (read_secret_file(&file.value, &file.place)?, file.place),
+    let Some(Placed { value: text, place }) = text_file::secret_of(keys.text, keys.file)? else {
+        return Ok(None);
     };
     let value = Secret::new(text.into_bytes()).map_err(|_| place.error("the secret is empty"))?;
     Ok(Some(Placed { value, place }))
-}
-
-fn read_secret_file(file: &Path, place: &Place) -> Result<String, ConfigError> {
-    text_file::read_secret(file).map_err(|problem| place.error(problem))
 }

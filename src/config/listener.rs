@@ -7,15 +7,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use flockmq_auth::{ListenerSettings, RulesSettings, Settings as AuthSettings};
+use flockmq_identity::{Settings as IdentitySettings, SourceSettings};
 use flockmq_mqtt::session::{Mountpoint, Settings as SessionSettings};
 use flockmq_server::{Carrier, Listener, Settings as ServerSettings};
 
 use super::error::{ConfigError, Origin};
-use super::kind::{boolean, duration, integer, name, parsed, path};
+use super::kind::{boolean, duration, integer, list, name, parsed, path};
 use super::mqtt::{self, count};
 use super::rules::{read_auth_rules, take_acl_file};
 use super::section::{Place, Placed, Reader, Section};
-use super::transport;
+use super::{auth_sources, transport};
 
 /// The listeners and their source locations.
 pub(super) struct Listeners(Vec<ListenerDraft>);
@@ -30,6 +31,8 @@ struct ListenerDraft {
     auth: ListenerSettings,
     /// The listener's own ACL file, and no other rule.
     acl: RulesSettings,
+    /// The names of the sources that it asks, if not all.
+    sources: Option<Placed<Vec<String>>>,
     /// The source locations of the files that are opened at the start.
     files: Vec<Place>,
 }
@@ -94,6 +97,7 @@ fn read_one(
     let (password_file, file_place) = own.take("password_file", path)?.map(|it| (it.value, it.place)).unzip();
     let mut acl = RulesSettings::default();
     take_acl_file(&mut own, &mut acl)?;
+    let sources = own.take("sources", list(name))?;
     reader.close(own);
     let auth = ListenerSettings {
         allow_anonymous,
@@ -101,7 +105,7 @@ fn read_one(
         has_certified_users: settings.has_certified_users(),
     };
     let files = tls_place.into_iter().chain(file_place).collect();
-    Ok(ListenerDraft { value: settings, place, named_at, auth, acl, files })
+    Ok(ListenerDraft { value: settings, place, named_at, auth, acl, sources, files })
 }
 
 impl ListenerDraft {
@@ -121,6 +125,7 @@ pub(super) struct AuthDraft {
     rules: RulesSettings,
     /// Source locations of the rules that depend on User Names.
     asking: Vec<Place>,
+    pub(super) sources: Vec<Placed<SourceSettings>>,
 }
 
 pub(super) fn read_auth(reader: &mut Reader) -> Result<AuthDraft, ConfigError> {
@@ -130,8 +135,9 @@ pub(super) fn read_auth(reader: &mut Reader) -> Result<AuthDraft, ConfigError> {
     let mut binds_sessions = AuthSettings::default().binds_sessions;
     section.fill("bind_sessions", boolean, &mut binds_sessions)?;
     let (rules, asking) = read_auth_rules(reader, &mut section)?;
+    let sources = auth_sources::read(reader, &mut section)?;
     reader.close(section);
-    Ok(AuthDraft { allow_anonymous, password_file, binds_sessions, rules, asking })
+    Ok(AuthDraft { allow_anonymous, password_file, binds_sessions, rules, asking, sources })
 }
 
 impl Listeners {
@@ -145,11 +151,28 @@ impl Listeners {
         self.0.iter().filter_map(|listener| listener.value.session.as_ref())
     }
 
+    /// Checks that the sources which the listeners select exist.
+    pub(super) fn settle_sources(&self, draft: &AuthDraft) -> Result<IdentitySettings, ConfigError> {
+        let sources = draft.sources.iter().map(|source| source.value.clone()).collect();
+        let mut settings = IdentitySettings { sources, ..IdentitySettings::default() };
+        for listener in &self.0 {
+            let Some(Placed { value: names, place }) = &listener.sources else { continue };
+            let exists = |name: &str| settings.sources.iter().any(|source| *source.common.name == *name);
+            if let Some(name) = names.iter().find(|name| !exists(name)) {
+                return Err(place.error(format!("no [[auth.source]] is named {name:?}")));
+            }
+            settings.listeners.insert(listener.value.name.clone(), names.clone());
+        }
+        Ok(settings)
+    }
+
     /// Cross-checks `[auth]`. Anonymous clients are allowed by default only if every listener is on loopback.
     pub(super) fn settle_auth(&self, draft: AuthDraft) -> Result<AuthSettings, ConfigError> {
-        let AuthDraft { allow_anonymous, password_file, binds_sessions, rules, asking } = draft;
+        let AuthDraft { allow_anonymous, password_file, binds_sessions, rules, asking, sources } = draft;
         let has_users = |it: &ListenerDraft| it.auth.password_file.is_some() || it.auth.has_certified_users;
-        if let (None, false, Some(place)) = (&password_file, self.0.iter().any(has_users), asking.first()) {
+        let has_users =
+            self.0.iter().any(has_users) || sources.iter().any(|it| it.value.own.duties().logs_in);
+        if let (None, false, Some(place)) = (&password_file, has_users, asking.first()) {
             return Err(place.error("user names cannot be verified: set auth.password_file"));
         }
         let password_file = password_file.map(|placed| placed.value);

@@ -3,6 +3,9 @@
 //! It fills the `Settings` that each module owns and checks what they must agree on. Nothing else reads the
 //! file or the environment. `config/flockmq.toml` describes every key.
 
+mod auth_http;
+mod auth_jwt;
+mod auth_sources;
 mod black_box;
 mod cluster;
 mod effective;
@@ -21,6 +24,7 @@ mod places;
 mod raft;
 mod reloadable;
 mod rules;
+mod secrets;
 mod section;
 mod text_file;
 mod tls;
@@ -70,6 +74,8 @@ pub struct Config {
     pub broker: flockmq_broker::Settings,
     /// Authentication and authorization.
     pub auth: flockmq_auth::Settings,
+    /// The systems that are asked about users and permissions.
+    pub identity: flockmq_identity::Settings,
     /// Health, metrics and API.
     pub http: flockmq_http::Settings,
     /// Logging.
@@ -391,7 +397,9 @@ impl Draft {
         places.extend(self.cluster.as_ref().map(|cluster| cluster.listen().0));
         places.extend(self.cluster.as_ref().and_then(cluster::Draft::tls));
         places.extend(self.listeners.places());
+        places.extend(self.auth.sources.iter().map(|source| &source.place));
         let places = Places::new(places);
+        let identity = self.listeners.settle_sources(&self.auth)?;
         let auth = self.listeners.settle_auth(self.auth)?;
         let mut ports = vec![(&self.http.bind, self.http.settings.bind)];
         ports.extend(self.cluster.as_ref().map(cluster::Draft::listen));
@@ -402,8 +410,12 @@ impl Draft {
         http.host_names.extend(host_name.clone().or_else(system_host_name));
         http.host_names.extend(self.node_name.clone());
         http.host_names.extend(cluster.iter().flat_map(cluster::host_names));
-        let mut warnings = Vec::new();
-        if !auth.allow_anonymous && auth.password_file.is_none() && auth.listeners.is_empty() {
+        let mut warnings = Vec::from_iter(auth_sources::hidden_grants(&auth.rules, &identity));
+        if !auth.allow_anonymous
+            && auth.password_file.is_none()
+            && !identity.has_users()
+            && auth.listeners.is_empty()
+        {
             warnings.push(
                 "nobody can connect, except the users of `flockmq users`: auth.allow_anonymous is false, and there is no \
                  auth.password_file"
@@ -423,6 +435,7 @@ impl Draft {
             session: self.session,
             broker,
             auth,
+            identity,
             http,
             log: self.log.0,
             opentelemetry: self.opentelemetry.0,

@@ -70,6 +70,7 @@ impl Config {
         // Keys name a listener by its position, and its limits include those of `[mqtt]`.
         if self.server.can_become(&new.server) {
             self.adopt_listeners(new);
+            self.identity.clone_from(&new.identity);
             return is_reloadable;
         }
         // A login that the new file drops may be needless only for ports that wait for the restart.
@@ -78,7 +79,8 @@ impl Config {
         self.auth.allow_anonymous = old_auth.allow_anonymous;
         self.auth.password_file = old_auth.password_file;
         |key| {
-            let is_login = matches!(key, "auth.allow_anonymous" | "auth.password_file");
+            let is_login = matches!(key, "auth.allow_anonymous" | "auth.password_file")
+                || key.starts_with("auth.source");
             key.split('.').next() == Some("auth") && !is_login && is_reloadable(key)
         }
     }

@@ -240,6 +240,16 @@ impl Section {
         !self.table.is_empty()
     }
 
+    /// Whether all unconsumed keys were requested from `other`.
+    pub(super) fn has_only_keys_of(&self, other: &Self) -> bool {
+        self.table.keys().all(|key| other.asked.contains(&key.as_str()))
+    }
+
+    /// Discards the keys that were requested from `other`.
+    pub(super) fn drop_keys_of(&mut self, other: &Self) {
+        self.table.retain(|key, _| !other.asked.contains(&key.as_str()));
+    }
+
     /// Whether any source has the section, even if empty.
     pub(super) fn is_present(&self) -> bool {
         self.present

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use flockmq_runtime::files::read_at_most;
 
+use super::error::ConfigError;
+use super::section::Placed;
+
 /// Size limit of a secret's file; anything larger is the wrong file.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 /// Timeout for reading a pipe, whose writer is expected to write at once.
@@ -89,6 +92,24 @@ fn is_pipe(path: &Path) -> io::Result<bool> {
 #[cfg(not(unix))]
 fn is_pipe(path: &Path) -> io::Result<bool> {
     fs::metadata(path).map(|_| false)
+}
+
+/// Returns the secret that is set as text or as a file. If both are set, a variable overrides the configuration file.
+pub(super) fn secret_of(
+    text: Option<Placed<String>>,
+    file: Option<Placed<PathBuf>>,
+) -> Result<Option<Placed<String>>, ConfigError> {
+    match (text, file) {
+        (Some(text), Some(file)) if text.place.origin.rank() == file.place.origin.rank() => {
+            Err(file.place.error(format!("{} is set too: set one of the two", text.place.key)))
+        }
+        (Some(text), Some(file)) if text.place.origin.rank() > file.place.origin.rank() => Ok(Some(text)),
+        (text, None) => Ok(text),
+        (_, Some(Placed { value: file, place })) => {
+            let value = read_secret(&file).map_err(|problem| place.error(problem))?;
+            Ok(Some(Placed { value, place }))
+        }
+    }
 }
 
 /// Reads a secret: a short text that nobody but its owner may write.

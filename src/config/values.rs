@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::http::CLI;
+use super::secrets::masked;
 use super::tree::{Node, Table, Value};
-
-/// Keys whose values are never displayed.
-const SECRETS: &[&str] = &["cluster.secret", "cluster.accepted_secret"];
-const HIDDEN: &str = "(not shown)";
 
 /// The source of a value that no source sets.
 pub(super) const DEFAULT: &str = "default";
@@ -20,6 +17,8 @@ pub struct Values(BTreeMap<String, Set>);
 #[derive(Clone, Debug)]
 struct Set {
     text: String,
+    /// The text that is displayed in place of one with a secret.
+    masked: Option<String>,
     /// The source, as people read it.
     from: String,
 }
@@ -43,7 +42,8 @@ impl Values {
     }
 
     pub(super) fn set(&mut self, key: String, text: &str, from: &str) {
-        self.0.insert(key, Set { text: text.to_owned(), from: from.to_owned() });
+        let masked = masked(&key, text);
+        self.0.insert(key, Set { text: text.to_owned(), masked, from: from.to_owned() });
     }
 
     /// Replaces the value of a key that is present and has another one.
@@ -83,10 +83,9 @@ impl Values {
 
     /// Each key, its value in TOML syntax, and its source location.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, String)> {
-        self.0.iter().map(|(key, Set { text, from })| {
-            let text = if SECRETS.contains(&key.as_str()) { HIDDEN } else { text.as_str() };
-            (key.as_str(), text, from.clone())
-        })
+        self.0
+            .iter()
+            .map(|(key, set)| (key.as_str(), set.masked.as_deref().unwrap_or(&set.text), set.from.clone()))
     }
 }
 
@@ -111,7 +110,9 @@ fn add(values: &mut BTreeMap<String, Set>, prefix: String, table: &Table) {
             }
             value => {
                 let from = node.origin.to_string().trim_end_matches([':', ' ']).to_owned();
-                values.insert(key, Set { text: shown(value), from });
+                let text = shown(value);
+                let masked = masked(&key, &text);
+                values.insert(key, Set { text, masked, from });
             }
         }
     }

@@ -212,6 +212,11 @@ pub fn parse_flag(text: &str) -> Option<bool> {
     }
 }
 
+/// Whether a JSON value is a flag that is set.
+pub(crate) fn is_true(value: &Value) -> bool {
+    parse_flag(&plain_text(value)) == Some(true)
+}
+
 /// The entries of a JSON list, or else the value itself. A missing value and `null` have none.
 pub(crate) fn one_or_many(value: Option<&Value>) -> &[Value] {
     match value {

@@ -9,6 +9,7 @@ use flockmq_runtime::tls::{self, KeyPairSettings};
 use rustls::ClientConfig;
 
 use crate::source::{OpenError, SourceType};
+use crate::template::Placeholder;
 
 /// Every `[[auth.source]]` of a node.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,14 @@ pub struct Settings {
     pub sources: Vec<SourceSettings>,
     /// The names in `[listener.auth] sources`, by the listener's name. Other listeners ask all sources.
     pub listeners: BTreeMap<String, Vec<String>>,
+}
+
+impl Settings {
+    /// Whether a source lets clients in.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.sources.iter().any(|source| source.own.duties().logs_in)
+    }
 }
 
 /// One `[[auth.source]]`.
@@ -81,6 +90,15 @@ pub enum Identity {
 impl Identity {
     /// The configuration names of the values.
     pub const WORDS: &[(&str, Self)] = &[("username", Self::UserName), ("clientid", Self::ClientId)];
+
+    /// The placeholder of that field.
+    #[must_use]
+    pub fn placeholder(self) -> Placeholder {
+        match self {
+            Self::UserName => Placeholder::UserName,
+            Self::ClientId => Placeholder::ClientId,
+        }
+    }
 }
 
 /// The effect of a source's failure on a login.

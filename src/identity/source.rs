@@ -1,6 +1,7 @@
 //! The interface of one source. A source only asks its system: the chain has the cache, the time limit, the bound on
 //! waiting requests, the log lines and the metrics.
 
+use std::any::Any;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub struct Duties {
     pub lists_rules: bool,
     /// Whether it answers [`Source::ask`].
     pub asks: bool,
-    /// Whether the answer to a login names the user, so that clients without a valid name are asked about too.
+    /// Whether it can know a client by a token alone, so that clients without a valid name are asked about too.
     pub names_user: bool,
     /// The facts that its answers depend on, beside [`Facts::name`] and the password. They key the cache.
     pub placeholders: Placeholders,
@@ -50,7 +51,17 @@ pub struct Duties {
 
 /// One system that knows users or permissions. Any request may be dropped at any `await`.
 #[async_trait]
-pub trait Source: Send + Sync {
+pub trait Source: Any + Send + Sync {
+    /// Whether the credentials have a form that the source could know. Others pass it, even while it is down.
+    fn is_for(&self, _facts: &Facts<'_>) -> bool {
+        true
+    }
+
+    /// Whether its answers to logins are cached.
+    fn is_cached(&self) -> bool {
+        true
+    }
+
     /// Finds the user, and either checks the password or returns [`Account::hash`].
     async fn log_in(&self, facts: &Facts<'_>) -> Result<Finding, SourceError>;
 
@@ -72,6 +83,9 @@ pub trait Source: Send + Sync {
 
     /// Marks the data that the source keeps by itself as outdated, for `flockmq auth refresh`. It must not block.
     fn refresh(&self) {}
+
+    /// Takes over data from the source that had this name before a reload.
+    fn inherit(&self, _earlier: &dyn Source) {}
 }
 
 /// A source's answer about a user.
@@ -81,6 +95,8 @@ pub enum Finding {
     Account(Account),
     /// The client is refused for this cause, such as "the user is disabled". It has no secret.
     Deny(String),
+    /// The client is refused for this cause, unless a later source of the same type knows it: a token of another issuer.
+    Foreign(String),
     /// The source does not know the user, and the next one is asked.
     Ignore,
 }
@@ -88,7 +104,7 @@ pub enum Finding {
 /// A user as a source has it.
 #[derive(Clone, Debug, Default)]
 pub struct Account {
-    /// The name as the source spells it; `None` for [`Facts::name`].
+    /// The name as the source spells it; `None` for [`Facts::name`], and empty for a client without a name.
     pub user: Option<String>,
     /// The hash that the password must match; `None` if the source has checked the password by itself.
     pub hash: Option<Arc<dyn PasswordHash>>,
@@ -138,6 +154,10 @@ pub enum SourceError {
 }
 
 impl SourceError {
+    pub(crate) fn timed_out(limit: Duration) -> Self {
+        Self::Unavailable(format!("timeout: no answer within {limit:?}"))
+    }
+
     /// Describes a library's error with all its causes.
     #[must_use]
     pub fn unavailable(error: &(dyn Error + 'static)) -> Self {

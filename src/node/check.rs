@@ -8,7 +8,7 @@ use flockmq_runtime::net::clock;
 use flockmq_server::{Carrier, read_certificates};
 
 use super::http_files::HttpFiles;
-use super::{authenticator, cluster_credentials};
+use super::{authenticator, cluster_credentials, identity_sources};
 use crate::config::{Config, ConfigError};
 
 /// Checks everything that startup would open, without side effects. Returns notes on conditions that may have
@@ -18,6 +18,7 @@ use crate::config::{Config, ConfigError};
 /// The first problem that would prevent startup, with its key and source location.
 pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     let users = authenticator(config)?.users();
+    identity_sources::open(config)?;
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
@@ -104,7 +105,11 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
              bind = \"0.0.0.0:1883\" below [[listener]] lets the network in",
         );
     }
-    if users == Some(0) && !config.auth.allow_anonymous && config.auth.listeners.is_empty() {
+    if users == Some(0)
+        && !config.identity.has_users()
+        && !config.auth.allow_anonymous
+        && config.auth.listeners.is_empty()
+    {
         notes.push("nobody can connect: auth.password_file has no user; `flockmq passwd FILE USER` adds one");
     }
     let exposed = config.cluster.as_ref().filter(|cluster| !cluster.listen.ip().is_loopback());

@@ -15,6 +15,7 @@ use flockmq_auth::Authenticator;
 use flockmq_broker::{Broker, Burst, ChangedUsers};
 use flockmq_cluster::Keyring;
 use flockmq_http::{Accounts, Configuration, Reload, Reloaded};
+use flockmq_identity::OpenedSources;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::http_files::{self, HttpFiles};
+use super::identity_sources::{self, ChainInForce};
 use super::{authenticator, cluster_credentials, offered};
 use crate::config::{Basis, Changed, Config, ConfigError};
 
@@ -34,7 +36,8 @@ pub(super) const CLIENTS_AT_ONCE: usize = 200;
 const GRANTS_WAIT_MAX: Duration = Duration::from_secs(2);
 const STOPPING: &str = "the node is stopping";
 const LISTENERS_DIFFER: &str = "the listeners are not those that are open, so all changes of [[listener]], [mqtt], \
-                                auth.allow_anonymous and auth.password_file wait: restart the node";
+                                [[auth.source]], auth.allow_anonymous and auth.password_file wait: \
+                                restart the node";
 
 /// The process around a node, which has the sources of the configuration and the log.
 pub trait Process: Send + Sync + 'static {
@@ -55,6 +58,7 @@ struct Prepared {
     changed: Changed,
     warnings: Vec<String>,
     authenticator: Authenticator,
+    sources: OpenedSources,
     listeners: server::Prepared,
     http: HttpFiles,
     cluster: Option<Loaded>,
@@ -73,6 +77,7 @@ impl Prepared {
             offered(config.server.clone(), config.session.clone(), config.cluster.is_none());
         Ok(Self {
             authenticator: authenticator(&config)?,
+            sources: identity_sources::open(&config)?,
             listeners: Listeners::prepare(listeners, session)
                 .map_err(|it| config.places.error(&it.key, &it))?,
             http: HttpFiles::read(&config)?,
@@ -90,6 +95,7 @@ pub(super) struct Parts {
     pub(super) listeners: Listeners,
     pub(super) broker: Arc<Broker>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) chain: ChainInForce,
     pub(super) http_accounts: Accounts,
     pub(super) http_certificates: Option<Arc<Certificates>>,
     pub(super) keyring: Option<Keyring>,
@@ -100,7 +106,8 @@ pub(super) struct Parts {
 impl Parts {
     /// Puts everything in force. Also returns the MQTT users whose credentials have changed.
     fn apply(&self, prepared: Prepared) -> (Reloaded, ChangedUsers) {
-        let Prepared { config, changed, warnings, authenticator, listeners, http, cluster } = prepared;
+        let Prepared { config, changed, warnings, mut authenticator, sources, listeners, http, cluster } =
+            prepared;
         let Changed { mut applied, needs_restart } = changed;
         let (users, http_users) = (authenticator.users(), http.users.as_ref().map(|users| users.len()));
 
@@ -108,6 +115,7 @@ impl Parts {
         self.metrics.incidents.tell_connections(config.log.connections);
         self.metrics.black_box.configure(&config.black_box);
         self.broker.renew(config.broker.clone());
+        self.chain.replace(sources, &self.metrics, &mut authenticator);
         let changed_users =
             self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());
         self.listeners.apply(listeners);

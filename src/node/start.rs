@@ -9,6 +9,7 @@ use flockmq_auth::Authenticator;
 use flockmq_broker::Broker;
 use flockmq_cluster::{AccessRegistry, Cluster, Identity, Inbound, NodeId, RaftDirectory, Renewal};
 use flockmq_http as http;
+use flockmq_identity::OpenedSources;
 use flockmq_mqtt::session;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
@@ -23,6 +24,7 @@ use flockmq_storage::{
 use tokio_util::sync::CancellationToken;
 
 use super::http_files::{self, HttpFiles};
+use super::identity_sources::{self, ChainInForce};
 use super::managed_access::ManagedAccess;
 use super::reload::{self, Process, Reloader};
 use super::start_notes::{self, LOG_TARGET};
@@ -55,7 +57,8 @@ impl Node {
         renewal: Option<Renewal>,
         process: Option<Arc<dyn Process>>,
     ) -> Result<Self, ConfigError> {
-        let Inputs { authenticator, http_files, exporter, cluster_certificates } = Inputs::read(&config)?;
+        let Inputs { mut authenticator, sources, http_files, exporter, cluster_certificates } =
+            Inputs::read(&config)?;
         let (base, access) = Base::open(config, renewal).await?;
         let Base { config, identity, tasks, metrics, .. } = &base;
         let (server, away_limits) = bind_listeners(config)?;
@@ -67,6 +70,7 @@ impl Node {
         let cluster = base.bind_cluster(cluster_certificates.clone()).await?;
         let (store, mut recovered) = base.open_store(cluster.as_deref())?;
 
+        base.chain.replace(sources, metrics, &mut authenticator);
         let broker = base.build_broker(authenticator, cluster.clone(), store.clone(), away_limits);
         let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
         access.start(&broker, &accounts, tasks).await;
@@ -118,6 +122,7 @@ impl Node {
 /// The checked contents of the files that the configuration names.
 struct Inputs {
     authenticator: Authenticator,
+    sources: OpenedSources,
     http_files: HttpFiles,
     exporter: Option<Exporter>,
     cluster_certificates: Option<Arc<Certificates>>,
@@ -131,6 +136,7 @@ impl Inputs {
         }
         Ok(Self {
             authenticator,
+            sources: identity_sources::open(config)?,
             http_files: HttpFiles::read(config)?,
             exporter: span_exporter(config)?,
             cluster_certificates: cluster_credentials::read(config)?
@@ -148,6 +154,7 @@ struct Base {
     metrics: Arc<Metrics>,
     tasks: Tasks,
     data_dir: Option<DataDir>,
+    chain: ChainInForce,
 }
 
 impl Base {
@@ -167,7 +174,10 @@ impl Base {
         metrics.incidents.tell_connections(config.log.connections);
         metrics.black_box.set_identity(identity.id.as_u128(), identity.incarnation);
         metrics.black_box.configure(&config.black_box);
-        Ok((Self { config, identity, data_of, metrics, tasks, data_dir }, access))
+        Ok((
+            Self { config, identity, data_of, metrics, tasks, data_dir, chain: ChainInForce::default() },
+            access,
+        ))
     }
 
     /// Opens the ports of the cluster, and gives it its files in the data directory. A standalone node has none.
@@ -292,6 +302,7 @@ impl Running<'_> {
             listeners,
             broker: Arc::clone(self.broker),
             metrics: Arc::clone(&self.base.metrics),
+            chain: self.base.chain.clone(),
             http_accounts: changes.accounts.clone(),
             http_certificates,
             keyring: self.cluster.map(|cluster| cluster.keyring().clone()),

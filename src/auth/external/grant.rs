@@ -55,6 +55,7 @@ pub struct GrantedRules {
     pub(crate) list: RuleList<RuleSettings>,
     /// Whether the list tells subscribing from receiving, so that each delivery is checked.
     pub(crate) filters_messages: bool,
+    is_of_login: bool,
 }
 
 impl GrantedRules {
@@ -63,7 +64,19 @@ impl GrantedRules {
     pub fn new(source: Arc<str>, rules: Vec<RuleSettings>) -> Self {
         let filters_messages =
             rules.iter().any(|it| matches!(it.action, Action::SubscribeOnly | Action::Receive));
-        Self { source, list: rules.into_iter().collect(), filters_messages }
+        Self { source, list: rules.into_iter().collect(), filters_messages, is_of_login: false }
+    }
+
+    /// Creates a list that came with the answer to a login, and so is kept when the grant is renewed.
+    #[must_use]
+    pub fn of_login(source: Arc<str>, rules: Vec<RuleSettings>) -> Self {
+        Self { is_of_login: true, ..Self::new(source, rules) }
+    }
+
+    /// Whether the list came with the answer to a login.
+    #[must_use]
+    pub fn is_of_login(&self) -> bool {
+        self.is_of_login
     }
 
     /// The name of the source.

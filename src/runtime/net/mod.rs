@@ -1,10 +1,11 @@
 //! Networking shared by client connections and cluster links: sockets, clock, backoff, and HTTP requests to
-//! other nodes.
+//! other nodes and systems.
 
 pub mod ask;
 pub mod backoff;
 pub mod clock;
 pub mod descriptors;
+pub mod http_client;
 pub mod mesh;
 pub mod names;
 pub mod places;

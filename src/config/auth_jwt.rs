@@ -1,0 +1,78 @@
+//! The keys of an `[[auth.source]]` of the type `jwt`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use flockmq_identity::CommonSettings;
+use flockmq_identity::jwt::{ClaimSettings, JwtSettings, KeySettings};
+use flockmq_identity::source::SourceType;
+use flockmq_identity::template::{Placeholder, Placeholders, Template};
+
+use super::auth_sources::{endpoint, named_values, refuse_unused_tls, take_secret};
+use super::error::ConfigError;
+use super::kind::{Fit, boolean, duration, entries, path, text, word};
+use super::section::Section;
+use super::tree::{Node, Value};
+
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+pub(super) fn read(
+    section: &mut Section,
+    common: &CommonSettings,
+) -> Result<Arc<dyn SourceType>, ConfigError> {
+    let mut token_from = Placeholder::Password;
+    section.fill("token_from", word(JwtSettings::TOKEN_FROM), &mut token_from)?;
+    let mut claims = ClaimSettings {
+        user: section.take("user_claim", text)?.map(|placed| placed.value),
+        superuser: section.take("superuser_claim", text)?.map(|placed| placed.value),
+        ..ClaimSettings::default()
+    };
+    section.fill("acl_claim", text, &mut claims.acl)?;
+    section.fill("groups_claim", text, &mut claims.groups)?;
+    section.fill("leeway", duration(Duration::ZERO..=DAY), &mut claims.leeway)?;
+    section.fill("issuer", texts, &mut claims.issuers)?;
+    let audience = section.fill("audience", texts, &mut claims.audiences)?;
+    section.fill("claims", |node| named_values(node, claim), &mut claims.required)?;
+    let keys = take_keys(section)?;
+    refuse_unused_tls(section, common, matches!(&keys, KeySettings::Jwks(url, _) if url.is_tls()))?;
+    if matches!(keys, KeySettings::Jwks(..)) && claims.audiences.is_empty() && claims.required.is_empty() {
+        section
+            .warn(&audience, "is not set, so the provider's tokens for other applications are accepted too");
+    }
+    Ok(Arc::new(JwtSettings { keys, token_from, claims }))
+}
+
+fn take_keys(section: &mut Section) -> Result<KeySettings, ConfigError> {
+    let (mut is_base64, mut age_max) = (false, Duration::from_secs(300));
+    section.fill("secret_base64", boolean, &mut is_base64)?;
+    section.fill("jwks_refresh", duration(Duration::from_millis(100)..=7 * DAY), &mut age_max)?;
+    let secret = take_secret(section, "secret", "secret_file")?;
+    match (
+        secret,
+        section.take("public_key_file", path)?,
+        section.take("jwks_url", endpoint(Placeholders::NONE))?,
+    ) {
+        (Some(secret), None, None) if is_base64 => Ok(KeySettings::Base64Secret(secret.value)),
+        (Some(secret), None, None) => Ok(KeySettings::Secret(secret.value)),
+        (None, Some(file), None) => Ok(KeySettings::File(file.value)),
+        (None, None, Some(url)) => Ok(KeySettings::Jwks(url.value, age_max)),
+        _ => Err(section.place("type").error("set exactly one of secret, public_key_file and jwks_url")),
+    }
+}
+
+/// A string, or a list of them.
+fn texts(node: &Node) -> Fit<Vec<String>> {
+    match &node.value {
+        Value::String(one) => Ok(vec![one.clone()]),
+        _ => entries(text)(node),
+    }
+}
+
+fn claim(node: &Node) -> Fit<Template> {
+    let wanted = match &node.value {
+        Value::Integer(number) => number.to_string(),
+        Value::Boolean(flag) => flag.to_string(),
+        _ => text(node)?,
+    };
+    Template::parse(&wanted, Placeholders::CLIENT).map_err(|error| error.to_string().into())
+}

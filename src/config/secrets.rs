@@ -1,0 +1,37 @@
+//! Hides passwords, tokens and keys in the values that are displayed.
+
+use std::borrow::Cow;
+
+const HIDDEN: &str = "(not shown)";
+/// Keys whose values are never displayed. A variable can set all sources at once.
+const KEYS: &[&str] = &["cluster.secret", "cluster.accepted_secret", "auth.source"];
+
+/// Returns a value in TOML syntax as it may be displayed, if that differs from the value.
+pub(super) fn masked(key: &str, value: &str) -> Option<String> {
+    let of_source = key.strip_prefix("auth.source.").and_then(|rest| rest.split('.').nth(1));
+    let is_placeholder =
+        value.strip_prefix("\"${").and_then(|it| it.split_once('}')).is_some_and(|(_, rest)| rest == "\"");
+    match of_source {
+        Some("password" | "secret" | "hash_key" | "headers") => Some(HIDDEN.to_owned()),
+        Some("params" | "acl_params") if !is_placeholder => Some(HIDDEN.to_owned()),
+        Some(name) if name.ends_with("url") => Some(masked_url(value)),
+        _ => KEYS.contains(&key).then(|| HIDDEN.to_owned()),
+    }
+}
+
+/// Hides the credentials and the query of a quoted URL.
+fn masked_url(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) else {
+        return HIDDEN.to_owned();
+    };
+    let rest: Cow<'_, str> = match rest.rsplit_once('@') {
+        // Either the password has a `?`, or the query has an `@`.
+        Some((before, _)) if before.contains('?') => return HIDDEN.to_owned(),
+        Some((_, host)) => format!("{HIDDEN}@{host}").into(),
+        None => rest.into(),
+    };
+    match rest.split_once('?') {
+        Some((path, _)) => format!("{scheme}://{path}?{HIDDEN}\""),
+        None => format!("{scheme}://{rest}"),
+    }
+}

@@ -1,0 +1,126 @@
+//! The circuit breaker of one source. Sans-io.
+
+use std::time::{Duration, Instant};
+
+use super::cache::Digest;
+
+/// Failures in a row after which a source is down.
+const FAILURES_MAX: u32 = 5;
+/// Time between the requests that are let through to a source that is down.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// Shortest time between two log lines about failures, with different causes and with the same one.
+const LOG_PAUSE: Duration = Duration::from_secs(1);
+const LOG_PAUSE_OF_REPEAT: Duration = Duration::from_secs(30);
+
+/// The condition of a source, as its latest requests show it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceState {
+    /// No request has ended since the start or the last reload.
+    Unused,
+    /// The last request was answered.
+    Up,
+    /// The last request has failed.
+    Failing,
+    /// Five requests in a row have failed.
+    Down,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    has_answered: bool,
+    failures_in_row: u32,
+    /// The name that all those failures were about. Other names are still asked about, so that one client whose
+    /// requests crash the service cannot lock out the rest.
+    only_name: Option<Digest>,
+    next_probe_at: Option<Instant>,
+    pub(super) last_error: Option<(Instant, String)>,
+    last_logged: Option<(Instant, String)>,
+    is_outage_logged: bool,
+}
+
+impl Health {
+    pub(super) fn state(&self) -> SourceState {
+        match self.failures_in_row {
+            0 if self.has_answered => SourceState::Up,
+            0 => SourceState::Unused,
+            FAILURES_MAX.. => SourceState::Down,
+            _ => SourceState::Failing,
+        }
+    }
+
+    /// Lets a request through, or returns the cause for which the source is down.
+    pub(super) fn admit(&mut self, now: Instant, name: &Digest) -> Result<(), String> {
+        let Some(probe_at) = self.next_probe_at else { return Ok(()) };
+        if self.only_name.is_some_and(|only| only != *name) {
+            return Ok(());
+        }
+        if now < probe_at {
+            return Err(self.last_error.as_ref().map(|(_, cause)| cause.clone()).unwrap_or_default());
+        }
+        self.next_probe_at = Some(now + PROBE_PAUSE);
+        Ok(())
+    }
+
+    /// Records an answer. Returns whether it ends an outage that was logged.
+    pub(super) fn on_answer(&mut self) -> bool {
+        (self.has_answered, self.failures_in_row, self.next_probe_at) = (true, 0, None);
+        std::mem::take(&mut self.is_outage_logged)
+    }
+
+    /// Records a request without an answer.
+    pub(super) fn on_failure(&mut self, now: Instant, name: &Digest) {
+        self.only_name =
+            Some(*name).filter(|name| self.failures_in_row == 0 || self.only_name == Some(*name));
+        self.failures_in_row = self.failures_in_row.saturating_add(1);
+        if self.failures_in_row == FAILURES_MAX {
+            self.next_probe_at = Some(now + PROBE_PAUSE);
+        }
+    }
+
+    /// Records the cause of a failure or a bad answer. Returns whether it gets a log line.
+    pub(super) fn note(&mut self, now: Instant, cause: &str) -> bool {
+        self.last_error = Some((now, cause.to_owned()));
+        let is_outage = 0 < self.failures_in_row;
+        let is_due = self.last_logged.as_ref().is_none_or(|(at, logged)| {
+            let is_repeat = logged == cause && is_outage == self.is_outage_logged;
+            *at + if is_repeat { LOG_PAUSE_OF_REPEAT } else { LOG_PAUSE } <= now
+        });
+        if is_due {
+            self.last_logged.clone_from(&self.last_error);
+            self.is_outage_logged = is_outage;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use flockmq_runtime::net::clock;
+
+    use super::*;
+
+    fn after_failures(now: Instant, names: &[u8]) -> Health {
+        let mut health = Health::default();
+        names.iter().for_each(|name| health.on_failure(now, &[*name; 32]));
+        health
+    }
+
+    #[test]
+    fn a_source_that_is_down_gets_one_probe_a_second_until_it_answers() {
+        let now = clock::now();
+        assert_eq!(after_failures(now, &[1, 2, 3, 4]).admit(now, &[9; 32]), Ok(()));
+        let mut health = after_failures(now, &[1, 2, 3, 4, 5]);
+        let admitted = [0, 999, 1_000, 1_001, 2_000]
+            .map(|ms| health.admit(now + Duration::from_millis(ms), &[9; 32]).is_ok());
+        assert_eq!((admitted, health.state()), ([false, false, true, false, true], SourceState::Down));
+        health.on_answer();
+        assert_eq!((health.admit(now, &[9; 32]), health.state()), (Ok(()), SourceState::Up));
+    }
+
+    #[test]
+    fn the_failures_of_one_name_hold_back_only_that_name() {
+        let now = clock::now();
+        let mut health = after_failures(now, &[1; 8]);
+        assert_eq!([1, 2].map(|name| health.admit(now, &[name; 32]).is_ok()), [false, true]);
+    }
+}

@@ -1,0 +1,120 @@
+//! Checks the claims of a token whose signature is right, and reads the account from them. Sans-io.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+
+use crate::rule_layouts::{emqx_acl, is_true, one_or_many, plain_text};
+use crate::settings::Identity;
+use crate::source::{Account, Finding, SourceError};
+use crate::template::{Facts, Template};
+
+type Claims = Map<String, Value>;
+
+/// The claims that are checked and read. A name with dots also finds a claim in nested objects.
+#[derive(Clone, Debug)]
+pub struct ClaimSettings {
+    /// The claim that must name the user; `None` takes `sub` if the token has it.
+    pub user: Option<String>,
+    /// The claim with the rules.
+    pub acl: String,
+    /// The claim with the groups.
+    pub groups: String,
+    /// The claim that makes a superuser.
+    pub superuser: Option<String>,
+    /// The tolerated difference between the clocks of the issuer and the node.
+    pub leeway: Duration,
+    /// The accepted values of `iss`; empty for any.
+    pub issuers: Vec<String>,
+    /// The accepted values of `aud`; empty for any.
+    pub audiences: Vec<String>,
+    /// Further claims with the values that they must have.
+    pub required: Vec<(String, Template)>,
+}
+
+impl Default for ClaimSettings {
+    fn default() -> Self {
+        Self {
+            user: None,
+            acl: "acl".to_owned(),
+            groups: "groups".to_owned(),
+            superuser: None,
+            leeway: Duration::from_secs(30),
+            issuers: Vec::new(),
+            audiences: Vec::new(),
+            required: Vec::new(),
+        }
+    }
+}
+
+impl ClaimSettings {
+    /// Decides on a client with these claims at this time.
+    ///
+    /// # Errors
+    /// The token's rules are invalid.
+    pub fn judge(&self, claims: &Claims, facts: &Facts<'_>, unix_ms: u64) -> Result<Finding, SourceError> {
+        let has = |name: &str, wanted: &str| {
+            one_or_many(find(claims, name)).iter().any(|it| plain_text(it) == wanted)
+        };
+        for (name, key, accepted) in [("iss", "issuer", &self.issuers), ("aud", "audience", &self.audiences)]
+        {
+            if !accepted.is_empty() && !accepted.iter().any(|it| has(name, it)) {
+                return Ok(Finding::Foreign(format!("the token has another {key}")));
+            }
+        }
+        if let Some((name, _)) = self.required.iter().find(|(name, wanted)| !has(name, &wanted.fill(facts))) {
+            return Ok(Finding::Deny(format!("the token's claim {name} is missing or has another value")));
+        }
+        let (end, user) = match (self.end(claims, unix_ms), self.user(claims, facts)) {
+            (Ok(end), Ok(user)) => (end, user),
+            (Err(cause), _) | (_, Err(cause)) => return Ok(Finding::Deny(cause)),
+        };
+        Ok(Finding::Account(Account {
+            user: Some(user),
+            hash: None,
+            groups: one_or_many(find(claims, &self.groups)).iter().map(|it| plain_text(it).into()).collect(),
+            is_superuser: self.superuser.as_ref().and_then(|name| find(claims, name)).is_some_and(is_true),
+            rules: find(claims, &self.acl).map(|acl| emqx_acl(acl, facts)).transpose()?,
+            ends_at_unix_ms: Some(end),
+        }))
+    }
+
+    /// The end of the connection: `exp`, or the end of the leeway for a token that already needs it.
+    fn end(&self, claims: &Claims, unix_ms: u64) -> Result<u64, String> {
+        let time = |name: &str| {
+            let seconds = find(claims, name)
+                .map(|it| it.as_f64().ok_or_else(|| format!("the token's {name} is no number")));
+            seconds.transpose().map(|seconds| seconds.map(|seconds| (seconds * 1e3) as u64))
+        };
+        let with_leeway = |ms: u64| ms.saturating_add(self.leeway.as_millis() as u64);
+        if time("nbf")?.is_some_and(|begin| with_leeway(unix_ms) < begin) {
+            return Err("the token is not valid yet".to_owned());
+        }
+        let end = time("exp")?.ok_or("the token has no exp")?;
+        [end, with_leeway(end)]
+            .into_iter()
+            .find(|end| unix_ms < *end)
+            .ok_or_else(|| "the token has expired".to_owned())
+    }
+
+    /// The user, or an empty text for none. A name that the client has chosen counts only if the token confirms it.
+    fn user(&self, claims: &Claims, facts: &Facts<'_>) -> Result<String, String> {
+        let name = self.user.as_deref().unwrap_or("sub");
+        let claimed = find(claims, name).filter(|it| it.is_string() || it.is_number()).map(plain_text);
+        let is_confirmed =
+            self.required.iter().any(|(_, it)| it.placeholders().contains(facts.identity.placeholder()));
+        match (facts.identity, claimed.filter(|user| !user.is_empty())) {
+            (_, None) if self.user.is_some() => Err(format!("the token has no claim {name}")),
+            (Identity::UserName, Some(user)) => Ok(user),
+            (_, user) if is_confirmed || user.as_deref() == Some(facts.name()) => Ok(facts.name().to_owned()),
+            (Identity::UserName, None) => Ok(String::new()),
+            (Identity::ClientId, _) => Err(format!("the token's claim {name} is not the client identifier")),
+        }
+    }
+}
+
+fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
+    let nested =
+        || name.split_once('.').and_then(|(first, rest)| find(claims.get(first)?.as_object()?, rest));
+    claims.get(name).filter(|value| !value.is_null()).or_else(nested)
+}

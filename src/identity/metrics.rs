@@ -1,0 +1,55 @@
+//! The metrics of the sources.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+
+type Labels = Vec<(&'static str, String)>;
+
+flockmq_runtime::metrics! {
+    /// The metrics of all sources of a node.
+    pub struct IdentityMetrics {
+        auth_requests: Family<Labels, Counter> = "auth_requests",
+            "Requests for logins and permissions to an identity source";
+        auth_cache_hits: Family<Labels, Counter> = "auth_cache_hits",
+            "Logins and lists of rules that came from the cache";
+        auth_source_up: Family<Labels, Gauge> = "auth_source_up",
+            "Whether an identity source answers: 0 after five failures in a row";
+    }
+}
+
+/// The label `result` of a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RequestResult {
+    Allow,
+    Deny,
+    Ignore,
+    /// A list of rules was fetched.
+    Rules,
+    Error,
+    Busy,
+}
+
+/// The metrics of one source.
+#[derive(Debug)]
+pub(crate) struct SourceMetrics {
+    requests: [Counter; 6],
+    pub(crate) cache_hits: Counter,
+    pub(crate) up: Gauge,
+}
+
+impl SourceMetrics {
+    pub(crate) fn new(all: &IdentityMetrics, name: &str) -> Self {
+        let source = || ("source", name.to_owned());
+        let requests = ["allow", "deny", "ignore", "rules", "error", "busy"].map(|result| {
+            all.auth_requests.get_or_create_owned(&vec![source(), ("result", result.to_owned())])
+        });
+        let up = all.auth_source_up.get_or_create_owned(&vec![source()]);
+        up.set(1);
+        Self { requests, cache_hits: all.auth_cache_hits.get_or_create_owned(&vec![source()]), up }
+    }
+
+    pub(crate) fn requests(&self, result: RequestResult) -> &Counter {
+        &self.requests[result as usize]
+    }
+}

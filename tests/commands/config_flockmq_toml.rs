@@ -161,7 +161,7 @@ fn every_limit_of_a_session_can_be_set_for_one_listener() {
 #[test]
 fn examples_of_keys_without_a_default_are_right() {
     let alone = |entry: &&Entry| !entry.has_default && !WHOLE_SECTIONS.contains(&entry.header.as_str());
-    for entry in entries().iter().filter(alone) {
+    for entry in entries().iter().filter(alone).filter(|entry| entry.section != AUTH_SOURCE) {
         let text = format!("{}{}\n{}\n", entry.preamble(), entry.header, entry.lines());
         if matches!(entry.key().as_str(), "auth.acl_file" | "cluster.secret_file" | "http.token_file") {
             continue; // Its example is a file that is not there.
@@ -172,6 +172,32 @@ fn examples_of_keys_without_a_default_are_right() {
             _ => text,
         };
         load_text(&text);
+    }
+}
+
+const AUTH_SOURCE: &str = "auth.source";
+/// Sources that lack at most one key.
+const SOURCES: &[&str] = &[
+    "type = 'http'\nlayout = 'go-auth'\nurl = 'https://a.example'\nacl_url = 'https://a.example'\ncert = 'c'\nkey = 'k'",
+    "type = 'jwt'",
+    "type = 'jwt'\nsecret = 's'",
+];
+
+/// The keys of a source depend on its type, so each example is tried in several sources.
+#[test]
+fn examples_of_the_keys_of_sources_are_right() {
+    let [file, secret] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(secret.path(), "name: value").unwrap();
+    for entry in entries().iter().filter(|entry| entry.section == AUTH_SOURCE) {
+        let key = entry.line.split_inclusive('=').next().unwrap();
+        let is_secret = entry.line.contains("/run/secrets/");
+        let line = if is_secret { format!("{key} {:?}", secret.path()) } else { entry.line.clone() };
+        let loads = |source: &&str| {
+            let others: Vec<&str> = source.lines().filter(|other| !other.starts_with(key)).collect();
+            std::fs::write(file.path(), format!("{}\n{line}\n{}", entry.header, others.join("\n"))).unwrap();
+            load(Some(file.path()), [], &Overrides::default()).is_ok()
+        };
+        assert!(SOURCES.iter().any(loads), "{line}");
     }
 }
 

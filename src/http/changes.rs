@@ -158,9 +158,9 @@ fn check_rights(changes: &Changes, headers: &HeaderMap, without_accounts: &str) 
     } else if changes.accounts.has_any() {
         ("need a token, and none was sent", "give commands an operator's with --token-file FILE")
     } else if changes.follows_bind {
-        ("are refused because http.bind is open to other machines", without_accounts)
+        ("are not allowed because http.bind is open to other machines", without_accounts)
     } else {
-        ("are refused because http.allow_changes is false", without_accounts)
+        ("are not allowed because http.allow_changes is false", without_accounts)
     };
     Err(Refusal(StatusCode::FORBIDDEN, format!("changes and payloads {cause}: {remedy}")))
 }

@@ -35,7 +35,7 @@ pub use mechanism::{Exchange, Mechanism, RANDOM_BYTES, Step};
 pub use mosquitto_hash::MosquittoHashError;
 pub use network::parse_network;
 pub use password::{PASSWORD_BYTES_MAX, Password, PasswordError};
-pub use password_file::{PasswordFile, PasswordFileError};
+pub use password_file::{PasswordFile, PasswordFileError, read_password_file};
 pub use rights::{Authorizer, Rights, Subject, Verdict};
 pub use rules::{
     Action, NamePattern, NamePatternError, Permission, RULES_MAX, RuleSettings, RulesSettings,

@@ -74,10 +74,17 @@ pub enum PasswordFileError {
 
 /// Reads the credentials.
 pub(super) fn load(path: &Path) -> Result<Credentials, PasswordFileError> {
+    parse(path, &read_password_file(path)?)
+}
+
+/// Reads the text of a file with hashes, with plain line ends and without a byte order mark.
+///
+/// # Errors
+/// The file is unreadable, too large, or writable by others than its owner.
+pub fn read_password_file(path: &Path) -> Result<String, PasswordFileError> {
     check_kind(path)?;
     let file = File::open(path).map_err(|error| io_error("open", path, error))?;
-    let (text, _) = read(path, file)?;
-    parse(path, &text)
+    read(path, file).map(|(text, _)| text)
 }
 
 fn parse(path: &Path, text: &str) -> Result<Credentials, PasswordFileError> {

@@ -40,6 +40,8 @@ pub enum Action {
     Subscribe,
     /// SUBSCRIBE, in a grant that decides on each delivery separately. A denial must cover the whole filter.
     SubscribeOnly,
+    /// SUBSCRIBE with `+` or `#`, in such a grant.
+    SubscribeWildcard,
     /// A delivery, in such a grant.
     Receive,
 }
@@ -141,17 +143,17 @@ impl RuleSettings {
     /// overlap the filter; a deny rule must cover all of it.
     pub(super) fn touches(&self, client: &Names, act: &Act<'_>) -> bool {
         let needs_whole = self.permission == Permission::Deny;
-        self.is_about(act.kind) && self.covers(client, act, needs_whole)
+        self.is_about(act) && self.covers(client, act, needs_whole)
     }
 
     /// Whether the rule matches an action on `topic`, which is a Topic Name or a Topic Filter.
     pub(super) fn fits(&self, client: &Names, act: &Act<'_>) -> bool {
         let needs_whole = self.permission == Permission::Allow
             || (self.action == Action::SubscribeOnly && client.are_plain());
-        self.is_about(act.kind) && self.has_qos(act.qos) && self.covers(client, act, needs_whole)
+        self.is_about(act) && self.has_qos(act.qos) && self.covers(client, act, needs_whole)
     }
 
-    fn is_about(&self, kind: ActKind) -> bool {
+    fn is_about(&self, &Act { kind, topic, .. }: &Act<'_>) -> bool {
         match (kind, self.action) {
             (ActKind::Publish { retain }, Action::All | Action::Publish) => {
                 self.retain.is_none_or(|it| it == retain)
@@ -160,6 +162,7 @@ impl RuleSettings {
             (_, Action::All | Action::Subscribe) => true,
             (_, Action::Receive) => kind == ActKind::Receive,
             (_, Action::SubscribeOnly) => kind != ActKind::Receive,
+            (_, Action::SubscribeWildcard) => kind == ActKind::Subscribe && topic.contains(['+', '#']),
         }
     }
 
@@ -198,6 +201,7 @@ impl fmt::Display for RuleSettings {
             Action::All => "all",
             Action::Publish => "publish",
             Action::Subscribe | Action::SubscribeOnly => "subscribe",
+            Action::SubscribeWildcard => "subscribe with a wildcard",
             Action::Receive => "receive",
         })?;
         self.topics.iter().try_for_each(|topic| write!(f, " {topic}"))?;

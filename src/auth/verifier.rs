@@ -148,7 +148,8 @@ impl Verifier {
     }
 
     /// Whether this is the password. Takes milliseconds, as many for a wrong one.
-    pub(super) fn matches_password(&self, password: &Password) -> bool {
+    #[must_use]
+    pub fn matches_password(&self, password: &Password) -> bool {
         let salted = salted_password(password, &self.salt, self.iterations);
         let stored_key: Hash = Sha256::digest(hmac(&salted, &[b"Client Key"])).into();
         stored_key.ct_eq(&self.stored_key).into()

@@ -41,7 +41,7 @@ pub(super) fn open(settings: &Settings) -> io::Result<()> {
         None => BoxMakeWriter::new(STDOUT.queued()?),
     };
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(Levels::directives_of(&settings.level)))
+        .with_env_filter(filter(&Levels::directives_of(&settings.level)))
         .with_writer(writer)
         .with_ansi(settings.file.is_none() && io::stdout().is_terminal());
     // This fails only if logging is already set up, which is fine.
@@ -86,5 +86,13 @@ pub(super) fn finish(failure: Option<&str>) {
 
 fn keep<S: 'static>(level: &str, handle: Handle<EnvFilter, S>) {
     // A reload fails only if the log is gone.
-    Levels::install(level, Box::new(move |directives| _ = handle.reload(EnvFilter::new(directives))));
+    Levels::install(level, Box::new(move |directives| _ = handle.reload(filter(directives))));
+}
+
+/// Builds the filter. No directive turns on a library whose lines can quote a database's rows and messages.
+fn filter(directives: &str) -> EnvFilter {
+    const SILENCED: [&str; 4] = ["ldap3", "mysql_async", "redis", "tokio_postgres"];
+    let is_kept = |directive: &&str| !SILENCED.iter().any(|name| directive.trim_start().starts_with(name));
+    let kept = directives.split(',').filter(is_kept).map(str::to_owned);
+    EnvFilter::new(kept.chain(SILENCED.map(|name| format!("{name}=off"))).collect::<Vec<_>>().join(","))
 }

@@ -13,7 +13,7 @@ use super::error::ConfigError;
 use super::kind::{Fit, duration, integer, name, parsed, path, table, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::tree::Node;
-use super::{auth_http, auth_jwt, text_file};
+use super::{auth_http, auth_jwt, auth_stores, text_file};
 
 const AUTH_SOURCE: &str = "auth.source";
 const SOURCES_MAX: usize = 64;
@@ -28,6 +28,12 @@ const TYPES: &[(&str, bool, ReadType)] = &[
     // Services.
     ("http", true, auth_http::read),
     ("jwt", cfg!(feature = "jwt"), auth_jwt::read),
+    // Stores.
+    ("postgres", cfg!(feature = "postgres"), auth_stores::read_postgres),
+    ("mysql", cfg!(feature = "mysql"), auth_stores::read_mysql),
+    ("redis", cfg!(feature = "redis"), auth_stores::read_redis),
+    ("ldap", cfg!(feature = "ldap"), auth_stores::read_ldap),
+    ("file", true, auth_stores::read_file),
 ];
 
 /// Reads every `[[auth.source]]`, each with its source location.

@@ -6,6 +6,7 @@
 mod auth_http;
 mod auth_jwt;
 mod auth_sources;
+mod auth_stores;
 mod black_box;
 mod cluster;
 mod effective;

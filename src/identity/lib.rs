@@ -3,6 +3,7 @@
 
 mod chain;
 mod endpoint;
+pub mod hashes;
 pub mod http;
 pub mod jwt;
 mod metrics;
@@ -10,6 +11,7 @@ pub mod rule_layouts;
 mod secret;
 mod settings;
 pub mod source;
+pub mod stores;
 pub mod template;
 
 pub use chain::{Chain, OpenedSources, SourceState, SourceStatus};

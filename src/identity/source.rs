@@ -41,6 +41,8 @@ pub struct Duties {
     pub looks_up: bool,
     /// Whether it answers [`Source::rules`].
     pub lists_rules: bool,
+    /// Whether it has rules for anonymous clients too, for which [`Facts::name`] is empty.
+    pub restricts_anonymous: bool,
     /// Whether it answers [`Source::ask`].
     pub asks: bool,
     /// Whether it can know a client by a token alone, so that clients without a valid name are asked about too.

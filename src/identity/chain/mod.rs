@@ -204,6 +204,9 @@ impl Chain {
             // Only the source that has seen the login may be told a User Name that is not the proven user.
             let user_name = match grant.source.as_ref() == Some(&source.common().name) {
                 true => proven.filter(|_| facts.identity == Identity::UserName).unwrap_or(facts.user_name),
+                false if source.duties.restricts_anonymous && proven.is_none() && grant.source.is_none() => {
+                    return Some((&**source, Facts { user_name: "", identity: Identity::UserName, ..facts }));
+                }
                 false if source.duties.logs_in => return None,
                 false => proven.unwrap_or_default(),
             };
@@ -223,7 +226,7 @@ impl IdentityChain for Chain {
         Coverage {
             logs_in: any(|it| it.duties.logs_in),
             by_client_id: any(|it| it.duties.logs_in && it.common().identity == Identity::ClientId),
-            restricts_all: any(|it| !it.duties.logs_in),
+            restricts_all: any(|it| !it.duties.logs_in || it.duties.restricts_anonymous),
             asks: any(|it| it.duties.asks),
         }
     }

@@ -54,6 +54,7 @@ impl SourceType for HttpSettings {
             logs_in: self.login.is_some(),
             looks_up: self.superuser.is_some(),
             lists_rules,
+            restricts_anonymous: false,
             asks: self.acl.is_some() && !lists_rules,
             names_user: true,
             placeholders: cached.fold(Placeholders::NONE, |all, request| all | request.placeholders()),

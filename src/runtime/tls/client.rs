@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 
@@ -22,10 +23,7 @@ pub fn client_config(
     ca: Option<&Path>,
     own: Option<&KeyPairSettings>,
 ) -> Result<Arc<ClientConfig>, FileError> {
-    let roots = match ca {
-        Some(ca) => files::roots(ca, &files::read_certificates(ca)?)?,
-        None => system_roots()?,
-    };
+    let roots = files::roots(ca.unwrap_or(Path::new("")), &authorities(ca)?)?;
     let builder = ClientConfig::builder_with_provider(super::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| FileError::new(ca.unwrap_or(Path::new("")), error))?
@@ -38,10 +36,17 @@ pub fn client_config(
     }))
 }
 
-fn system_roots() -> Result<RootCertStore, FileError> {
+/// Reads the authorities in `ca`, or else the usable ones of the system.
+///
+/// # Errors
+/// The file cannot be used.
+pub fn authorities(ca: Option<&Path>) -> Result<Vec<CertificateDer<'static>>, FileError> {
+    if let Some(ca) = ca {
+        return files::read_certificates(ca);
+    }
     let bundle = SYSTEM_BUNDLES.into_iter().find(|path| Path::new(path).exists());
     let bundle = PathBuf::from(bundle.unwrap_or(SYSTEM_BUNDLES[0]));
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(files::read_certificates(&bundle)?);
-    Ok(roots)
+    let mut certificates = files::read_certificates(&bundle)?;
+    certificates.retain(|it| RootCertStore::empty().add(it.clone()).is_ok());
+    Ok(certificates)
 }

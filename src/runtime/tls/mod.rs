@@ -18,7 +18,7 @@ mod watcher;
 use std::sync::Arc;
 
 pub use certificates::{Certificates, Loaded};
-pub use client::client_config;
+pub use client::{authorities, client_config};
 pub use files::FileError;
 pub use names::user_name;
 pub use nodes::{NodeConfig, explain_to_node};

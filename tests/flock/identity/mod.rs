@@ -1,6 +1,7 @@
 //! Users and permissions from `[[auth.source]]`.
 
 mod service;
+mod stores;
 
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;

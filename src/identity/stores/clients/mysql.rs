@@ -1,0 +1,133 @@
+//! Connections to MySQL and MariaDB.
+
+use async_trait::async_trait;
+use flockmq_runtime::tls;
+use mysql_async::consts::ColumnType;
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, Opts, OptsBuilder, Row, SslOpts, Value};
+
+use super::pool::Protocol;
+use super::sql::{BoundQuery, SqlReply};
+use crate::source::{OpenError, SourceError};
+use crate::stores::ServerSettings;
+use crate::stores::layouts::{Record, Rows};
+use crate::template::Placeholder;
+use crate::{CommonSettings, Secret, TlsSettings};
+
+/// The errors for a parameter with characters that its column cannot hold.
+const CHARACTER_SET_ERRORS: [u16; 6] = [1267, 1270, 1271, 1300, 3854, 3988];
+
+pub(super) struct MySql(Opts);
+
+impl MySql {
+    pub(super) fn new(server: &ServerSettings, common: &CommonSettings) -> Result<Self, OpenError> {
+        let options = OptsBuilder::default()
+            .ip_or_hostname(&server.host)
+            .tcp_port(server.port)
+            .socket(server.socket.as_ref())
+            // Otherwise the library changes to a socket that the server names, without TLS.
+            .prefer_socket(false)
+            .user(server.user.as_ref())
+            .pass(server.password.as_ref().map(Secret::expose))
+            .db_name(server.database.as_ref())
+            .ssl_opts((server.tls == Some(true)).then(|| tls_options(&common.tls)).transpose()?);
+        Ok(Self(options.into()))
+    }
+}
+
+fn tls_options(settings: &TlsSettings) -> Result<SslOpts, OpenError> {
+    // The library makes its own configuration when it connects. This reports a bad file at once.
+    settings.client_config()?;
+    let authorities =
+        tls::authorities(settings.cafile.as_deref()).map_err(|error| OpenError(error.to_string()))?;
+    let identity =
+        settings.key_pair.clone().map(|pair| ClientIdentity::new(pair.cert.into(), pair.key.into()));
+    Ok(SslOpts::default()
+        .with_disable_built_in_roots(true)
+        .with_root_certs(authorities.iter().map(|it| it.to_vec().into()).collect())
+        .with_client_identity(identity))
+}
+
+#[async_trait]
+impl Protocol for MySql {
+    type Connection = Conn;
+    type Request = BoundQuery;
+    type Reply = SqlReply;
+
+    async fn connect(&self) -> Result<Conn, SourceError> {
+        let mut connection = Conn::new(self.0.clone()).await.map_err(with_text)?;
+        // On a server without autocommit, a connection would go on seeing the rows of its first query.
+        connection.query_drop("SET autocommit = 1").await.map_err(with_text)?;
+        Ok(connection)
+    }
+
+    async fn ping(&self, connection: &mut Conn) -> bool {
+        connection.ping().await.is_ok()
+    }
+
+    async fn exchange(&self, connection: &mut Conn, query: &BoundQuery) -> Result<SqlReply, SourceError> {
+        let statement = connection.prep(query.text.as_str()).await.map_err(with_text)?;
+        let values: Vec<Value> = query.values.iter().map(parameter).collect();
+        let is_ascii = query.values.iter().all(|(_, value)| value.is_ascii());
+        let mut result = match connection.exec_iter(statement, values).await {
+            Err(Error::Server(error)) if !is_ascii && CHARACTER_SET_ERRORS.contains(&error.code) => {
+                return Ok(None);
+            }
+            result => result.map_err(by_code)?,
+        };
+        let mut rows = Rows::default();
+        while let Some(row) = result.next().await.map_err(by_code)? {
+            rows.push(record(row))?;
+        }
+        // A stored procedure sends further results.
+        result.drop_result().await.map_err(by_code)?;
+        Ok(Some(rows))
+    }
+}
+
+/// Binds names as text: the number 0 equals every name that does not begin with a digit.
+fn parameter((placeholder, text): &(Placeholder, String)) -> Value {
+    match (placeholder, text.parse()) {
+        (Placeholder::Access, Ok(number)) => Value::Int(number),
+        _ => Value::Bytes(text.clone().into()),
+    }
+}
+
+fn record(row: Row) -> Record {
+    let columns = row.columns();
+    let values = columns.iter().zip(row.unwrap_raw()).map(|(column, value)| {
+        let value = match value {
+            None | Some(Value::NULL) => Vec::new(),
+            Some(Value::Bytes(bits)) if column.column_type() == ColumnType::MYSQL_TYPE_BIT => {
+                bits.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte)).to_string().into()
+            }
+            Some(Value::Bytes(bytes)) => bytes,
+            Some(other) => other.as_sql(true).into(),
+        };
+        (column.name_str().into_owned(), value)
+    });
+    Record(values.collect())
+}
+
+/// Describes an error from before any row was read.
+fn with_text(error: Error) -> SourceError {
+    match error {
+        Error::Server(error) => SourceError::Unavailable(format!("{} (error {})", error.message, error.code)),
+        Error::Io(error) => SourceError::unavailable(&error),
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+            SourceError::Unavailable("the server does not offer TLS".into())
+        }
+        error => SourceError::unavailable(&error),
+    }
+}
+
+/// Describes an error whose text may quote a stored value.
+fn by_code(error: Error) -> SourceError {
+    let Error::Server(error) = error else { return with_text(error) };
+    let cause = format!("the query failed with error {} (SQLSTATE {})", error.code, error.state);
+    match error.state.get(..2) {
+        // Too many rows of a subquery, a data exception, or a SIGNAL of a procedure.
+        Some("21" | "22" | "45") => SourceError::BadAnswer(cause),
+        _ => SourceError::Unavailable(cause),
+    }
+}

@@ -102,8 +102,7 @@ impl Authorizer {
     }
 
     /// The rights of an offline client of one listener, with those of all addresses and groups.
-    #[must_use]
-    pub fn offline_rights(
+    fn offline_rights(
         &self,
         client_id: &ClientId,
         user: Option<&Arc<str>>,

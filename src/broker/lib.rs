@@ -50,6 +50,7 @@ pub use admin::{
     RetainedAdmin, RetainedListing, RetainedQuery, RetainedReport, SessionCounts, SessionListing,
     SessionQuery, SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
+pub use admin::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
 pub use clients::{
     Arrival, Attached, Burst, Client, Clients, Duty, Generation, Gone, LastPackets, Newcomers, Wire,

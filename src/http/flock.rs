@@ -54,9 +54,9 @@ pub(super) struct Unreachable {
     /// The node's id.
     pub(super) id: NodeId,
     /// The node's name.
-    name: String,
+    pub(super) name: String,
     /// The reason for the missing answer.
-    reason: String,
+    pub(super) reason: String,
     /// Whether this node has all of that node's retained messages, when they are fully replicated.
     #[serde(skip)]
     pub(super) is_mirrored: bool,

@@ -34,6 +34,7 @@ GENERATED_CHANGES = {
     "/api/v1/reload",
     "/api/v1/retained",
     "/api/v1/rules",
+    "/api/v1/rules/preview",
     "/api/v1/traces",
     "/api/v1/traces/{id}",
     "/api/v1/users",
@@ -247,6 +248,7 @@ def manage_access(api: Api) -> None:
     api.ask("POST /api/v1/users/password", {"name": "fin", "password": "a second password"})
     api.ask("POST /api/v1/users/import", {"users": []})
     rule = api.ask("POST /api/v1/rules", {"permission": "allow", "user": ["fin"], "qos": [1]})["rule"]
+    api.ask("POST /api/v1/rules/preview", {"permission": "deny"})
     api.ask("POST /api/v1/keys", {"name": "grafana", "role": "viewer", "seconds": 600})
     for name in ("users", "rules", "keys"):
         assert api.ask(f"GET /api/v1/{name}")[name]

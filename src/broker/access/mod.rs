@@ -273,6 +273,13 @@ impl Access {
         self.authorizer.store(Arc::new(Authorizer::new(both.0.behind(&both.1))));
     }
 
+    /// Builds the authorizer that a further rule at this `place` among those of the API would give.
+    pub(super) fn authorizer_with(&self, place: usize, rule: (RuleId, RuleSettings)) -> Authorizer {
+        let (configured, mut managed) = self.rules.lock().clone();
+        managed.insert(place.min(managed.len()), rule);
+        Authorizer::new(configured.behind(&managed))
+    }
+
     /// Reads the rules of the configuration.
     pub(super) fn with_configured_rules<T>(&self, read: impl FnOnce(&RulesSettings) -> T) -> T {
         read(&self.rules.lock().0)

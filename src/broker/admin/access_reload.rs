@@ -8,8 +8,9 @@ use flockmq_auth::managed::{ManagedUsers, RuleId};
 use flockmq_auth::{Authenticator, RuleSettings, RulesSettings};
 use flockmq_mqtt::codec::ReasonCode;
 
+use super::RuleEffect;
 use crate::access::Access;
-use crate::clients::{Attached, Burst, Client, ClientState};
+use crate::clients::{Attached, Burst, Client, ClientState, Clients};
 use crate::grants::Grants;
 
 /// The cause for closing a client of a source whose name has become a local user's.
@@ -67,6 +68,12 @@ impl AccessReload {
         let authenticator = Arc::clone(&self.access.authenticator());
         let by_listener = BTreeMap::new();
         ChangedUsers { earlier: authenticator, by_listener }
+    }
+
+    /// Predicts the effect of a further rule at this `place` among those of the API. Reads every session.
+    #[must_use]
+    pub fn effect_of(&self, clients: &Clients, place: usize, rule: RuleSettings) -> RuleEffect {
+        RuleEffect::of(&self.access, clients, place, rule)
     }
 
     /// Disconnects a client whose user of the API has been removed, or is among the `changed` ones.

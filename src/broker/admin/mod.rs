@@ -7,6 +7,7 @@ mod drain;
 mod explain;
 mod listing;
 mod load;
+mod rule_effect;
 mod sys;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub use listing::{
     RetainedAdmin, RetainedListing, RetainedQuery, SessionCounts, SessionListing, SessionQuery,
     SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
+pub use rule_effect::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
 pub(super) use sys::SysTopics;
 
 use super::publish::Tap;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_auth::Rights;
 use flockmq_auth::external::{AccessQuestion, ClientGrant};
+use flockmq_auth::{Rights, Subject};
 use flockmq_mqtt::codec::{Packet, Publish, Subscribe};
 use flockmq_mqtt::session::{Negotiated, Request, Subscription};
 use flockmq_mqtt::topic::{TopicName, TopicRef};
@@ -48,7 +48,12 @@ impl Grants {
         attached: &Attached,
         grant: &Arc<ClientGrant>,
     ) -> BTreeSet<AccessQuestion> {
-        let Some(rights) = grant.current().asks.then(|| self.rights_with(grant)).flatten() else {
+        let rights = || {
+            attached.client.with_state(|state| {
+                self.access.authorizer().rights_of(Subject { grant: Some(grant), ..state.subject() })
+            })
+        };
+        let Some(rights) = grant.current().asks.then(rights).flatten() else {
             return BTreeSet::new();
         };
         let subscriptions = attached.client.subscriptions();

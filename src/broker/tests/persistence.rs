@@ -767,3 +767,28 @@ fn a_client_that_waits_for_the_disk_cannot_fill_the_memory() {
     disk_node.node.broker.on_writable(disk_node.node.clock.now(), client, generation);
     assert_eq!(client.duty(generation), Duty::Wait);
 }
+
+#[test]
+fn qos_2_message_that_a_full_disk_left_unacknowledged_is_published_when_it_comes_again() {
+    let is_full = Arc::new(AtomicBool::new(false));
+    let mut disk_node = DiskNode::start(Full(Memory::default(), Arc::clone(&is_full)));
+    let connect = Connect { clean_start: false, ..Connect::new(V311, "old") };
+    let old = disk_node.node.connect(&connect);
+    disk_node.writer.write();
+    old.client().settle(old.client().generation());
+    let reader = disk_node.node.client("reader");
+    reader.subscribe("q/plain", Qos::AtMostOnce);
+
+    is_full.store(true, Ordering::Relaxed);
+    publish(&disk_node.node.client("other"), 1, "retained", Qos::AtLeastOnce, false);
+    disk_node.writer.write();
+    publish(&old, 1, "precious", Qos::ExactlyOnce, false);
+    assert_eq!(disk_node.node.dropped(DropReason::StorageFailing), 1);
+    old.lose_connection();
+
+    is_full.store(false, Ordering::Relaxed);
+    disk_node.writer.write();
+    publish(&disk_node.node.connect(&connect), 1, "precious", Qos::ExactlyOnce, true);
+    disk_node.writer.write();
+    assert_eq!(reader.consume(), ["q/plain:precious"]);
+}

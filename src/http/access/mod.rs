@@ -2,6 +2,7 @@
 //! for the cluster. The answer to a change names the nodes that have it and those that do not.
 
 mod keys;
+mod rule_effect;
 mod rules;
 mod users;
 
@@ -31,6 +32,7 @@ const ENTRIES_AT_ONCE: usize = 1_024;
 pub(super) fn register(routes: &mut Routes) {
     users::register(routes);
     rules::register(routes);
+    rule_effect::register(routes);
     keys::register(routes);
 }
 

@@ -10,6 +10,7 @@ use flockmq_mqtt::sorting::SortCold as _;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::rule_effect::RulePreview;
 use super::{AccessSpread, change, check_room, entries, full, parse_query, registry, remove_entry};
 use crate::changes::{Body, Refusal, allow, permit};
 use crate::openapi::{Routes, serve};
@@ -69,6 +70,9 @@ struct RuleRow {
 struct RuleChanged {
     /// The rule's id.
     rule: String,
+    /// The subscriptions that an added rule restricts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    affected: Option<RulePreview>,
     #[serde(flatten)]
     spread: AccessSpread,
 }
@@ -138,6 +142,7 @@ async fn add(
 ) -> Result<Json<RuleChanged>, Refusal> {
     let rule = permit(&state, &headers, body)?;
     let text = rule.text().map_err(Refusal::wrong)?;
+    let affected = RulePreview::of(&state, None, &rule).await?;
     let added = change(&state, |edit| {
         check_room(edit, RULE, 1, RULES_MAX)?;
         loop {
@@ -159,7 +164,8 @@ async fn add(
         !is_allow && rule.asks_for_user() && configured.allows_anonymous,
         "this node accepts anonymous clients, to which a rule for users does not apply",
     );
-    Ok(Json(RuleChanged { rule: id, spread }))
+    spread.warnings.extend(affected.sentences());
+    Ok(Json(RuleChanged { rule: id, affected: Some(affected), spread }))
 }
 
 /// Remove an access rule from all nodes, and check the connected clients again.
@@ -178,5 +184,5 @@ async fn remove(
     let id: RuleId = query.require("id").map_err(Refusal::wrong)?.parse().map_err(Refusal::wrong)?;
     let rule = id.to_string();
     let spread = remove_entry(&state, &entry_key(RULE, &rule), format!("there is no rule {id}")).await?;
-    Ok(Json(RuleChanged { rule, spread }))
+    Ok(Json(RuleChanged { rule, affected: None, spread }))
 }

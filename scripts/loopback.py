@@ -82,12 +82,12 @@ def wait(is_done: Callable[[], bool]) -> float:
     raise TimeoutError("the nodes did not get there")
 
 
-def spawn(stack: ExitStack, program: str, config: Path, lines: str) -> Node:
+def spawn(stack: ExitStack, program: str, config: Path, lines: str, listener_lines: str = "") -> Node:
     """Starts a node with these top-level lines. It is killed when the stack closes."""
     mqtt, http = free_port(), free_port()
     config.write_text(
         f'node.name = "{config.stem}"\nhttp.bind = "127.0.0.1:{http}"\n{lines}\n'
-        f'[[listener]]\nbind = "127.0.0.1:{mqtt}"\n'
+        f'[[listener]]\nbind = "127.0.0.1:{mqtt}"\n{listener_lines}\n'
     )
     command = [program, "serve", "--config", str(config)]
     process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))

@@ -2,14 +2,13 @@
 //! broker.
 
 mod admitted;
+mod auth_waits;
 mod last_packets;
 mod refusals;
-mod sources;
 
 use std::cell::OnceCell;
 use std::cell::RefCell;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -19,10 +18,9 @@ use flockmq_broker::{Admission, Attached, Burst, Candidate, Claim, Duty, Passwor
 use flockmq_mqtt::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode};
 use flockmq_mqtt::session::{Negotiated, Settings};
 use flockmq_mqtt::visible::quoted;
+use flockmq_runtime::info;
 use flockmq_runtime::metrics::ReasonLabel;
-use flockmq_runtime::net::places::Source;
 use flockmq_runtime::net::{clock, turns};
-use flockmq_runtime::{debug, info};
 use tracing::field::display;
 
 use self::admitted::Earlier;
@@ -189,13 +187,8 @@ impl Conversation {
 
     async fn talk(&mut self) -> End {
         loop {
-            if matches!(self.stage, Stage::Checking(..))
-                && let Err(end) = Box::pin(self.check_password()).await
-            {
-                return end;
-            }
-            while matches!(self.stage, Stage::Asking(..)) {
-                if let Err(end) = Box::pin(self.ask_sources()).await {
+            while matches!(self.stage, Stage::Checking(..) | Stage::Asking(..)) {
+                if let Err(end) = Box::pin(self.await_login()).await {
                     return end;
                 }
             }
@@ -362,52 +355,6 @@ impl Conversation {
         }
     }
 
-    /// Waits for the password check, at most until the connect timeout, then handles the buffered packets.
-    async fn check_password(&mut self) -> Result<(), End> {
-        let Stage::Checking(negotiated, check) = std::mem::replace(&mut self.stage, Stage::Refused) else {
-            return Ok(());
-        };
-        let shared = Arc::clone(&self.shared);
-        let address = self.entrance.as_ref().map(|entrance| entrance.address.ip());
-        let source = Source::of(address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
-        let user = check.user().as_str().to_owned();
-        let checking = shared.password_checks.run(source, &user, move || check.run());
-        let checked = self.await_login(checking).await?.ok_or_else(|| self.on_timeout("login_timeout"))?;
-        if checked == Ok(None) {
-            self.delay_refusal().await;
-        }
-        let granted =
-            checked.and_then(|user| shared.broker.gatekeeper().on_password_checked(*negotiated, user));
-        let granted = granted.map_err(|reason| self.refuse_connect(reason, ""))?;
-        self.in_burst(|this, now, burst| {
-            this.on_granted(now, Box::new(granted), None, burst)?;
-            this.on_backlog(now, burst)
-        })
-    }
-
-    /// Waits for a step of the login; `None` at the connect timeout.
-    async fn await_login<T>(&mut self, step: impl Future<Output = T>) -> Result<Option<T>, End> {
-        tokio::pin!(step);
-        let mut has_left = false;
-        loop {
-            tokio::select! {
-                outcome = &mut step => return Ok(Some(outcome)),
-                () = self.connection.overdue() => return Ok(None),
-                () = self.connection.hung_up(), if !has_left => {
-                    // Packets sent behind the CONNECT are processed even if the client has closed its side
-                    // [MQTT5-3.1.4].
-                    has_left = true;
-                    if !self.has_said_more() {
-                        let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
-                        let user = names.and_then(|(_, user)| user.as_deref());
-                        debug!(user, "client gone before its password was checked");
-                        return Err(End::Network);
-                    }
-                }
-            }
-        }
-    }
-
     /// The end of the current pause, if the client has exceeded its rate limit.
     fn held_until(&self) -> Option<Instant> {
         self.throttle.as_ref().and_then(|throttle| throttle.held_until())
@@ -455,6 +402,17 @@ impl Conversation {
     fn must_ask(&self, now: Instant, packet: &Packet<'_>) -> bool {
         let grants = self.shared.broker.grants();
         grants.may_ask() && self.attached().is_some_and(|it| grants.must_wait(now, it, packet))
+    }
+
+    /// Whether the next packet may be waiting for a source.
+    fn may_have_questions(&self) -> bool {
+        self.has_backlog && self.shared.broker.grants().may_ask()
+    }
+
+    async fn ask_about_packet(&mut self) {
+        if let Stage::Attached(attached) = &self.stage {
+            auth_waits::ask_about_packet(&self.shared.broker, &self.connection, attached).await;
+        }
     }
 
     /// Takes the listener's new rates after a reload.

@@ -15,7 +15,7 @@ use crate::support::{PATIENCE, wait_until};
 
 const NOT_AUTHORIZED: u8 = 0x87;
 
-fn topics_before(client: &mut Client, sentinel: &str) -> Vec<String> {
+pub(crate) fn topics_before(client: &mut Client, sentinel: &str) -> Vec<String> {
     client.messages_before(sentinel).into_iter().map(|message| message.topic).collect()
 }
 

@@ -82,6 +82,13 @@ impl Grants {
         self.access.lacks_grant(negotiated).then(|| local(subject_of(negotiated, None)))
     }
 
+    /// Whether a source has to answer before an admitted client gets its session.
+    #[must_use]
+    pub fn must_ask_first(&self, negotiated: &Negotiated) -> bool {
+        self.are_used()
+            && (self.access.lacks_grant(negotiated) || !self.questions_at_connect(negotiated).is_empty())
+    }
+
     /// The grant of a connecting client.
     #[must_use]
     pub fn of_connecting(&self, negotiated: &Negotiated) -> Option<Arc<ClientGrant>> {

@@ -17,6 +17,7 @@ use flockmq_runtime::{debug, info};
 use tokio::sync::oneshot;
 use tracing::field::display;
 
+use super::auth_waits::LoginWait;
 use super::{Conversation, End, Stage};
 use crate::connect_queue::Place;
 use crate::connection::Connection;
@@ -121,6 +122,30 @@ impl Conversation {
         Ok(())
     }
 
+    /// Waits for the password check or the sources, at most until the connect timeout, then handles the buffered packets.
+    pub(super) async fn await_login(&mut self) -> Result<(), End> {
+        let outcome = match std::mem::replace(&mut self.stage, Stage::Refused) {
+            Stage::Checking(negotiated, check) => self.login_wait().check_password(*negotiated, *check).await,
+            Stage::Asking(negotiated, login) => self.login_wait().ask_sources(*negotiated, login).await,
+            _ => return Ok(()),
+        };
+        let negotiated = Box::new(self.or_refuse(outcome).await?);
+        self.in_burst(|this, now, burst| {
+            this.on_granted(now, negotiated, None, burst)?;
+            this.on_backlog(now, burst)
+        })
+    }
+
+    fn login_wait(&mut self) -> LoginWait<'_> {
+        let has_read_more = self.has_more || !self.tail.is_empty();
+        LoginWait {
+            shared: &self.shared,
+            connection: &self.connection,
+            entrance: self.entrance.as_deref_mut(),
+            has_read_more,
+        }
+    }
+
     /// Continues after the client is authorized to connect. Its packets on earlier connections to this node
     /// are handled first; `heard` identifies the last packets that were most recently waited for.
     pub(super) fn on_granted(
@@ -133,7 +158,7 @@ impl Conversation {
         if self.shared.broker.claims().lacks_lease() {
             return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "no_lease"));
         }
-        if self.lacks_permissions(&negotiated) {
+        if self.shared.broker.grants().must_ask_first(&negotiated) {
             self.wait_for_node(&negotiated.client_id)?;
             self.stage = Stage::Asking(negotiated, None);
             return Ok(());
@@ -254,7 +279,7 @@ impl Conversation {
     }
 
     /// Whether the client has sent more than its CONNECT.
-    pub(super) fn has_said_more(&self) -> bool {
+    fn has_said_more(&self) -> bool {
         self.has_more || !self.tail.is_empty() || self.connection.has_bytes()
     }
 
@@ -306,8 +331,9 @@ impl Conversation {
             return Err(End::Ours);
         }
         // The session that has arrived may have subscriptions on which a source decides.
-        if self.lacks_permissions(&negotiated) {
-            self.fetch_permissions(&mut negotiated).await?;
+        if self.shared.broker.grants().must_ask_first(&negotiated) {
+            let asked = self.login_wait().ask_sources(*negotiated, None).await;
+            *negotiated = self.or_refuse(asked).await?;
         }
         self.in_burst(|this, now, burst| {
             let is_patient = !has_left && !this.claimant().has_said_more;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use flockmq_broker::Wire as _;
+use flockmq_broker::external::SourceFailure;
 use flockmq_mqtt::codec::{
     self, ConnAck, ConnAckProperties, Connect, DecodeError, ProtocolVersion, ReasonCode, UserProperties,
 };
@@ -13,6 +14,7 @@ use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::places::Newcomer;
 
+use super::auth_waits::NoLogin;
 use super::{Conversation, End, Stage};
 use crate::Shared;
 use crate::transport::{Violation, protocol_of};
@@ -78,9 +80,32 @@ impl Conversation {
         End::Ours
     }
 
+    /// Refuses the client if the wait for its login has failed.
+    pub(super) async fn or_refuse<T>(&mut self, outcome: Result<T, NoLogin>) -> Result<T, End> {
+        if matches!(outcome, Err(NoLogin::WrongPassword | NoLogin::Denied(..))) {
+            self.delay_refusal().await;
+        }
+        outcome.map_err(|no_login| match no_login {
+            NoLogin::Gone => End::Network,
+            NoLogin::CheckTimeout => self.on_timeout("login_timeout"),
+            NoLogin::SourceTimeout => {
+                self.refuse_connect(ReasonCode::ServerUnavailable, self.timeout_cause("login_timeout"))
+            }
+            NoLogin::WrongPassword => self.refuse_connect(ReasonCode::BadUserNameOrPassword, ""),
+            NoLogin::Denied(reason, cause) => self.refuse_connect_with(reason, "source_refused", &cause),
+            NoLogin::Failed(busy @ SourceFailure::Busy) => {
+                self.refuse_connect_with(ReasonCode::ServerBusy, "", &busy)
+            }
+            NoLogin::Failed(failure) => {
+                self.refuse_connect_with(ReasonCode::ServerUnavailable, "auth_unavailable", &failure)
+            }
+            NoLogin::Refused(reason, because) => self.refuse_connect(reason, because),
+        })
+    }
+
     /// Waits before a wrong password is refused, longer with each failure of the address. The connection holds nobody up meanwhile:
     /// other connections of its Client Identifier pass it, and a newcomer may take its handshake slot.
-    pub(super) async fn delay_refusal(&mut self) {
+    async fn delay_refusal(&mut self) {
         let Some(entrance) = &mut self.entrance else { return };
         let (now, newcomer) = (clock::now(), Newcomer::from(entrance.address.ip()));
         let pause = self.shared.password_checks.on_failure(now, newcomer.source);
@@ -104,7 +129,7 @@ impl Conversation {
     }
 
     /// Returns `cause`, unless the node has ended the handshake early because it stops.
-    pub(super) fn timeout_cause(&self, cause: &'static str) -> &'static str {
+    fn timeout_cause(&self, cause: &'static str) -> &'static str {
         if self.shared.tasks.stopping().is_cancelled() {
             ReasonCode::ServerShuttingDown.name()
         } else {
@@ -154,7 +179,7 @@ impl Conversation {
     }
 
     /// Like [`Conversation::refuse_connect`], with a detail for the log.
-    pub(super) fn refuse_connect_with(
+    fn refuse_connect_with(
         &self,
         reason: ReasonCode,
         because: &'static str,

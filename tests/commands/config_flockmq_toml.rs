@@ -168,6 +168,7 @@ fn examples_of_keys_without_a_default_are_right() {
         }
         let text = match entry.key().as_str() {
             "cluster.accepted_secret_file" => continue, // As above.
+            "listener.auth.acl_file" => text.replace("/etc/flockmq/acl-of-devices", ACL_FILE),
             "cluster.accepted_secret" => format!("{text}secret = \"down\"\n"),
             _ => text,
         };
@@ -175,6 +176,7 @@ fn examples_of_keys_without_a_default_are_right() {
     }
 }
 
+const ACL_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mosquitto/acl");
 const AUTH_SOURCE: &str = "auth.source";
 /// Sources that lack at most one key.
 const SOURCES: &[&str] = &[

@@ -43,6 +43,7 @@ mod hopping;
 mod hostile;
 mod http_logins;
 mod http_port;
+mod identity;
 mod ledger;
 mod lifecycle;
 mod listeners;

@@ -96,6 +96,7 @@ struct InForce {
 struct Changed {
     /// The users whose earlier passwords are not valid any more.
     users: BTreeSet<String>,
+    has_users: bool,
     has_rules: bool,
     has_keys: bool,
 }
@@ -132,7 +133,8 @@ impl InForce {
         if changed.has_keys {
             self.accounts.renew_keys(ApiKeys::new(&self.keys));
         }
-        if !changed.users.is_empty() {
+        // A new user may have the name of a client that an identity source has let in.
+        if !changed.users.is_empty() || (changed.has_users && self.broker.grants().are_used()) {
             self.disconnect(&changed.users).await;
             self.second_check_at = Some(clock::now() + SECOND_CHECK_AFTER);
         }
@@ -152,6 +154,7 @@ impl InForce {
         let value = entry.value.as_deref();
         match split_key(&entry.key) {
             (USER, name) => {
+                changed.has_users = true;
                 let verifier = value.and_then(|text| Verifier::parse(text).ok());
                 if UserName::parse(name).is_ok_and(|name| self.users.set(name, verifier)) {
                     changed.users.insert(name.to_owned());

@@ -18,6 +18,9 @@ const PUBLISH_ANSWERS_MAX: usize = 64;
 /// The time between questions about a subscription whose answers hold for one packet only.
 const UNCACHED_PAUSE: Duration = Duration::from_secs(5);
 
+/// The time for which a due answer without a subscription is kept.
+const SECOND_LOOK: Duration = Duration::from_secs(1);
+
 /// The permissions that sources have given one connection.
 #[derive(Debug)]
 pub struct ClientGrant {
@@ -58,7 +61,7 @@ enum PacketStage {
 #[derive(Debug)]
 struct Answer {
     permission: Option<Permission>,
-    /// The parsed filter of a subscription.
+    /// The filter of a subscription, whose deliveries the answer decides on.
     filter: Option<TopicFilter>,
     /// The end of its validity for new packets; `None` if it has none.
     until: Option<Instant>,
@@ -195,14 +198,18 @@ impl ClientGrant {
     /// Returns the questions to ask now. `needed` are those about the client's subscriptions.
     pub fn due_questions(&self, now: Instant, mut needed: BTreeSet<AccessQuestion>) -> Vec<AccessQuestion> {
         let state = &mut *self.state.lock();
-        for (question, answer) in &mut state.subscriptions {
+        let has_packet = state.packet != PacketStage::Unchecked;
+        state.subscriptions.retain(|question, answer| {
             if !answer.is_due(now) {
                 needed.remove(question);
             } else if !needed.contains(question) {
-                // The subscription has ended or is about to be made, so look again later.
-                answer.renewal = Some((now, now + UNCACHED_PAUSE));
+                // The subscription has ended, or is about to be made. The answer allows no further delivery, and goes
+                // if the next look finds no subscription either.
+                (answer.until, answer.renewal) = (Some(now), Some((now + SECOND_LOOK, now + SECOND_LOOK)));
+                return answer.filter.take().is_some() || has_packet;
             }
-        }
+            true
+        });
         for (question, answer) in &mut state.publishes {
             if answer.is_due(now) && std::mem::take(&mut answer.is_in_use) {
                 needed.insert(question.clone());

@@ -354,3 +354,17 @@ fn a_source_that_a_reload_adds_or_removes_reaches_connected_clients() {
     ["b/news", "a/news"].iter().for_each(|topic| guest.publish(topic, b"", 1));
     assert_eq!(guest.expect_message().topic, "a/news");
 }
+
+#[test]
+fn the_answer_about_an_ended_subscription_opens_no_wider_one_after_a_refresh() {
+    let permissions = Permissions::start(&["a", "b"]);
+    let flock = start(&format!("subscribe = 'grant'\n{STAFF}{}", permissions.source("emqx")));
+    let mut lamp = Client::connect(flock.nodes[0].mqtt(), &fin(Version::V5));
+    ["#", "a/#", "b/#"].iter().for_each(|filter| lamp.subscribe(filter, 0));
+    lamp.unsubscribe("b/#");
+    permissions.allow(&["a"]);
+    run(&flock.nodes[0], &["reload"]);
+    let mut writer = staff(&flock.nodes[0], "writer");
+    ["b/news", "a/news"].iter().for_each(|topic| writer.publish(topic, b"", 1));
+    assert_eq!(lamp.expect_message().topic, "a/news");
+}

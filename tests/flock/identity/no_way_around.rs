@@ -49,7 +49,7 @@ fn search(seed: u64, layout: &str, settings: &str) {
     device.disconnect();
     writer.retain("t/no/1", b"staff");
     permissions.allow(&["t/ok"]);
-    run(&flock.nodes[0], &["auth", "refresh"]);
+    run(&flock.nodes[0], &["reload"]);
 
     let (at, mut prefix) = pick(chance, &ways);
     let (mut device, mut expected) = (Client::connect(at, &fin(Version::V5)), BTreeSet::new());

@@ -205,8 +205,8 @@ impl InboundBurst for PeerBurst<'_> {
     ) {
         let _transaction = self.broker.context.transaction();
         self.keep_progress();
-        // `$` topics are local to each node.
-        if self.is_sound(publication) && !publication.topic.is_dollar() {
+        // Reserved topics are local to each node.
+        if self.is_sound(publication) && !publication.topic.is_reserved() {
             let is_live = arrival == cluster::Arrival::Live;
             let publication = &if is_live { self.receive(now, id, publication) } else { *publication };
             // Retain before delivering, as on the publishing node.

@@ -11,6 +11,8 @@ use flockmq_mqtt::topic::{FilterTemplate, REWRITES_MAX, Rewrite, RewriteAction, 
 pub struct Settings {
     /// Interval at which the `$SYS` values are published; zero disables them.
     pub sys_interval: Duration,
+    /// Whether clients may publish to the `$` topics that are not reserved.
+    pub has_client_topics: bool,
     /// Sessions.
     pub sessions: SessionsSettings,
     /// Retained messages.
@@ -33,6 +35,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             sys_interval: Duration::from_secs(10),
+            has_client_topics: false,
             sessions: SessionsSettings::default(),
             retained: RetainedSettings::default(),
             shared: SharedSettings::default(),

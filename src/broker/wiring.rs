@@ -169,7 +169,13 @@ impl Tables {
         let spool = Arc::new(DiskSpool::new(&context));
         let bans = Arc::new(Bans::new(&context, &clients, settings.flapping.clone()));
         let rewrites = settings.rewrite.rules.clone();
-        let topics = Arc::new(TopicRules::new(&context, &clients, rewrites, settings.delayed.clone()));
+        let topics = Arc::new(TopicRules::new(
+            &context,
+            &clients,
+            rewrites,
+            settings.delayed.clone(),
+            settings.has_client_topics,
+        ));
         let access = Arc::new(Access::new(&context, &clients, &topics, authenticator));
         Self { context, catch_up, retained, subscriptions, clients, wall_clock, spool, bans, topics, access }
     }
@@ -194,7 +200,7 @@ impl Delivery {
             context, catch_up, retained, subscriptions, clients, wall_clock, topics, access, ..
         } = tables;
         let dispatcher = Arc::new(Dispatcher::new(context, subscriptions));
-        let fetcher = Arc::new(Fetcher::new(context, catch_up, retained));
+        let fetcher = Arc::new(Fetcher::new(context, catch_up, retained, settings.has_client_topics));
         let replayer = Arc::new(Replayer::new(context, catch_up, retained, clients, &fetcher));
         let subscribe =
             Arc::new(SubscribeHandler::new(context, subscriptions, clients, &dispatcher, &replayer));

@@ -75,12 +75,14 @@ fn read_one(
     session: &SessionSettings,
 ) -> Result<ListenerDraft, ConfigError> {
     let (Placed { value: mut settings, place }, tls_place) = transport::read(reader, section)?;
+    super::interface::read(section, &mut settings)?;
     let named_at = section.take("name", name)?.map(|Placed { value, place }| {
         settings.name = value;
         place
     });
     settings.mountpoint = section.take("mountpoint", parsed(Mountpoint::parse))?.map(|it| it.value);
     section.fill("max_connections", count(1..=10_000_000), &mut settings.connections_max)?;
+    settings.connection_group = section.take("connection_group", name)?.map(|it| it.value);
     section.fill("max_handshakes", count(1..=10_000_000), &mut settings.handshakes_max)?;
     let rate = |node: &_| integer(0..=10_000_000)(node).map(NonZeroU32::new);
     section.fill("max_connect_rate", rate, &mut settings.connect_rate_max)?;

@@ -14,6 +14,7 @@ mod environment;
 mod error;
 mod hints;
 mod http;
+mod interface;
 mod kind;
 mod limits;
 mod listener;

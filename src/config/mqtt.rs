@@ -110,6 +110,7 @@ pub(super) fn read_broker(
     let mut section = reader.section("sys")?;
     let interval = Duration::ZERO..=Duration::from_secs(24 * 60 * 60);
     section.fill("interval", duration(interval), &mut settings.sys_interval)?;
+    section.fill("client_topics", boolean, &mut settings.has_client_topics)?;
     reader.close(section);
     let mut section = reader.section("subscriptions")?;
     section.fill("overlapping", word(Overlapping::WORDS), &mut settings.overlapping)?;

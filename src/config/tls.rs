@@ -31,6 +31,7 @@ pub(super) fn read_listener(
 ) -> Result<Option<Placed<Settings>>, ConfigError> {
     let mut section = listener.subsection("tls", "listener.tls")?;
     let key_pair = read_key_pair(&mut section)?;
+    let chain = section.take("chain", path)?.map(|it| it.value);
     let client_cert = read_client_cert(&mut section)?;
     let mut admits_legacy_certificates = false;
     let legacy_place = section.fill("legacy_certificates", boolean, &mut admits_legacy_certificates)?;
@@ -50,7 +51,7 @@ pub(super) fn read_listener(
     }
     reader.close(section);
     Ok(key_pair.map(|Placed { value, place }| Placed {
-        value: Settings { key_pair: value, sni, client_cert, min_version, admits_legacy_certificates },
+        value: Settings { key_pair: value, chain, sni, client_cert, min_version, admits_legacy_certificates },
         place,
     }))
 }

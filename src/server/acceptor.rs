@@ -85,6 +85,15 @@ impl Acceptor {
         Self { certificates, ..self }
     }
 
+    /// Counts the connections together with those of the other listeners of its `connection_group`.
+    pub(super) fn grouped_with(self, others: &[Self]) -> Self {
+        let group = self.listener().connection_group.clone();
+        match others.iter().find(|it| group.is_some() && it.listener().connection_group == group) {
+            Some(other) => Self { counters: Arc::clone(&other.counters), ..self },
+            None => self,
+        }
+    }
+
     pub(super) fn listener(&self) -> Arc<Listener> {
         Arc::clone(&self.in_force.load().settings)
     }

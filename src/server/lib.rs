@@ -160,8 +160,9 @@ impl Server {
         let shared = Shared::start(broker, metrics, tasks);
         let mut acceptors = Vec::new();
         for (port, listener, certificates) in self.listeners {
-            let acceptor =
-                Acceptor::new(Arc::clone(&shared), listener, &self.session).with_certificates(certificates);
+            let acceptor = Acceptor::new(Arc::clone(&shared), listener, &self.session)
+                .with_certificates(certificates)
+                .grouped_with(&acceptors);
             tasks.spawn_essential(
                 "listener",
                 listen(Arc::clone(&shared), port, acceptor.clone(), closing.clone()),

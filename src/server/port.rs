@@ -30,7 +30,9 @@ impl Port {
         certificates: Option<&Arc<Certificates>>,
     ) -> io::Result<Self> {
         match (&listener.carrier, certificates) {
-            (Carrier::Tcp, _) => net::listen_in(listener.bind, is_split).map(Self::Tcp),
+            (Carrier::Tcp, _) => {
+                net::listen_in(listener.bind, is_split || listener.is_ipv6_only).map(Self::Tcp)
+            }
             #[cfg(unix)]
             (Carrier::Unix { path, mode }, _) => unix::Port::bind(path, *mode).map(Self::Unix),
             #[cfg(feature = "quic")]

@@ -89,6 +89,10 @@ pub struct Listener {
     pub carrier: Carrier,
     /// Address and port; port 0 takes a free one. [`Listener::UNIX_ADDRESS`] for a Unix socket.
     pub bind: SocketAddr,
+    /// Whether `[::]` leaves out the clients of IPv4.
+    pub is_ipv6_only: bool,
+    /// The name of the listeners whose connections count together towards `connections_max`.
+    pub connection_group: Option<String>,
     /// Set for `tls`, `wss` and `quic`.
     pub tls: Option<tls::Settings>,
     /// Set for `ws` and `wss`.
@@ -132,6 +136,8 @@ impl Listener {
             name: "tcp".to_owned(),
             carrier: Carrier::Tcp,
             bind,
+            is_ipv6_only: false,
+            connection_group: None,
             tls: None,
             websocket: None,
             mountpoint: None,
@@ -187,6 +193,8 @@ impl Listener {
                 it.kind(),
                 it.carrier.clone(),
                 it.bind,
+                it.is_ipv6_only,
+                it.connection_group.clone(),
                 it.mountpoint.clone(),
                 it.handshakes_max,
             )

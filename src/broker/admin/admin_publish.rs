@@ -183,7 +183,7 @@ impl AdminPublisher {
         let Announcement { topic, qos, retain, .. } = announcement;
         let rewritten = self.topics.look_up_rewrite(None, topic.as_ref()).ok().flatten();
         let topic = rewritten.as_ref().unwrap_or(topic).as_ref();
-        if let (Some(cluster), false) = (&self.context.cluster, topic.is_dollar()) {
+        if let (Some(cluster), false) = (&self.context.cluster, topic.is_reserved()) {
             cluster.forwarding().decongested(topic, *qos, *retain).await;
         }
     }

@@ -139,7 +139,7 @@ impl PublishHandler {
         };
         if reason.is_error() {
             let is_nodes_own =
-                reason == ReasonCode::NotAuthorized && publication.topic.as_str().starts_with('$');
+                reason == ReasonCode::NotAuthorized && self.topics.is_closed(publication.topic);
             let word = match reason {
                 _ if is_nodes_own => "topic_refused",
                 UNANSWERED => "auth_unavailable",

@@ -428,9 +428,9 @@ impl Retained {
     }
 
     /// Retains a message, or counts the failure. In a cluster, returns the timestamp with which peers must
-    /// replicate the change. `$` topics stay local.
+    /// replicate the change. Reserved topics stay local.
     pub(super) fn retain(&self, now: Instant, publication: &Publication<'_>) -> Option<Stamp> {
-        let cluster = self.context.cluster.as_ref().filter(|_| !publication.topic.is_dollar());
+        let cluster = self.context.cluster.as_ref().filter(|_| !publication.topic.is_reserved());
         let kept = self.set(now, publication, || cluster.map(|cluster| cluster.context().stamp()));
         if kept.is_err() {
             self.context.metrics.dropped(DropReason::RetainedFull).inc();
@@ -532,7 +532,7 @@ impl RetainedTable {
     /// Checks a client's message against the limits. The node's own `$` messages are exempt, since their
     /// number is bounded.
     fn check(&self, publication: &Publication<'_>, settings: &RetainedSettings) -> Result<(), Full> {
-        if publication.topic.is_dollar() {
+        if publication.topic.is_reserved() {
             return Ok(());
         }
         let bytes =
@@ -552,7 +552,7 @@ impl RetainedTable {
     fn insert(&mut self, message: Arc<Message>, version: u64, stamp: Option<Stamp>) {
         let topic = message.topic().clone();
         self.remove(topic.as_ref());
-        let disk = self.disk.clone().filter(|_| !topic.as_ref().is_dollar());
+        let disk = self.disk.clone().filter(|_| !topic.as_ref().is_reserved());
         let stays = disk.is_none() || stays_in_memory(message.bytes(), self.bytes_in_memory, self.memory_max);
         let stored = if stays {
             StoredMessage::InMemory(Arc::clone(&message))
@@ -569,7 +569,7 @@ impl RetainedTable {
 
     /// Inserts a message for a topic that has none.
     fn put(&mut self, topic: &TopicName, message: StoredMessage, version: u64, stamp: Option<Stamp>) {
-        if topic.as_ref().is_dollar() {
+        if topic.as_ref().is_reserved() {
             self.own += 1;
         } else {
             self.bytes += message.bytes();
@@ -588,7 +588,7 @@ impl RetainedTable {
     /// nothing if the topic has a message, which was persisted on insertion.
     fn keep_removal(&mut self, topic: &TopicName) {
         let has_message = self.messages.get(topic.as_str()).is_some();
-        let Some(disk) = self.disk.as_ref().filter(|_| !topic.as_ref().is_dollar() && !has_message) else {
+        let Some(disk) = self.disk.as_ref().filter(|_| !topic.as_ref().is_reserved() && !has_message) else {
             return;
         };
         let stamp = self.stamp(topic);
@@ -679,7 +679,7 @@ impl RetainedTable {
 
     fn remove(&mut self, topic: TopicRef<'_>) {
         let Some(old) = self.messages.remove(topic.as_str()) else { return };
-        if topic.is_dollar() {
+        if topic.is_reserved() {
             self.own -= 1;
         } else {
             self.bytes -= old.message.bytes();

@@ -61,22 +61,31 @@ pub(crate) struct Fetcher {
     retained: Arc<Retained>,
     /// Fetches of retained messages from peers, for new subscriptions.
     fetches: Mutex<Fetches>,
+    /// The value of `sys.client_topics`.
+    has_client_topics: bool,
 }
 
 impl Fetcher {
-    pub(crate) fn new(context: &Context, catch_up: &Arc<CatchUp>, retained: &Arc<Retained>) -> Self {
+    pub(crate) fn new(
+        context: &Context,
+        catch_up: &Arc<CatchUp>,
+        retained: &Arc<Retained>,
+        has_client_topics: bool,
+    ) -> Self {
         Self {
             context: context.clone(),
             catch_up: Arc::clone(catch_up),
             retained: Arc::clone(retained),
             fetches: Mutex::default(),
+            has_client_topics,
         }
     }
 
     /// Creates the fetch for a new subscription, if it needs one. Live messages are tracked from this point.
     pub(super) fn new_fetch(&self, filter: &SubscriptionFilter) -> Option<SharedFetch> {
-        // `$` topics are local to each node.
-        if !self.retained.is_fetched() || filter.filter.as_str().starts_with('$') {
+        // `$` topics are local to each node, unless clients publish there.
+        if !self.retained.is_fetched() || (filter.filter.as_str().starts_with('$') && !self.has_client_topics)
+        {
             return None;
         }
         let settings = self.retained.settings();

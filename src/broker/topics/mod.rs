@@ -28,6 +28,8 @@ pub(super) struct TopicRules {
     /// Whether `rewrites` has a rule. Reading it is cheaper than loading the rules for each message.
     has_rewrites: AtomicBool,
     delay_limits: ArcSwap<DelayedSettings>,
+    /// The value of `sys.client_topics`.
+    has_client_topics: bool,
 }
 
 /// The destination of a client's message. A value proves that clients may publish to the topic.
@@ -45,6 +47,7 @@ impl TopicRules {
         clients: &Arc<Clients>,
         rewrites: Rewrites,
         delay_limits: DelayedSettings,
+        has_client_topics: bool,
     ) -> Self {
         Self {
             context: context.clone(),
@@ -52,6 +55,7 @@ impl TopicRules {
             has_rewrites: AtomicBool::new(!rewrites.is_empty()),
             rewrites: ArcSwap::from_pointee(rewrites),
             delay_limits: ArcSwap::from_pointee(delay_limits),
+            has_client_topics,
         }
     }
 
@@ -69,7 +73,7 @@ impl TopicRules {
     }
 
     /// Resolves the Topic Name of a PUBLISH or Will. Topics that begin with `$` are reserved for the node
-    /// [MQTT5-4.7.2-1], except `$delayed/…`. Counts a refused message.
+    /// [MQTT5-4.7.2-1], except `$delayed/…` and those of `sys.client_topics`. Counts a refused message.
     ///
     /// # Errors
     /// The code to acknowledge the message with.
@@ -81,9 +85,14 @@ impl TopicRules {
         destination
     }
 
+    /// Whether no client's message is published at this topic.
+    pub(super) fn is_closed(&self, topic: TopicRef<'_>) -> bool {
+        topic.is_dollar() && (!self.has_client_topics || topic.is_reserved())
+    }
+
     /// Resolves a Topic Name without counting a refusal.
     pub(super) fn look_up_destination<'a>(&self, topic: TopicRef<'a>) -> Result<Destination<'a>, ReasonCode> {
-        if !topic.is_dollar() {
+        if !self.is_closed(topic) {
             return Ok(Destination::Now);
         }
         match Delay::parse(topic, &self.delay_limits.load()) {

@@ -70,7 +70,7 @@ impl Admin {
     /// why.
     #[must_use]
     pub fn explain(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<Hop> {
-        let is_sys = topic.as_str().starts_with(SYS_PREFIX);
+        let is_sys = topic.as_str().starts_with(SYS_PREFIX) && topic.is_reserved();
         let groups = self.routing.remote_groups(topic, qos);
         let peers = self.status_with("", "", true).nodes.into_iter().filter(|node| !node.is_self);
         peers

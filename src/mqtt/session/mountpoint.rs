@@ -41,12 +41,12 @@ impl Mountpoint {
         one.zip(other).is_some_and(|(one, other)| one != other)
     }
 
-    /// Mounts a client's Topic Name. A delay stays in front; other `$` topics stay as they are and are refused
+    /// Mounts a client's Topic Name. A delay stays in front; other reserved topics stay as they are and are refused
     /// later.
     pub(super) fn name(&self, topic: TopicRef<'_>) -> Result<TopicName, ReasonCode> {
         let text = topic.as_str();
         let (delay, target) = split_delay(text).unwrap_or(("", text));
-        if target.is_empty() || target.starts_with('$') {
+        if target.is_empty() || (target.starts_with('$') && topic.is_reserved()) {
             return Ok(topic.into());
         }
         TopicName::parse(&[delay, &self.0, target].concat()).map_err(|_| ReasonCode::TopicNameInvalid)

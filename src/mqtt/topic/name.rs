@@ -66,6 +66,19 @@ impl<'a> TopicRef<'a> {
         self.0.starts_with('$')
     }
 
+    /// Whether it is one of the `$` topics that have a meaning to a broker, and so never carry a client's message. The
+    /// topic at which a bridge of mosquitto reports its state is not one of them.
+    #[must_use]
+    #[inline]
+    pub fn is_reserved(self) -> bool {
+        const PREFIXES: [&str; 6] = ["$SYS", "$share", "$CONTROL/", "$queue/", "$exclusive/", "$delayed/"];
+        let is_bridge_state = || {
+            let rest = self.0.strip_prefix("$SYS/broker/connection/");
+            matches!(rest.and_then(|rest| rest.split_once('/')), Some((_, "state")))
+        };
+        self.is_dollar() && PREFIXES.iter().any(|it| self.0.starts_with(it)) && !is_bridge_state()
+    }
+
     /// The number of levels, at least one; any of them may be empty.
     #[must_use]
     pub fn levels(self) -> usize {

@@ -88,8 +88,14 @@ impl Loaded {
     pub fn read(settings: &Settings, alpn: &'static [&'static str]) -> Result<Self, FileError> {
         let fingerprints = settings.paths().map(Fingerprint::of).collect();
         let (mut keys, mut expiries) = (Vec::new(), Vec::new());
+        let issuers = settings.chain.as_deref().map(files::read_certificates).transpose()?;
+        let bundle = issuers.as_deref().map(|all| super::Bundle::new(all, crate::net::clock::unix_ms()));
         for pair in settings.key_pairs() {
-            let key = files::read_key_pair(pair)?;
+            let mut key = files::read_key_pair(pair)?;
+            if let (Some(bundle), [own]) = (&bundle, &key.cert[..]) {
+                let issuers = bundle.issuers(own);
+                key.cert.extend(issuers);
+            }
             expiries.extend(ends(&pair.cert, &key.cert).min().map(|end| (pair.cert.clone(), end)));
             keys.push(key);
         }

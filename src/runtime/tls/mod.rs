@@ -3,6 +3,7 @@
 //! All configurations use rustls with aws-lc: TLS 1.2 and 1.3, forward secrecy and AEAD ciphers only.
 
 mod certificates;
+mod chain;
 mod client;
 pub mod demo;
 mod files;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 
 pub use certificates::{Certificates, Loaded};
 pub use client::{authorities, client_config};
+pub use chain::{Bundle, is_root};
 pub use files::FileError;
 pub use names::user_name;
 pub use nodes::{NodeConfig, explain_to_node};

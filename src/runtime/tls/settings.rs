@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 pub struct Settings {
     /// The certificate for clients that ask for no name, or for a name that no other certificate has.
     pub key_pair: KeyPairSettings,
+    /// A file with the issuers of those certificates that are alone in their files.
+    pub chain: Option<PathBuf>,
     /// Further certificates, chosen by Server Name Indication.
     pub sni: Vec<KeyPairSettings>,
     /// Verification of clients' certificates; `None` asks for none.
@@ -78,6 +80,7 @@ impl Settings {
         let key_pair = KeyPairSettings { cert, key };
         Self {
             key_pair,
+            chain: None,
             sni: Vec::new(),
             client_cert: None,
             min_version: MinVersion::default(),
@@ -106,6 +109,6 @@ impl Settings {
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
         let own = self.key_pairs().flat_map(|pair| [&pair.cert, &pair.key]);
         let of_clients = self.client_cert.iter().flat_map(|it| [&it.ca].into_iter().chain(&it.crl));
-        own.chain(of_clients).map(PathBuf::as_path)
+        own.chain(&self.chain).chain(of_clients).map(PathBuf::as_path)
     }
 }

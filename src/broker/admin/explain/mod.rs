@@ -171,7 +171,8 @@ impl Explainer {
         };
         let asked = question.client.as_ref().map(|id| (id, self.clients.get(id.as_str())));
         // A topic refused to clients has recipients only if the node itself publishes to it.
-        let is_published = way.refused.is_none() || topic.as_str().starts_with(SYS_PREFIX);
+        let is_published =
+            way.refused.is_none() || (topic.as_str().starts_with(SYS_PREFIX) && topic.is_reserved());
         let found = match &asked {
             _ if !is_published => Found::default(),
             Some((_, None)) => Found::default(),

@@ -134,9 +134,9 @@ impl Touched {
 
 impl ForwardingDriver {
     /// Queues one copy for each live peer with a matching route and records the links in `touched`. Returns
-    /// the number of copies. `$SYS` is never forwarded.
+    /// the number of copies. A node's own `$SYS` is never forwarded.
     pub fn forward(&self, id: MessageId, publication: &Publication<'_>, touched: &mut Touched) -> usize {
-        if publication.topic.as_str().starts_with(SYS_PREFIX) {
+        if publication.topic.as_str().starts_with(SYS_PREFIX) && publication.topic.is_reserved() {
             return 0;
         }
         self.look_up(publication, touched);

@@ -55,9 +55,10 @@ pub fn check(input: &[u8]) {
         assert!(!note.to_string().contains(char::is_control), "{note:?}");
     }
     for file in &translation.files {
-        if file.path.ends_with("acl") {
+        let name = file.path.to_string_lossy();
+        if name.starts_with("/new/acl") {
             AclFile::parse(&file.text).expect("a node reads the copied ACL file");
-        } else {
+        } else if name.starts_with("/new/passwords") {
             Credentials::parse(&file.text).expect("a node reads the copied password file");
         }
     }

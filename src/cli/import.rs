@@ -1,16 +1,20 @@
 //! `flockmq import`: takes over the configuration, users and data of mosquitto.
 
+mod probe;
+mod take_over;
+
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 
 use super::console::{Failure, complain, say, visible};
 use super::serve::environment;
 use crate::config::{self, Config, Machine, Overrides};
-use crate::mosquitto::{Contents, Database, Running, Tally, Target, ThisHost, Translation, Weight};
+use crate::mosquitto::{
+    Contents, Database, Program, Running, Tally, Target, ThisHost, Translation, Version, Weight,
+};
 use crate::node;
 
 /// The ports tried for HTTP. 8080 is also popular for WebSocket, and with programs that run beside a broker.
@@ -46,12 +50,18 @@ struct MosquittoArguments {
     /// Stop the mosquitto that runs with FILE once everything is checked, and run a node in its place
     #[arg(long, requires = "to")]
     take_over: bool,
-    /// Take over although lines are missing or mosquitto keeps no persistence file
+    /// Take over although lines are missing, probes differ or mosquitto keeps no persistence file
     #[arg(long, requires = "take_over")]
     force: bool,
     /// Address for health, metrics and API; if omitted, the first free port of 127.0.0.1 from 8080
     #[arg(long, value_name = "IP:PORT", env = "FLOCKMQ__HTTP__BIND")]
     http: Option<SocketAddr>,
+    /// The release whose defaults apply, such as 2.0.11; if omitted, that of the running or installed mosquitto
+    #[arg(long, value_name = "VERSION")]
+    mosquitto_version: Option<Version>,
+    /// The flags that mosquitto is started with, such as -p 1884; if omitted, those of the running mosquitto
+    #[arg(last = true, value_name = "FLAGS")]
+    flags: Vec<String>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
@@ -73,12 +83,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     if !arguments.force {
         check_complete(&translation)?;
     }
-    take_over(&translation, &config_file, &running.map_err(failed)?)?;
-    // mosquitto has stopped, so the node must start even if nobody reads the output.
-    _ = say(format_args!("running: flockmq serve --config {}", shown(&config_file)));
-    let program = std::env::current_exe().map_err(failed)?;
-    let error = std::process::Command::new(program).args(["serve", "--config"]).arg(&config_file).exec();
-    Err(Failure::new(format!("cannot start the node: {error}")))
+    take_over::run(&translation, &config_file, &running.map_err(failed)?, arguments.force)
 }
 
 fn translate(arguments: &MosquittoArguments, running: Option<&Running>) -> Result<Translation, Failure> {
@@ -94,7 +99,14 @@ fn translate(arguments: &MosquittoArguments, running: Option<&Running>) -> Resul
         http.retain(|address| TcpListener::bind(address).is_ok());
     }
     let target = Target { directory: directory.as_deref(), http: &http };
-    Translation::new(&ThisHost, &arguments.file, &working_directory.map_err(failed)?, target).map_err(failed)
+    let mut launch = running.map(Running::launch).unwrap_or_default();
+    launch.version =
+        arguments.mosquitto_version.or(launch.version).or_else(|| Program::installed().version());
+    if !arguments.flags.is_empty() {
+        launch.arguments.clone_from(&arguments.flags);
+    }
+    Translation::of_launch(&ThisHost, &arguments.file, &working_directory.map_err(failed)?, target, &launch)
+        .map_err(failed)
 }
 
 /// Refuses a takeover that clients would notice.
@@ -128,39 +140,6 @@ fn import(translation: &Translation, config_file: &Path) -> Result<(), Failure> 
         say(format_args!("imported {tally}"))?;
     }
     Ok(())
-}
-
-/// Rehearses the whole import while mosquitto serves, then stops it and imports its last state.
-fn take_over(translation: &Translation, config_file: &Path, running: &Running) -> Result<(), Failure> {
-    let mut made = Made::default();
-    let mut rehearse = || {
-        check_ports(&write_files(translation, config_file, &mut made)?, running)?;
-        translation.database.iter().try_for_each(|database| running.save(database)).map_err(failed)?;
-        write_data(translation, &mut Made::default())
-    };
-    rehearse().map_err(|failure| adding(failure, "mosquitto is left running"))?;
-    say(format_args!("stopping mosquitto, process {}", running.id()))?;
-    running.stop().map_err(failed)?;
-    let advice = "mosquitto is stopped, and its files are unchanged: start it again";
-    let imported = write_data(translation, &mut made).map_err(|failure| adding(failure, advice))?;
-    if let Some((_, false)) = imported {
-        return Err(Failure::new(format!("mosquitto did not save as it stopped; {advice}")));
-    }
-    made.keep();
-    // As above, a closed output is no reason to stop here.
-    _ = imported.map(|(tally, _)| say(format_args!("imported {tally}")));
-    Ok(())
-}
-
-/// Refuses a takeover if a port of the node would stay in use after mosquitto's end.
-fn check_ports(config: &Config, running: &Running) -> Result<(), Failure> {
-    let mut binds = config.server.listeners.iter().map(|listener| listener.bind);
-    let is_in_use =
-        |bind| TcpListener::bind(bind).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
-    match binds.find(|bind| is_in_use(*bind) && !running.may_listen_on(bind.port())) {
-        Some(bind) => Err(Failure::new(format!("another program than mosquitto listens on {bind}"))),
-        None => Ok(()),
-    }
 }
 
 /// Writes the configuration and its files, and checks that a node would start with them.

@@ -87,13 +87,23 @@ impl Arguments {
 }
 
 pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
+    let (file, overrides) = arguments.overrides();
+    run_checked(file, overrides, || Ok(()))
+}
+
+/// Runs a node. `check` is called once when it serves, and stops it by failing.
+pub(super) fn run_checked(
+    file: Option<PathBuf>,
+    overrides: Overrides,
+    check: impl FnOnce() -> Result<(), Failure>,
+) -> Result<(), Failure> {
     logging::guard_stderr()?;
     let runtime = runtime()?;
     let (mut signals, mut hang_ups) = {
         let _context = runtime.enter();
         (StopSignals::listen(), HangUps::listen())
     };
-    let (file, overrides) = arguments.overrides();
+    let mut check = Some(check);
     let source = Arc::new(Sources { file, overrides });
     let mut start = Start::First;
     loop {
@@ -112,6 +122,10 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
                 return Ok(());
             }
         };
+        if let Some(Err(failure)) = check.take().map(|check| check()) {
+            _ = runtime.block_on(node.stop());
+            return Err(failure);
+        }
         let reloader = node.reloader();
         match runtime.block_on(serve(node, is_asked_to_stop, &mut signals, &mut hang_ups))? {
             Some(renewal) => {

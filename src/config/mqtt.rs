@@ -82,6 +82,7 @@ fn fill_restrictions(section: &mut Section, settings: &mut Settings) -> Result<(
     section.fill("versions", entries(word(Settings::VERSION_WORDS)), &mut settings.versions)?;
     let sizes = 0..=Settings::PACKET_SIZE_MAX as usize;
     section.fill("max_payload_size", bytes(sizes), &mut settings.payload_size_max)?;
+    section.fill("refuse_longer_keep_alive", boolean, &mut settings.longer_keep_alive_refused)?;
     section.fill("use_username_as_clientid", boolean, &mut settings.user_name_is_client_id)?;
     section.fill("allow_zero_length_clientid", boolean, &mut settings.empty_client_id_allowed)?;
     section.fill("mount_client_ids", boolean, &mut settings.mounts_client_ids)?;

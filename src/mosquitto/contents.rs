@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::codec::{PacketId, PublishProperties, Qos, RetainHandling, SubscribeOptions};
 use flockmq_mqtt::message::{Message, Publication, Tag};
 use flockmq_mqtt::session::{Change, ClientId, Expiry, Queued, Snapshot, Subscription};
-use flockmq_mqtt::topic::{SubscriptionFilter, TopicName, TopicRef};
+use flockmq_mqtt::topic::{FilterIndex, SubscriptionFilter, TopicName, TopicRef};
 use flockmq_runtime::net::clock;
 use flockmq_storage::{self as storage, Away, Head, Moment, Stamp, Write};
 
@@ -74,6 +74,9 @@ struct Session {
     unreleased: BTreeSet<PacketId>,
 }
 
+/// The subscriptions of all sessions, each with its client.
+type Subscribers<'a> = FilterIndex<Vec<(&'a [u8], Subscription)>>;
+
 struct Builder<'a> {
     moment: Moment,
     tally: Tally,
@@ -107,7 +110,10 @@ impl Contents {
             database.deliveries.iter().partition(|it| it.stage == Stage::Incoming);
         others.into_iter().for_each(|delivery| builder.add_delivery(delivery));
         // These messages are newer than all that wait.
-        incoming.into_iter().for_each(|delivery| builder.publish(delivery));
+        if !incoming.is_empty() {
+            let subscribers = builder.subscribers();
+            incoming.into_iter().for_each(|delivery| builder.publish(delivery, &subscribers));
+        }
         builder.finish()
     }
 
@@ -208,21 +214,36 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Indexes the subscriptions for which messages wait, which are those above QoS 0.
+    fn subscribers(&self) -> Subscribers<'a> {
+        let mut index = Subscribers::new();
+        for (client, session) in &self.sessions {
+            for it in session.subscriptions.values().filter(|it| it.options.qos != Qos::AtMostOnce) {
+                index.get_or_insert_with(&it.filter.filter, Vec::new).push((*client, it.clone()));
+            }
+        }
+        index
+    }
+
     /// Publishes a message of QoS 2 that mosquitto has accepted but holds back. A node publishes such a message
     /// on arrival, and so takes the PUBREL for the end of the exchange.
-    fn publish(&mut self, delivery: &Delivery<'_>) {
+    fn publish(&mut self, delivery: &Delivery<'_>, subscribers: &Subscribers<'a>) {
         let publisher = self.sessions.get_mut(delivery.client).zip(PacketId::new(delivery.packet_id));
         let is_new = publisher.is_some_and(|(session, id)| session.unreleased.insert(id));
         let Some(message) = self.messages.get(&delivery.message).filter(|_| is_new) else { return };
         if message.retain() {
             self.retained.insert(message.topic().clone(), Arc::clone(message));
         }
-        for (client, session) in &mut self.sessions {
-            let matching = session.subscriptions.values().filter(|it| {
-                it.filter.filter.matches(message.topic().as_ref())
-                    && !(it.options.no_local && *client == delivery.client)
-            });
-            let matching: Vec<_> = matching.collect();
+        let mut receivers: BTreeMap<&[u8], Vec<&Subscription>> = BTreeMap::new();
+        subscribers.for_each_match(message.topic().as_ref(), |found| {
+            for (client, it) in
+                found.iter().filter(|(client, it)| !(it.options.no_local && *client == delivery.client))
+            {
+                receivers.entry(client).or_default().push(it);
+            }
+        });
+        for (client, matching) in receivers {
+            let Some(session) = self.sessions.get_mut(client) else { continue };
             let qos = matching.iter().map(|it| it.options.qos.min(message.qos())).max();
             let Some(qos) = qos.filter(|qos| *qos != Qos::AtMostOnce) else { continue };
             session.queue.push(Queued {
@@ -238,8 +259,8 @@ impl<'a> Builder<'a> {
 
     fn finish(self) -> Contents {
         let Self { moment, mut tally, mut retained, sessions, .. } = self;
-        // Topics with `$` are the node's own, and an empty payload removes a retained message.
-        tally.invalid += retained.extract_if(.., |topic, _| topic.as_ref().is_dollar()).count();
+        // Reserved topics are the node's own, and an empty payload removes a retained message.
+        tally.invalid += retained.extract_if(.., |topic, _| topic.as_ref().is_reserved()).count();
         retained.retain(|_, message| !message.payload().is_empty());
         (tally.retained, tally.sessions) = (retained.len(), sessions.len());
         let retained = retained.into_iter();

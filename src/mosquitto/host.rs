@@ -27,6 +27,11 @@ pub trait Host {
 
     /// Whether a listener can have an IPv6 address.
     fn has_ipv6(&self) -> bool;
+
+    /// The addresses of a network interface, in the system's order; none if it is unknown.
+    fn interface(&self, _name: &str) -> Vec<IpAddr> {
+        Vec::new()
+    }
 }
 
 /// The real machine.
@@ -57,5 +62,10 @@ impl Host for ThisHost {
 
     fn has_ipv6(&self) -> bool {
         TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
+    }
+
+    fn interface(&self, name: &str) -> Vec<IpAddr> {
+        let all = if_addrs::get_if_addrs().into_iter().flatten();
+        all.filter(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.ip()).collect()
     }
 }

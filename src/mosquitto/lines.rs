@@ -1,5 +1,6 @@
 //! The lines of a `mosquitto.conf` and of the files that it includes, and the notes about them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::visible::visible;
 
 use super::host::Host;
+use super::launch::Version;
 
 /// Longest option name that is shown. A longer word may be a stray secret.
 const OPTION_CHARS_MAX: usize = 40;
@@ -32,7 +34,7 @@ pub enum Weight {
 pub struct Note {
     /// The consequence.
     pub weight: Weight,
-    /// The file and the line's number.
+    /// The file and the line's number, which is 0 for the file as a whole.
     pub(super) place: (Arc<Path>, usize),
     pub(super) subject: String,
     pub(super) text: String,
@@ -42,14 +44,15 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { weight, place: (file, number), subject, text } = self;
         let weight = if *weight == Weight::Missing { "missing" } else { "note" };
-        f.write_str(&visible(&format!("{weight}: {}:{number}: {subject}: {text}", file.display())))
+        let number = if *number == 0 { String::new() } else { format!(":{number}") };
+        f.write_str(&visible(&format!("{weight}: {}{number}: {subject}: {text}", file.display())))
     }
 }
 
 /// One option with its value.
 #[derive(Clone)]
 pub(super) struct Line {
-    file: Arc<Path>,
+    pub(super) file: Arc<Path>,
     number: usize,
     pub(super) option: String,
     /// The rest of the line.
@@ -57,6 +60,11 @@ pub(super) struct Line {
 }
 
 impl Line {
+    /// A stand-in for something that the file does not say, such as a default or a flag.
+    pub(super) fn implied(file: &Path, option: &str, value: &str) -> Self {
+        Self { file: file.into(), number: 0, option: option.to_owned(), value: value.to_owned() }
+    }
+
     pub(super) fn note(&self, weight: Weight, text: &str) -> Note {
         Note {
             weight,
@@ -89,10 +97,23 @@ impl Line {
         }
     }
 
-    /// The value as a number, moved into `range`.
-    pub(super) fn number(&self, range: RangeInclusive<i64>) -> Result<i64, ImportError> {
-        let number: i64 = self.word().parse().map_err(|_| self.error("expected a number"))?;
-        Ok(number.clamp(*range.start(), *range.end()))
+    /// The value as a number, moved into `range`. Before 2.1 mosquitto ignores what follows the digits, so `10MB` is 10.
+    /// From 2.1 on it reads `0x10` as hexadecimal and `010` as octal.
+    pub(super) fn number(&self, version: Version, range: RangeInclusive<i64>) -> Result<i64, ImportError> {
+        let word = self.word().to_ascii_lowercase();
+        let number = match word.strip_prefix("0x") {
+            _ if version < Version::V2_1 => {
+                word.split(|c: char| !matches!(c, '0'..='9' | '-' | '+')).next().unwrap_or_default().parse()
+            }
+            Some(digits) => i64::from_str_radix(digits, 16),
+            None => i64::from_str_radix(&word, if word.starts_with('0') { 8 } else { 10 }),
+        };
+        Ok(number.map_err(|_| self.error("expected a number"))?.clamp(*range.start(), *range.end()))
+    }
+
+    pub(super) fn port(&self, version: Version) -> Result<u16, ImportError> {
+        let number = self.number(version, i64::MIN..=i64::MAX).ok();
+        number.and_then(|it| u16::try_from(it).ok()).ok_or_else(|| self.error("expected a port"))
     }
 
     pub(super) fn text(&self) -> Result<&str, ImportError> {
@@ -102,6 +123,38 @@ impl Line {
     /// The value as a path. `directory` is mosquitto's working directory.
     pub(super) fn path(&self, directory: &Path) -> Result<PathBuf, ImportError> {
         Ok(directory.join(self.text()?))
+    }
+}
+
+/// The last line of each option, which is the one in force.
+#[derive(Clone, Default)]
+pub(super) struct Options(BTreeMap<String, Line>);
+
+impl Options {
+    pub(super) fn set(&mut self, name: &str, line: &Line) {
+        self.0.insert(name.to_owned(), line.clone());
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Line> {
+        self.0.get(name)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Line)> {
+        self.0.iter().map(|(name, line)| (name.as_str(), line))
+    }
+
+    /// The first word of an option's value; empty if it is not set.
+    pub(super) fn word(&self, name: &str) -> &str {
+        self.get(name).map_or("", Line::word)
+    }
+
+    pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, ImportError> {
+        self.get(name).map(Line::flag).transpose()
+    }
+
+    /// The line of a switch, if it is on.
+    pub(super) fn on(&self, name: &str) -> Result<Option<&Line>, ImportError> {
+        Ok(if self.flag(name)? == Some(true) { self.get(name) } else { None })
     }
 }
 

@@ -3,21 +3,32 @@
 //!
 //! A node never calls this module. Password hashes and ACL files, which a node reads itself, are in `auth`.
 
+mod access;
+mod addresses;
+mod certificates;
 mod contents;
 mod database;
+mod draft;
+mod general;
+mod go_auth;
 mod host;
+mod launch;
 mod lines;
+mod listener;
 mod passwords;
 mod process;
 mod setup;
 mod translation;
+mod unsupported;
 
 pub use contents::{Contents, Tally};
 pub use database::{Database, DatabaseError};
+pub use draft::CopiedFile;
 pub use host::{Host, ThisHost};
+pub use launch::{Launch, Version};
 pub use lines::{ImportError, Note, Weight};
-pub use process::Running;
-pub use translation::{CopiedFile, Target, Translation};
+pub use process::{Program, Running};
+pub use translation::{Target, Translation};
 
 #[cfg(test)]
 mod tests;

@@ -1,2 +1,3 @@
 mod database;
 mod translation;
+mod versions;

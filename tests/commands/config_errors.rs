@@ -293,6 +293,18 @@ fn listener_keys_must_fit_its_type() {
         ),
         ("type = \"unix\"", "1: listener.0.bind: is missing: the path of the socket"),
         (
+            "interface = \"lo\"",
+            "2: listener.0.interface: needs 0.0.0.0 or [::] in bind, which chooses between IPv4 and IPv6",
+        ),
+        (
+            "bind = \"0.0.0.0:1\"\ninterface = \"none\"",
+            "3: listener.0.interface: no interface \"none\" has an IPv4 address",
+        ),
+        (
+            "ipv6_only = true",
+            "2: listener.0.ipv6_only: needs a TCP port on an IPv6 address, such as bind = \"[::]:1883\"",
+        ),
+        (
             "type = \"unix\"\nmode = 660",
             "3: listener.0.mode: expected octal digits in quotes, such as \"660\"",
         ),

@@ -37,6 +37,7 @@ impl Entry {
     /// The key's line, with the keys that it needs in its section.
     fn lines(&self) -> String {
         let needed = match self.key().as_str() {
+            "listener.interface" => "bind = \"0.0.0.0:1883\"",
             "listener.path" | "listener.allowed_origins" => "type = \"ws\"",
             "listener.mode" => "type = \"unix\"\nbind = \"mqtt.sock\"",
             "listener.forwarded_header" => "type = \"ws\"\nforwarded_from = [\"127.0.0.1\"]",

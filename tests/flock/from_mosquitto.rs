@@ -43,7 +43,8 @@ impl Machine {
         // Started by root, mosquitto would change to a user who cannot read the test's directory.
         terminal.save("mosquitto.conf", &format!("{config}user root\n"));
         let certificates = if config.contains("certfile") { "make_certificates" } else { "" };
-        terminal.run(&format!("set -e; source ./probes.bash; make_passwords; {certificates}"));
+        let chains = if config.contains("site.crt") { "; make_chains" } else { "" };
+        terminal.run(&format!("set -e; source ./probes.bash; make_passwords; {certificates}{chains}"));
         Self { terminal, ports, http, config: config.to_owned() }
     }
 
@@ -140,6 +141,61 @@ fn devices_notice_nothing_but_a_reconnect() {
     let output = Command::new(script).args([PROGRAM, "--devices", "40", "--seconds", "0"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_has(&String::from_utf8_lossy(&output.stdout), "no difference; 40 devices");
+}
+
+#[test]
+fn generated_configurations_behave_as_before() {
+    let namespace = Command::new("unshare").args(["--net", "--map-root-user", "true"]).output();
+    if !rustix::process::geteuid().is_root() && !namespace.is_ok_and(|it| it.status.success()) {
+        return crate::support::skip("a network namespace needs root");
+    }
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/compare-mosquitto");
+    let output = Command::new(script).args([PROGRAM, "--seeds", "30"]).output().unwrap();
+    let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{report}");
+    assert_has(&report, ", 0 different");
+}
+
+#[test]
+fn a_probe_that_differs_in_the_rehearsal_leaves_mosquitto_running() {
+    let base = "listener PORT1 127.0.0.1\npersistence true\n";
+    let machine = Machine::new(base);
+    let mut mosquitto = machine.start_mosquitto("mosquitto.conf");
+    // mosquitto has never read this edit.
+    machine.terminal.save("mosquitto.conf", &format!("{base}allow_anonymous true\n"));
+    let report = machine.terminal.fail(&format!("{IMPORT} --to new --take-over"));
+    assert_has(&report, "an anonymous client is refused at mosquitto, and is admitted at the node");
+    assert!(is_running(&mut mosquitto));
+    assert_eq!(machine.terminal.run("ls new"), "");
+}
+
+#[test]
+fn a_node_that_differs_or_fails_gives_way_to_mosquitto_again() {
+    /// Ends the mosquitto that the import has started.
+    struct Restarted<'a>(&'a Terminal);
+    impl Drop for Restarted<'_> {
+        fn drop(&mut self) {
+            self.0.run("kill -9 $(cat mosquitto.pid); true");
+        }
+    }
+    let machine = Machine::new(
+        "listener PORT1 127.0.0.1\nallow_anonymous true\npersistence true\npid_file mosquitto.pid\n",
+    );
+    let mut mosquitto = machine.start_mosquitto("mosquitto.conf");
+    let _restarted = Restarted(&machine.terminal);
+    let _occupant = TcpListener::bind(machine.ports[2]).unwrap();
+    machine.probe("mosquitto", "pub -p PORT1 -t lamp -m on -r => ok");
+    for (variable, cause) in [
+        ("FLOCKMQ__LISTENER__0__BIND=127.0.0.1:PORT2", "is admitted at mosquitto, and finds no listener"),
+        ("FLOCKMQ__CLUSTER__LISTEN=127.0.0.1:PORT3", "cluster.listen"),
+    ] {
+        let report = machine.terminal.fail(&format!("{variable} {IMPORT} --to new --take-over"));
+        assert_has(&report, cause);
+        assert_has(&report, "mosquitto runs again");
+        assert!(!is_running(&mut mosquitto));
+        machine.probe("mosquitto", "get -p PORT1 -t lamp -C 1 => lamp=on ok");
+        machine.terminal.run("test -d new/data && rm -r new");
+    }
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod balancer;
 mod bans;
 mod bench;
 mod black_box;
+mod bridge_state;
 mod bridges;
 mod check_config;
 #[path = "../clients/mod.rs"]

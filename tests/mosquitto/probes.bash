@@ -59,3 +59,22 @@ make_certificates() {
     openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -revoke bob.crt
     openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -gencrl -crldays 2 -out revoked.pem
 }
+
+# After make_certificates: a public root whose intermediate has certified the site and a stranger, and a device whose
+# certificate has X.509 version 1 before OpenSSL 3.2.
+make_chains() {
+    local new=(openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -config request.cnf)
+    "${new[@]}" -x509 -subj /CN=root -addext basicConstraints=CA:true -keyout root.key -out root.crt
+    "${new[@]}" -x509 -subj /CN=public -addext basicConstraints=CA:true -CA root.crt -CAkey root.key \
+        -keyout public.key -out public.crt
+    for name in site stranger; do
+        "${new[@]}" -x509 -subj "/CN=$name" -addext subjectAltName=IP:127.0.0.1 -CA public.crt -CAkey public.key \
+            -keyout "$name.key" -out "$name.crt"
+    done
+    "${new[@]}" -new -subj /CN=lamp -keyout lamp.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out lamp.crt
+    cat site.crt public.crt >fullchain.pem
+    cat ca.crt public.crt >mixed.pem
+    cat mixed.pem root.crt >all.pem
+    # The root has no hashed name, so OpenSSL does not find it.
+    mkdir hashed && cp ca.crt public.crt hashed && openssl rehash hashed && cp root.crt hashed
+}

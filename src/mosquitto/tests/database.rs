@@ -142,7 +142,7 @@ fn messages_that_a_node_cannot_keep_are_counted() {
     file.message(2, "expired", b"x", NOW_SECONDS - 5, &[]);
     file.message(3, "wild/#", b"x", 0, &[]);
     file.message(4, "alias", b"x", 0, &[3, 0x23, 0, 1]);
-    file.message(5, "$own", b"x", 0, &[]);
+    file.message(5, "$SYS/own", b"x", 0, &[]);
     file.client("c", "", NEVER, 0);
     for key in 1..=6 {
         file.retained(key);
@@ -153,6 +153,22 @@ fn messages_that_a_node_cannot_keep_are_counted() {
     let expected = "1 retained messages, 1 sessions, 0 subscriptions, 1 waiting messages; \
         1 expired entries left out; 1 messages of QoS 0 left out; 3 invalid entries left out";
     assert_eq!(file.import(None).0.to_string(), expected);
+}
+
+/// Comparing each message with each session would take 900 million steps.
+#[test]
+fn many_unfinished_publishes_each_find_their_subscriber() {
+    const COUNT: u16 = 30_000;
+    let mut file = File::new();
+    for number in 0..COUNT {
+        let client = number.to_string();
+        file.message(number.into(), &format!("to/{}", (number + 1) % COUNT), b"x", 0, &[]);
+        file.client(&client, "", NEVER, 0);
+        file.subscription(&client, &format!("to/{number}"), 0);
+        file.subscription(&client, &format!("+/{number}"), 0);
+        file.delivery(&client, number.into(), 9, [2, 7, 0]);
+    }
+    assert_eq!(file.contents(None).tally.waiting, usize::from(COUNT));
 }
 
 #[test]

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 use proptest::test_runner::RngSeed;
 
-use crate::mosquitto::setup::{REMARKS, SWITCHES};
-use crate::mosquitto::{Host, ImportError, Target, Translation};
+use crate::mosquitto::setup::{GENERAL, OF_LISTENER, SECURITY};
+use crate::mosquitto::unsupported::{REMARKS, SWITCHES};
+use crate::mosquitto::{Host, ImportError, Launch, Target, Translation};
 
 const USER: &str = "ann:$6$AAAAAAAAAAAAAAAA$\
     AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA==";
@@ -40,11 +41,19 @@ impl Host for Files<'_> {
 }
 
 fn translate(text: &str, others: &[(&str, &str)]) -> Result<Translation, ImportError> {
+    translate_launched(text, others, &Launch::default())
+}
+
+pub(super) fn translate_launched(
+    text: &str,
+    others: &[(&str, &str)],
+    launch: &Launch,
+) -> Result<Translation, ImportError> {
     let files =
         [&[("m.conf", text)], others, &[("/m/passwd", USER), ("/m/acl", "user ann\ntopic a")]].concat();
     let http = [8080, 8081].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let target = Target { directory: Some(Path::new("/new")), http: &http };
-    Translation::new(&Files(&files), Path::new("m.conf"), Path::new("/m"), target)
+    Translation::of_launch(&Files(&files), Path::new("m.conf"), Path::new("/m"), target, launch)
 }
 
 fn config(text: &str) -> toml::Table {
@@ -52,13 +61,13 @@ fn config(text: &str) -> toml::Table {
 }
 
 /// Each listener as `type bind`.
-fn listeners(config: &toml::Table) -> Vec<String> {
+pub(super) fn listeners(config: &toml::Table) -> Vec<String> {
     let shown =
         |it: &toml::Value| format!("{} {}", it["type"].as_str().unwrap(), it["bind"].as_str().unwrap());
     config["listener"].as_array().unwrap().iter().map(shown).collect()
 }
 
-fn notes(translation: &Translation) -> String {
+pub(super) fn notes(translation: &Translation) -> String {
     translation.notes.iter().map(|note| format!("{note}\n")).collect()
 }
 
@@ -97,7 +106,6 @@ fn a_listener_that_would_be_less_protected_is_left_out() {
         "certfile a\nkeyfile b\nrequire_certificate true\ncapath c",
         "require_certificate true",
         "protocol http_api",
-        "acl_file other",
     ] {
         let text = format!(
             "per_listener_settings true\nlistener 1 hub\npassword_file passwd\nacl_file acl\nlistener 2\n{lines}"
@@ -126,8 +134,8 @@ fn limits_keep_their_meaning() {
     check("max_inflight_messages 0", "max_inflight", "65535");
     check("max_queued_messages -1", "max_queue", "10000000");
     check("message_size_limit 0", "max_packet_size", "268435456");
-    check("max_packet_size 2000\nmessage_size_limit 0", "max_packet_size", "2000");
-    check("message_size_limit 1000", "max_packet_size", "5096");
+    check("max_packet_size 2000\nmessage_size_limit 0", "max_packet_size", "2002");
+    check("message_size_limit 1000", "max_payload_size", "1000");
     check("persistent_client_expiration 2m", "session_expiry_max", "\"5184000s\"");
     check("persistent_client_expiration 999y", "session_expiry_max", "\"4294967294s\"");
 }
@@ -191,6 +199,14 @@ fn a_wrong_line_stops_the_import() {
 fn the_manual_names_every_option_without_a_counterpart() {
     let page = include_str!("../../../docs/from-mosquitto.md");
     for option in REMARKS.iter().flat_map(|(options, _)| *options).chain(SWITCHES.iter().map(|it| &it.0)) {
+        assert!(page.contains(&format!("`{option}")), "{option}");
+    }
+}
+
+#[test]
+fn the_manual_names_every_option_that_is_translated() {
+    let page = include_str!("../../../docs/from-mosquitto.md");
+    for option in [GENERAL, OF_LISTENER, SECURITY].iter().flat_map(|list| list.split(' ')) {
         assert!(page.contains(&format!("`{option}")), "{option}");
     }
 }

@@ -33,6 +33,10 @@ impl Settings {
         if !id.starts_with(&self.client_id_prefix) {
             return broken(ReasonCode::NotAuthorized, "client_id_prefix");
         }
+        let is_longer = !(1..=self.keep_alive_max).contains(&connect.keep_alive);
+        if self.longer_keep_alive_refused && is_longer && connect.version != ProtocolVersion::V5 {
+            return broken(ReasonCode::ClientIdentifierNotValid, "keep_alive_too_long");
+        }
         if connect.will.as_ref().is_some_and(|will| !self.takes_payload(will.payload)) {
             let reason = by_version(ReasonCode::PacketTooLarge, ReasonCode::NotAuthorized);
             return broken(reason, "will_too_large");

@@ -41,6 +41,8 @@ pub struct Settings {
     /// Longest keep alive in seconds: a longer one (or none) is replaced by it for MQTT 5 clients
     /// [MQTT5-3.2.2-21]. 65,535 leaves every client its own choice.
     pub keep_alive_max: u16,
+    /// Whether a client of MQTT 3 is refused if it asks for more than `keep_alive_max`, or for no Keep Alive.
+    pub longer_keep_alive_refused: bool,
     /// Largest packet taken from a client, and announced as Maximum Packet Size.
     pub packet_size_max: u32,
     /// Topic aliases that a client may set [MQTT5-3.2.2.3.8].
@@ -111,6 +113,7 @@ impl Default for Settings {
             session_expiry_max: None,
             keep_alive_min: 0,
             keep_alive_max: u16::MAX,
+            longer_keep_alive_refused: false,
             // Large enough for firmware images and the device lists that bridges retain. Memory is allocated
             // only as bytes arrive.
             packet_size_max: 16 << 20,

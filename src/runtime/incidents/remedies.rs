@@ -57,6 +57,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "version_not_allowed" => {
             "set the client to a version of MQTT that is in mqtt.versions, or add its version there"
         }
+        "keep_alive_too_long" => "give the client a Keep Alive from 1 to mqtt.max_keep_alive",
         "empty_client_id" => "give the client an identifier, or set mqtt.allow_zero_length_clientid = true",
         "client_id_prefix" => "give the client an identifier that begins with mqtt.client_id_prefix",
         "user_name_missing" => "give the client a user name: mqtt.use_username_as_clientid needs one",

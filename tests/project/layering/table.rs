@@ -99,6 +99,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("node"),
             all("mosquitto"),
+            only("server", SETTINGS),
             all("config"),
             all("auth"),
             all("codec"),
@@ -135,6 +136,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "mosquitto",
         &[
+            all("tls"),
             all("auth"),
             all("storage"),
             all("session"),

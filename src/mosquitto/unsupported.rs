@@ -1,0 +1,88 @@
+//! The options of mosquitto without a counterpart, and their notes.
+
+use super::lines::{ImportError, Line, Note, Weight};
+
+/// Options that clients do not depend on, and the reason for each group.
+pub(super) const REMARKS: &[(&[&str], &str)] = &[
+    (&["user"], "a node runs as the user who starts it"),
+    (&["pid_file"], "a node writes no such file"),
+    (
+        &["log_dest", "log_facility", "log_timestamp", "log_timestamp_format", "websockets_log_level"],
+        "a node logs to stderr, in its own format",
+    ),
+    (&["log_type"], "a node logs by level: see log.level"),
+    (&["autosave_interval", "autosave_on_changes"], "a node stores every change before it acknowledges it"),
+    (&["memory_limit"], "a node derives its limits from the machine and its cgroup"),
+    (&["include_dir"], "mosquitto ignores this option in an included file"),
+    (
+        &[
+            "retry_interval",
+            "store_clean_interval",
+            "trace_level",
+            "trace_output",
+            "ffdc_output",
+            "max_log_entries",
+        ],
+        "mosquitto ignores this option too",
+    ),
+    (
+        &["set_tcp_nodelay", "retain_expiry_interval", "packet_buffer_size", "websockets_headers_size"],
+        "a node needs no such setting",
+    ),
+];
+
+/// Switches: the value that a node behaves as, and the consequence of the other one.
+pub(super) const SWITCHES: &[(&str, bool, &str)] = &[
+    ("upgrade_outgoing_qos", false, "a message is never delivered above the QoS of its publisher"),
+    ("queue_qos0_messages", false, "messages of QoS 0 do not wait for offline clients"),
+    ("enable_control_api", false, "a node has an HTTP API instead of $CONTROL topics"),
+    ("disable_client_cert_date_checks", false, "expired client certificates are refused"),
+    (
+        "check_retain_source",
+        false,
+        "a retained message stays when its publisher loses the right to its topic",
+    ),
+    ("auth_plugin_deny_special_chars", true, "a name with + or # gets no rights through %u or %c"),
+];
+
+/// The options of a bridge, besides those that begin with `bridge_`, `remote_` or `local_`.
+const BRIDGE: &[&str] = &[
+    "connection",
+    "address",
+    "addresses",
+    "cleansession",
+    "clientid",
+    "idle_timeout",
+    "keepalive_interval",
+    "notification_topic",
+    "notifications",
+    "notifications_local_only",
+    "password",
+    "restart_timeout",
+    "round_robin",
+    "start_type",
+    "threshold",
+    "topic",
+    "try_private",
+    "username",
+];
+
+/// The note for an option without a counterpart; `None` if a node does what the line says.
+pub(super) fn explain(line: &Line) -> Result<Option<Note>, ImportError> {
+    let option = line.option.as_str();
+    if let Some((_, usual, text)) = SWITCHES.iter().find(|(name, ..)| *name == option) {
+        return Ok((line.flag()? != *usual).then(|| line.note(Weight::Missing, text)));
+    }
+    let is_bridge =
+        BRIDGE.contains(&option) || ["bridge_", "remote_", "local_"].iter().any(|it| option.starts_with(it));
+    let text = match (option, REMARKS.iter().find(|(options, _)| options.contains(&option))) {
+        ("log_dest", _) if line.word() == "topic" => "a node publishes no log below $SYS/broker/log",
+        (_, Some((_, text))) => return Ok(Some(line.note(Weight::Remark, text))),
+        _ if is_bridge => {
+            "a node opens no bridges; a mosquitto that keeps the bridge can connect to the node"
+        }
+        ("http_dir", _) => "a listener serves no files",
+        _ => "the option is unknown",
+    };
+    Ok(Some(line.note(Weight::Missing, text)))
+}

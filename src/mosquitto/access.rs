@@ -142,7 +142,9 @@ fn of_file(draft: &mut Draft<'_>, line: &Line) -> Result<Provider, ImportError> 
         });
     }
     let wrong = |(number, error)| ImportError(format!("{}:{number}: {error}", path.display()));
-    let asks_for_user = AclFile::parse(&text).map_err(wrong)?.asks_for_user();
+    // Even the topics before the first `user` line depend on the name: they are for clients that give none.
+    let has_topics = text.lines().any(|line| line.trim_ascii().starts_with("topic"));
+    let asks_for_user = AclFile::parse(&text).map_err(wrong)?.asks_for_user() || has_topics;
     Ok(Provider { acl_file: Some(draft.copy(line, "acl", text)?), asks_for_user, ..Provider::default() })
 }
 

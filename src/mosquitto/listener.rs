@@ -8,6 +8,8 @@ use super::launch::Launch;
 use super::lines::{ImportError, Options};
 use super::setup::{Listener, Setup};
 
+const UNLIMITED: &str = "mosquitto does not apply this limit to WebSocket, so neither does the node";
+
 /// A listener that is carried over, with the keys of its sections.
 pub(super) struct Carried<'a> {
     pub(super) origin: &'a Listener,
@@ -43,9 +45,13 @@ impl<'a> Carried<'a> {
         if let Some(line) = options.get("max_connections")
             && let count @ 1.. = line.number(draft.version, 0..=COUNT_MAX)?
         {
-            keys.insert("max_connections", count.to_string());
-            if 1 < binds.len() {
-                keys.insert("connection_group", quoted(&format!("listener-{number}")));
+            if origin.has_libwebsockets(draft.version) {
+                draft.remark(line, UNLIMITED);
+            } else {
+                keys.insert("max_connections", count.to_string());
+                keys.extend(
+                    (1 < binds.len()).then(|| ("connection_group", quoted(&format!("listener-{number}")))),
+                );
             }
         }
         let mut mqtt = limits(draft, options)?;
@@ -53,8 +59,7 @@ impl<'a> Carried<'a> {
             setup.general.get("max_packet_size").filter(|_| origin.has_libwebsockets(draft.version))
         {
             mqtt.insert("max_packet_size", PACKET_BYTES_MAX.to_string());
-            draft
-                .remark(line, "mosquitto does not apply this to WebSocket, so those listeners have no limit");
+            draft.remark(line, UNLIMITED);
         }
         Ok(Self { origin, binds, auth: Keys::new(), keys, tls, mqtt })
     }

@@ -124,8 +124,15 @@ impl Setup {
 
     fn take(&mut self, line: &Line, cursor: &mut Cursor) -> Result<(), ImportError> {
         let is_per_listener = self.general.on("per_listener_settings")?.is_some();
-        let listener = &mut self.listeners[cursor.listener];
         let option = line.option.as_str();
+        let is_of_listener = is_among(OF_LISTENER, option) || (is_per_listener && is_among(SECURITY, option));
+        // mosquitto keeps a pointer to the listener, which a listener of an included file can invalidate.
+        if is_of_listener && (1..self.listeners.len() - 1).contains(&cursor.listener) {
+            let text =
+                "mosquitto may lose this option, because include_dir stands between it and its listener";
+            self.notes.push(line.note(Weight::Missing, text));
+        }
+        let listener = &mut self.listeners[cursor.listener];
         if let Some(key) = option.strip_prefix("plugin_opt_").or_else(|| option.strip_prefix("auth_opt_")) {
             match cursor.plugin {
                 Some(plugin) => self.plugins[plugin].options.set(key, line),
@@ -174,8 +181,7 @@ impl Setup {
             "per_listener_settings" if is_per_listener && !line.flag()? => {
                 return Err(line.error("an earlier line says true: remove one of the two"));
             }
-            _ if is_among(OF_LISTENER, option) => listener.options.set(option, line),
-            _ if is_among(SECURITY, option) && is_per_listener => listener.options.set(option, line),
+            _ if is_of_listener => listener.options.set(option, line),
             _ if is_among(SECURITY, option) || is_among(GENERAL, option) => self.general.set(option, line),
             _ => self.notes.extend(unsupported::explain(line)?),
         }

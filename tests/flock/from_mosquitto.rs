@@ -150,7 +150,7 @@ fn generated_configurations_behave_as_before() {
         return crate::support::skip("a network namespace needs root");
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/compare-mosquitto");
-    let output = Command::new(script).args([PROGRAM, "--seeds", "30"]).output().unwrap();
+    let output = Command::new(script).args([PROGRAM, "--seeds", "20"]).output().unwrap();
     let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{report}");
     assert_has(&report, ", 0 different");

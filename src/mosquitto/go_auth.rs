@@ -132,7 +132,8 @@ impl Backend<'_> {
 
     /// The host and port, as a URL has them.
     fn authority(&self, port: &str) -> String {
-        let (host, port) = (self.value("host", "localhost"), self.value("port", port));
+        let host = self.get("host").filter(|line| !line.value.starts_with('/'));
+        let (host, port) = (host.map_or("localhost", |line| &line.value), self.value("port", port));
         if host.contains(':') && !host.starts_with('[') {
             format!("[{host}]:{port}")
         } else {
@@ -162,21 +163,18 @@ impl Backend<'_> {
 
     fn sql(&self, draft: &mut Draft<'_>) -> Result<Keys, Obstacle> {
         let is_postgres = self.name == "postgres";
-        let socket = self.get("protocol").filter(|line| line.value == "unix");
-        if let Some(line) = socket.or(self.get("host").filter(|line| line.value.starts_with('/'))) {
-            return left_out(line, "a source needs the TCP port of its database");
-        }
+        let socket = self.get("socket").filter(|_| self.value("protocol", "") == "unix");
+        let socket = socket.or(self.get("host").filter(|line| line.value.starts_with('/')));
         let mode = self.value("sslmode", if is_postgres { "verify-full" } else { "false" });
-        let has_tls = !matches!(mode, "disable" | "false");
+        let has_tls = socket.is_none() && !matches!(mode, "disable" | "false");
         if let Some(line) =
             self.get("sslmode").filter(|_| has_tls && !is_among("verify-full true custom", mode))
         {
             draft.missing(line, UNVERIFIED);
         }
-        let query = match (has_tls, is_postgres) {
-            (false, _) => "",
-            (true, true) => "?sslmode=require",
-            (true, false) => "?require_ssl=true",
+        let query = match socket {
+            Some(line) => format!("?socket={}", escaped(&line.value)),
+            None => format!("?sslmode={}", if has_tls { "require" } else { "disable" }),
         };
         let [user, database] = [self.need("user")?, self.need("dbname")?].map(|line| escaped(&line.value));
         let authority = self.authority(if is_postgres { "5432" } else { "3306" });
@@ -193,7 +191,7 @@ impl Backend<'_> {
             ("superuser_query", self.get("superquery").filter(|_| self.checks("superuser"))),
         ];
         for (key, line) in queries {
-            keys.extend(line.map(|line| (key, quoted(&with_placeholders(&line.value, is_postgres)))));
+            keys.extend(line.map(|line| (key, quoted(&line.value))));
         }
         keys.extend(self.password(draft, "password"));
         Ok(keys)
@@ -271,33 +269,6 @@ impl Backend<'_> {
     }
 }
 
-/// Replaces the parameters of a query, which are the user name and the access. Quoted text stays.
-fn with_placeholders(query: &str, is_postgres: bool) -> String {
-    const NAMES: [&str; 2] = ["${username}", "${access}"];
-    let (mut text, mut quote, mut unused) = (String::new(), None, NAMES.into_iter());
-    let mut chars = query.chars().peekable();
-    while let Some(c) = chars.next() {
-        let name = match (quote, c) {
-            (None, '$') if is_postgres => {
-                chars.next_if(|it| matches!(it, '1' | '2')).map(|it| NAMES[usize::from(it == '2')])
-            }
-            (None, '?') if !is_postgres => unused.next(),
-            _ => None,
-        };
-        match name {
-            Some(name) => text.push_str(name),
-            None => text.push(c),
-        }
-        match (quote, c) {
-            (None, '\'' | '"' | '`') => quote = Some(c),
-            (Some(_), '\\') if !is_postgres => text.extend(chars.next()),
-            (Some(open), _) if open == c => quote = None,
-            _ => {}
-        }
-    }
-    text
-}
-
 /// Rewrites an ACL file of go-auth, in which the topics before the first user are patterns for everybody.
 fn acl_of_mosquitto(line: &Line, text: &str) -> Result<String, Obstacle> {
     let (mut rules, mut has_user) = (String::new(), false);
@@ -321,7 +292,7 @@ fn acl_of_mosquitto(line: &Line, text: &str) -> Result<String, Obstacle> {
     Ok(rules)
 }
 
-/// A user or database name as a part of a URL.
+/// A name or a path as a part of a URL.
 fn escaped(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'-');
     utf8_percent_encode(text, RESERVED).to_string()

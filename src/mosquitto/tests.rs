@@ -1,3 +1,4 @@
 mod database;
+mod plugins;
 mod translation;
 mod versions;

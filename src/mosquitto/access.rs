@@ -73,7 +73,14 @@ pub(super) fn translate(
     // mosquitto lets any user resume any session.
     auth.insert("bind_sessions", false.to_string());
     if has_acl_file || !sources.is_empty() {
-        auth.extend([("subscribe", quoted("grant")), ("forbidden_will", quoted("drop"))]);
+        auth.insert("forbidden_will", quoted("drop"));
+    }
+    if has_acl_file {
+        auth.insert("subscribe", quoted("grant"));
+        for (number, _) in plugins.iter().filter(|(_, it)| !it.sources.is_empty()) {
+            let text = "with an ACL file on any listener every subscription is granted, and gets what its client may read";
+            draft.missing(&setup.plugins[*number].line, text);
+        }
     }
     if plugins.values().any(|provider| provider.is_incomplete) {
         auth.insert("no_match", quoted("deny"));
@@ -119,9 +126,16 @@ fn of_listener(
     let origin = listener.origin;
     let is_guarded =
         all().any(|it| has_users(it) || it.is_incomplete) || origin.options.get("psk_file").is_some();
-    let by_default = origin.is_local_only || (draft.version < Version::V2_0 && !is_guarded);
+    let by_default = origin.is_open_by_default || (draft.version < Version::V2_0 && !is_guarded);
     let allow_anonymous = origin.options.flag("allow_anonymous")?.unwrap_or(by_default)
         && !all().any(|it| it.refuses_anonymous);
+    if allow_anonymous && !origin.is_local_only && origin.options.get("allow_anonymous").is_none() {
+        let text = format!(
+            "mosquitto takes anonymous clients on port {} although no line says so, and so does the node",
+            origin.port
+        );
+        draft.remark(&origin.line, &text);
+    }
     let names = all().flat_map(|it| &it.sources).map(|source| source["name"].trim_matches('"'));
     let mut keys =
         Keys::from([("allow_anonymous", allow_anonymous.to_string()), ("sources", quoted_list(names))]);
@@ -189,6 +203,13 @@ fn dynamic_security(draft: &mut Draft<'_>, line: &Line) -> Result<Provider, Impo
     }
     if has("unsubscribe", false, "") || file["defaultACLAccess"]["unsubscribe"] != true {
         draft.missing(line, "a node lets every client unsubscribe");
+    }
+    let topics = || acls.clone().filter_map(|acl| acl["topic"].as_str());
+    if topics().any(|topic| topic.starts_with("$share/")) {
+        draft.missing(line, "rules see a shared subscription without $share/NAME/");
+    }
+    if draft.version < Version::V2_1 && topics().any(|topic| topic.contains("%u") || topic.contains("%c")) {
+        draft.missing(line, "%u and %c now stand for the client's names, as in mosquitto 2.1");
     }
     let path = draft.copy(line, "dynamic-security.json", text)?;
     let source = Keys::from([("type", quoted("file")), ("layout", quoted("dynsec")), ("path", path)]);

@@ -152,10 +152,6 @@ impl Backend<'_> {
         if let Some(line) = self.get("acl_path") {
             let rules = acl_of_mosquitto(line, &draft.read(line)?)?;
             provider.acl_file = Some(draft.create(line, "acl", rules));
-            draft.missing(
-                line,
-                "every subscription is now granted, and gets the messages that its client may read",
-            );
         }
         let text = draft.read(users)?;
         Ok(Keys::from([("type", quoted("file")), ("path", draft.copy(users, "go-auth-users", text)?)]))

@@ -13,7 +13,7 @@ use super::host::Host;
 use super::launch::Version;
 
 /// Longest option name that is shown. A longer word may be a stray secret.
-const OPTION_CHARS_MAX: usize = 40;
+const OPTION_CHARS_MAX: usize = 42;
 
 /// The reason that an import cannot go on, as one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -45,6 +45,8 @@ pub(super) struct Listener {
     pub(super) host: Option<String>,
     /// Whether mosquitto opens it on loopback because the file has no listener.
     pub(super) is_local_only: bool,
+    /// Whether it takes anonymous clients unless `allow_anonymous` says otherwise.
+    pub(super) is_open_by_default: bool,
     /// Its own options, and those of `SECURITY` that are in force for it.
     pub(super) options: Options,
     pub(super) origins: Vec<String>,
@@ -55,7 +57,7 @@ pub(super) struct Listener {
 impl Listener {
     fn new(line: Line, port: u16, host: Option<String>) -> Self {
         let (options, origins, plugins) = Default::default();
-        Self { line, port, host, is_local_only: false, options, origins, plugins }
+        Self { line, port, host, is_local_only: false, is_open_by_default: false, options, origins, plugins }
     }
 
     pub(super) fn is_websocket(&self) -> bool {
@@ -216,17 +218,21 @@ impl Setup {
             default.options.set("port", flag);
         }
         let (port, host) = (default.options.get("port"), default.options.get("bind_address"));
-        let is_local_only = !is_old && self.listeners.is_empty() && port.or(host).is_none();
+        let has_no_port = !is_old && self.listeners.is_empty() && port.or(host).is_none();
         let lines = || {
             let plugins = default.plugins.iter().map(|plugin| &self.plugins[*plugin].line);
             default.options.iter().map(|(_, line)| line).chain(plugins)
         };
         let opener = port.or(host).or_else(|| lines().find(|line| opens_default_listener(line, version)));
+        let is_local_only = has_no_port && (Version::V2_0_12 <= version || opener.is_none());
         if !is_local_only && (opener.is_some() || self.listeners.is_empty()) {
             let line = opener.unwrap_or(&default.line).clone();
             let port = port.map_or(Ok(1883), |line| line.port(version))?;
             let host = host.map(Line::text).transpose()?.map(str::to_owned);
-            self.listeners.insert(0, Listener { line, port, host, ..default });
+            // Before 2.1 mosquitto forgets the default listener when it closes each listener to anonymous clients.
+            let is_forgotten = version < Version::V2_1 && self.general.on("per_listener_settings")?.is_some();
+            let is_open_by_default = has_no_port || is_forgotten;
+            self.listeners.insert(0, Listener { line, port, host, is_open_by_default, ..default });
             return Ok(());
         }
         let text = "no listener stands before this line in its file, so mosquitto ignores it too";
@@ -235,7 +241,11 @@ impl Setup {
             let usual = flags.is_empty().then(|| Line::implied(&default.line.file, "port", "1883"));
             for line in flags.into_iter().chain(usual) {
                 let port = line.port(version)?;
-                self.listeners.push(Listener { is_local_only, ..Listener::new(line, port, None) });
+                self.listeners.push(Listener {
+                    is_local_only,
+                    is_open_by_default: true,
+                    ..Listener::new(line, port, None)
+                });
             }
         }
         Ok(())

@@ -101,6 +101,15 @@ fn is_running(process: &mut Process) -> bool {
     process.0.try_wait().expect("the process can be waited for").is_none()
 }
 
+/// Imports these options of mosquitto-go-auth, and returns the sources. The terminal keeps the files that they name.
+pub(crate) fn go_auth_sources(terminal: &Terminal, options: &[&str]) -> String {
+    let options: String = options.iter().map(|option| format!("auth_opt_{option}\n")).collect();
+    terminal.save("mosquitto.conf", &format!("listener 0 socket\nauth_plugin go-auth.so\n{options}"));
+    terminal.run(&format!("{IMPORT} --to new --http 127.0.0.1:{}", free_port()));
+    let config = terminal.read("new/flockmq.toml");
+    config.split_inclusive("\n\n").filter(|section| section.starts_with("[[auth.source]]")).collect()
+}
+
 fn check_configuration(name: &str) {
     let machine = Machine::new(&repository_file(&format!("tests/mosquitto/{name}")));
     assert_ne!(machine.lines("#> ").count(), 0, "{name} has checks");
@@ -328,4 +337,24 @@ fn a_forbidden_will_is_accepted_but_never_published() {
     Client::connect(machine.ports[0], &options("bob").user("bob", "secret").will("bob/state", b"gone", 1))
         .die();
     assert_eq!(ann.expect_message().topic, "bob/state");
+}
+
+#[test]
+fn the_files_of_go_auth_keep_their_users_and_rights() {
+    let options =
+        "auth_opt_backends files\nauth_opt_files_password_path users\nauth_opt_files_acl_path rights\n";
+    let machine = Machine::new(&format!(
+        "listener PORT1 127.0.0.1\nallow_anonymous true\nplugin go-auth.so\n{options}"
+    ));
+    let hash = "PBKDF2$sha512$100$dHdlbHZlIGJ5dGVz$jLUTnmMcoalO6zLlDbC3fXLbXkUwVCrpG+/6cOkPawI=";
+    machine.terminal.save("users", &format!("fin:{hash}\n"));
+    machine.terminal.save("rights", "topic write all/%u\nuser fin\ntopic own\ntopic subscribe news\n");
+    assert_has(&machine.terminal.run(&format!("{IMPORT} --to new")), "every subscription is granted");
+    let _node = machine.start_node(SERVE);
+    machine.probe(
+        "flockmq",
+        "pub -p PORT1 -t own -m x; pub -p PORT1 -u fin -P quill -t own -m x => refused refused",
+    );
+    let each = "for t in all/fin own all/ann news; do pub -p PORT1 -V 5 -u fin -P feather -t $t -m x; done";
+    machine.probe("flockmq", &format!("{each} => ok ok denied denied"));
 }

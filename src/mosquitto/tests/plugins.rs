@@ -55,5 +55,6 @@ fn dynamic_security_reports_what_clients_lose() {
     check("", "", &[]);
     check(r#"{"acltype": "publishClientSend", "topic": "$CONTROL/#", "allow": true}"#, "", &["$CONTROL"]);
     check(r#"{"acltype": "unsubscribePattern", "topic": "a", "allow": false}"#, "", &["unsubscribe"]);
+    check(r#"{"acltype": "subscribePattern", "topic": "$share/g/%u", "allow": true}"#, "", &["$share", "%u"]);
     check("", "password_file passwd", &["the same clients"]);
 }

@@ -19,6 +19,7 @@ fn the_default_listener_follows_version_and_flags() {
     check("1.6", "-p 7", "port 5\nbind_address hub\nlistener 1 hub", "tcp 192.0.2.1:7, tcp 192.0.2.1:1");
     check("2.0", "-p 7 --port 8", "", "tcp 127.0.0.1:7, tcp [::1]:7, tcp 127.0.0.1:8, tcp [::1]:8");
     check("2.0", "-p 7", "listener 1 hub", "tcp 192.0.2.1:1");
+    check("2.0.11", "-p 7", "socket_domain ipv4", "tcp 0.0.0.0:1883");
     check("2.0", "", "protocol websockets", "tcp 127.0.0.1:1883, tcp [::1]:1883");
     check("2.0", "", "max_qos 2\nlistener 010 hub", "tcp 192.0.2.1:10");
     check("2.1", "", "max_qos 2\nlistener 010 hub", "tcp 0.0.0.0:1883, tcp [::]:1883, tcp 192.0.2.1:8");
@@ -35,6 +36,8 @@ fn keys_follow_the_version() {
     };
     check("1.6", "listener 1", "allow_anonymous = true", true);
     check("1.6", "listener 1\npassword_file passwd", "allow_anonymous = true", false);
+    check("2.0", "per_listener_settings true\nport 1", "allow_anonymous = true", true);
+    check("2.1", "per_listener_settings true\nport 1", "allow_anonymous = true", false);
     check("2.0", "", "max_packet_size = 268435456", true);
     check("2.1", "", "max_packet_size = 2000003", true);
     check("2.0", "", "overlapping", false);

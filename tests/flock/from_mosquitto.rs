@@ -101,10 +101,13 @@ fn is_running(process: &mut Process) -> bool {
     process.0.try_wait().expect("the process can be waited for").is_none()
 }
 
-/// Imports these options of mosquitto-go-auth, and returns the sources. The terminal keeps the files that they name.
-pub(crate) fn go_auth_sources(terminal: &Terminal, options: &[&str]) -> String {
-    let options: String = options.iter().map(|option| format!("auth_opt_{option}\n")).collect();
-    terminal.save("mosquitto.conf", &format!("listener 0 socket\nauth_plugin go-auth.so\n{options}"));
+/// Imports one backend of mosquitto-go-auth, and returns its source. The terminal keeps the files that it names.
+pub(crate) fn go_auth_sources(terminal: &Terminal, backend: &str, prefix: &str, options: &str) -> String {
+    let options: String = options.split("; ").map(|option| format!("auth_opt_{prefix}_{option}\n")).collect();
+    terminal.save(
+        "mosquitto.conf",
+        &format!("listener 0 socket\nauth_plugin go-auth.so\nauth_opt_backends {backend}\n{options}"),
+    );
     terminal.run(&format!("{IMPORT} --to new --http 127.0.0.1:{}", free_port()));
     let config = terminal.read("new/flockmq.toml");
     config.split_inclusive("\n\n").filter(|section| section.starts_with("[[auth.source]]")).collect()

@@ -19,8 +19,8 @@ mod watcher;
 use std::sync::Arc;
 
 pub use certificates::{Certificates, Loaded};
-pub use client::{authorities, client_config};
 pub use chain::{Bundle, is_root};
+pub use client::{authorities, client_config};
 pub use files::FileError;
 pub use names::user_name;
 pub use nodes::{NodeConfig, explain_to_node};

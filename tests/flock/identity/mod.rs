@@ -1,6 +1,7 @@
 //! Users and permissions from `[[auth.source]]`.
 
 mod grants;
+mod imported;
 mod no_way_around;
 mod service;
 mod stores;

@@ -39,6 +39,7 @@ fn slapd_serves_users_and_groups_through_outages() {
         site.configure(&wrong);
         assert_eq!(site.refusal("fin", "feather"), UNAVAILABLE, "{wrong}");
     }
+    super::imported::check(&site, &server);
     site.check_next_source(config);
     site.check_client_identifier(config);
     site.check_tls(&server, &config.replace("ldap://", "ldaps://"));

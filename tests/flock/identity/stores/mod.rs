@@ -1,6 +1,7 @@
 //! Sources that store users. Each server has one test in several steps, so that it is set up only once.
 
 mod files;
+mod imported;
 #[cfg(feature = "ldap")]
 mod ldap;
 mod redis;

@@ -76,6 +76,7 @@ fn check_go_auth(site: &Site, server: &Server) {
     site.check_client_identifier(&go_auth.config);
     site.configure(&with(&go_auth.config, "hash = 'plain'"));
     site.check_refused(["ann:su", "common", "fin:sacls"].map(|name| (name, "true")));
+    super::imported::check(site, server);
 }
 
 fn check_comqtt(site: &Site, server: &Server) {

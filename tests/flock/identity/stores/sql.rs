@@ -155,6 +155,7 @@ fn check_go_auth(site: &Site, server: &Server) {
         check_filtered_deliveries(site.connect("fin"));
         assert!(may_publish(&mut site.connect("ann"), "anything"));
     }
+    super::imported::check(site, server);
 }
 
 fn check_comqtt(site: &Site, server: &Server) {

@@ -3,6 +3,7 @@
 mod check;
 mod cluster_credentials;
 mod http_files;
+mod identity_api;
 mod identity_sources;
 mod managed_access;
 mod reload;

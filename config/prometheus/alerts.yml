@@ -238,6 +238,17 @@ groups:
           remedy: >-
             Repair the file that the log names before the node restarts.
 
+      - alert: FlockmqAuthSourceDown
+        expr: flockmq_auth_source_up == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ $labels.instance }} gets no answers from the identity source {{ $labels.source }}.
+          remedy: >-
+            Bring the source back. "flockmq auth status" names the cause.
+
       - alert: FlockmqLedgerUnbalanced
         expr: flockmq_ledger_difference != 0
         for: 1m

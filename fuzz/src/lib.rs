@@ -2,6 +2,7 @@
 //! stable toolchain; see docs/internals/testing.md.
 
 pub mod connection;
+pub mod identity;
 pub mod mosquitto;
 pub mod packets;
 pub mod reload;

@@ -122,6 +122,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         true => say_json(&value)?,
         false => say_table(&["node", "log.level", "overrides", "file"], nodes.into_iter().map(row))?,
     }
+    fail_for_silent(&unreachable)
+}
+
+/// Fails with the names of the nodes that did not answer, if there are any.
+pub(super) fn fail_for_silent(unreachable: &[Silent]) -> Result<(), Failure> {
     let silent: Vec<String> = unreachable.iter().map(|it| format!("{} ({})", it.name, it.reason)).collect();
     if silent.is_empty() { Ok(()) } else { Err(Failure::new(format!("left out: {}", silent.join(", ")))) }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod alarms;
 mod api;
+mod auth;
 mod bans;
 mod bench;
 mod broker_address;
@@ -108,6 +109,8 @@ enum Command {
     Rules(access::rules::Arguments),
     /// List, create or revoke keys for the HTTP API of all nodes
     Keys(access::keys::Arguments),
+    /// Show the identity sources, try a login, or refresh the rights of clients
+    Auth(auth::Arguments),
     /// List, add or lift bans
     Bans(bans::Arguments),
     /// Show which clients would receive a message on a topic, and why the others would not
@@ -166,6 +169,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Users(arguments) => access::users::run(&arguments),
         Command::Rules(arguments) => access::rules::run(&arguments),
         Command::Keys(arguments) => access::keys::run(&arguments),
+        Command::Auth(arguments) => auth::run(&arguments),
         Command::Bans(arguments) => bans::run(&arguments),
         Command::Explain(arguments) => explain::run(&arguments),
         Command::Why(arguments) => why::run(&arguments),

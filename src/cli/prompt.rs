@@ -4,8 +4,8 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use super::console::Failure;
 
-/// Longest line read, in bytes; real secrets are much shorter.
-const LINE_BYTES_MAX: usize = 4 << 10;
+/// Longest line read, in bytes; the longest token fits.
+const LINE_BYTES_MAX: usize = 32 << 10;
 
 /// The first line of stdin without its end.
 pub(super) fn read_line(input: impl BufRead) -> Result<Vec<u8>, Failure> {

@@ -40,6 +40,7 @@ fn register(routes: &mut Routes) {
     super::configuration::register(routes);
     super::dashboard::register(routes);
     super::explain::register(routes);
+    super::identity::register(routes);
     super::ledger::register(routes);
     super::listings::register(routes);
     super::live::register(routes);

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::http::{Method, StatusCode, Uri};
+use flockmq_broker::external::without_token;
 use flockmq_runtime::info;
 use serde_json::Value;
 
@@ -73,7 +74,7 @@ impl Drop for Entry {
 fn subject(body: &[u8]) -> Option<String> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let field = |name: &&str| match &body[*name] {
-        Value::String(text) => Some(format!("{name}={text}")),
+        Value::String(text) => Some(format!("{name}={}", without_token(text))),
         value @ (Value::Number(_) | Value::Bool(_)) => Some(format!("{name}={value}")),
         Value::Array(values) if !values.is_empty() && values.iter().all(Value::is_string) => {
             Some(format!("{name}={}", body[*name]))

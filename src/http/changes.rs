@@ -25,6 +25,7 @@ use utoipa::ToSchema;
 use super::answer::refuse;
 use super::configuration::Configuration;
 use super::flock::ask_one;
+use super::identity_sources::IdentitySources;
 use super::logins::{Accounts, Caller};
 use super::openapi::{Routes, serve};
 use super::origin;
@@ -52,6 +53,8 @@ pub struct Changes {
     pub drain: Arc<DrainOrder>,
     /// Reads the configuration again; `None` where there is none to read.
     pub reload: Option<Arc<dyn Reload>>,
+    /// The identity sources; `None` where no listener would use them.
+    pub identity: Option<Arc<dyn IdentitySources>>,
 }
 
 /// Reads the node's configuration again while it runs.

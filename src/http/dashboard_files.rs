@@ -33,6 +33,7 @@ static FILES: &[(&str, &[u8])] = with_contents![
     "main.js",
     "pages/access.js",
     "pages/access_changes.js",
+    "pages/access_sources.js",
     "pages/alarms.js",
     "pages/client.js",
     "pages/client_life.js",

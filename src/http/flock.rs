@@ -170,6 +170,23 @@ fn without_times(
     (replies.into_iter().map(|(reply, _)| reply).collect(), unreachable)
 }
 
+/// Joins this node's row and the `nodes` of the peers, sorted by name. A peer without the route cannot `act`.
+pub(super) fn rows_by_node(
+    own: Option<Value>,
+    (replies, mut unreachable): (Vec<Reply>, Vec<Unreachable>),
+    act: &str,
+) -> (Vec<Value>, Vec<Unreachable>) {
+    let mut nodes = Vec::from_iter(own);
+    for reply in replies {
+        match reply.value["nodes"].as_array() {
+            Some(rows) if reply.status.is_success() => nodes.extend(rows.iter().cloned()),
+            _ => unreachable.push(Unreachable::lacking(&reply, act)),
+        }
+    }
+    nodes.sort_cold_by(|a, b| a["node"].as_str().cmp(&b["node"].as_str()));
+    (nodes, unreachable)
+}
+
 /// The combined result of looking up an object that few nodes have.
 pub(super) struct Found {
     rows: Vec<Value>,

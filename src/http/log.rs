@@ -6,7 +6,6 @@ use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, Method, StatusCode};
 use flockmq_cluster::NodeId;
-use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::info;
 use flockmq_runtime::logs::levels::{self, Levels, Override};
 use flockmq_runtime::logs::{LINES_DROPPED, file};
@@ -18,7 +17,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::changes::{Body, Refusal, allow, permit};
-use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
+use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable, rows_by_node};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::state::State;
@@ -181,19 +180,9 @@ fn change_here(
     }))
 }
 
-fn answer(
-    state: &State,
-    own: Option<LogOfNode>,
-    (replies, mut unreachable): (Vec<Reply>, Vec<Unreachable>),
-) -> Json<LogLevels> {
-    let mut nodes: Vec<Value> = own.iter().map(|own| json!(own)).collect();
-    for reply in replies {
-        match reply.value["nodes"].as_array() {
-            Some(rows) if reply.status.is_success() => nodes.extend(rows.iter().cloned()),
-            _ => unreachable.push(Unreachable::lacking(&reply, "show or change its log level")),
-        }
-    }
-    nodes.sort_cold_by(|a, b| a["node"].as_str().cmp(&b["node"].as_str()));
+fn answer(state: &State, own: Option<LogOfNode>, replies: (Vec<Reply>, Vec<Unreachable>)) -> Json<LogLevels> {
+    let (nodes, unreachable) =
+        rows_by_node(own.map(|own| json!(own)), replies, "show or change its log level");
     let (id, name) = (state.identity.id, state.identity.name.clone());
     Json(LogLevels { id, name, nodes, modules: levels::MODULES.to_vec(), unreachable })
 }

@@ -24,6 +24,7 @@ use flockmq_storage::{
 use tokio_util::sync::CancellationToken;
 
 use super::http_files::{self, HttpFiles};
+use super::identity_api::IdentityApi;
 use super::identity_sources::{self, ChainInForce};
 use super::managed_access::ManagedAccess;
 use super::reload::{self, Process, Reloader};
@@ -92,7 +93,7 @@ impl Node {
             .chain(&cluster_certificates)
             .for_each(|certificates| watcher.add(certificates));
         accounts.renew(config.http.token.clone(), http_files.users);
-        let mut changes = base.changes(accounts, registry);
+        let mut changes = base.changes(accounts, registry, &listeners);
         let reloader =
             process.map(|process| running.reloader(process, listeners, &changes, http_certificates.clone()));
         changes.reload = reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>);
@@ -251,7 +252,12 @@ impl Base {
     }
 
     /// The permissions and handles of the API, still without the one that reloads.
-    fn changes(&self, accounts: http::Accounts, registry: Arc<AccessRegistry>) -> http::Changes {
+    fn changes(
+        &self,
+        accounts: http::Accounts,
+        registry: Arc<AccessRegistry>,
+        listeners: &Listeners,
+    ) -> http::Changes {
         let configuration = http::Configuration::default();
         configuration.renew(http_files::settings(&self.config), Vec::new());
         http::Changes {
@@ -261,6 +267,11 @@ impl Base {
             access: Some(registry),
             has_data_dir: self.data_dir.is_some(),
             configuration,
+            identity: Some(Arc::new(IdentityApi {
+                chain: self.chain.clone(),
+                grants: listeners.grants(),
+                listeners: self.config.server.listeners.iter().map(|it| it.name.clone()).collect(),
+            })),
             ..http::Changes::default()
         }
     }

@@ -25,6 +25,8 @@ STREAM = "text/event-stream"
 
 # Paths whose changes get generated input. None of them takes an address to contact, or stops a node.
 GENERATED_CHANGES = {
+    "/api/v1/auth/refresh",
+    "/api/v1/auth/try",
     "/api/v1/bans",
     "/api/v1/clients/{id}",
     "/api/v1/cluster/raft/{command}",
@@ -252,6 +254,9 @@ def manage_access(api: Api) -> None:
     api.ask("POST /api/v1/keys", {"name": "grafana", "role": "viewer", "seconds": 600})
     for name in ("users", "rules", "keys"):
         assert api.ask(f"GET /api/v1/{name}")[name]
+    assert api.ask("POST /api/v1/auth/try", {"topic": "lights/#"})["access"]["action"] == "subscribe"
+    assert api.ask("POST /api/v1/auth/refresh", {"user": "fin"})["nodes"]
+    assert api.ask("GET /api/v1/auth/status")["nodes"]
     api.ask("DELETE /api/v1/users?name=fin")
     api.ask(f"DELETE /api/v1/rules?id={rule}")
     api.ask("DELETE /api/v1/keys?name=grafana")

@@ -1,6 +1,7 @@
 // The checks of the dashboard, in the order in which they run. Later ones change the flock.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { DESKTOP, PHONE, audit, confirm, openTab, sees, visit } from "./browser.js";
 import { CLIMATE, HOSTILE, HOSTILE_TOPIC, SCENE } from "./greenhouse.js";
@@ -200,6 +201,35 @@ export const CHECKS = {
       await until(`the ${tab} are gone`, async () => (await last.get(tab))[tab].length === 0);
       await page.keyboard.press("Escape");
     }
+  },
+
+  async "identity sources are listed, tried and refreshed"({ all, page, nodes, photograph }) {
+    const acl = [{ permission: "allow", action: "publish", topic: "plant/${username}/#" }];
+    const service = createServer((asked, answer) =>
+      answer
+        .writeHead(asked.url === "/old" ? 502 : 200)
+        .end(JSON.stringify({ result: "allow", groups: ["<b>ops</b>"], acl })),
+    );
+    await once(service.listen(0, "127.0.0.1"), "listening");
+    const { port } = /** @type {import("node:net").AddressInfo} */ (service.address());
+    const source = (/** @type {string} */ name) =>
+      `[[auth.source]]\ntype = "http"\nname = "${name}"\nurl = "http://127.0.0.1:${port}/${name}"\non_error = "ignore"\n`;
+    const node = all.start("gate", { rest: source("old") + source("accounts") });
+    await node.ready();
+    await page.goto(`${node.url}#/access?tab=sources`);
+    await sees(page, "h1", "2 identity sources are configured.");
+    await confirm(page, "Try a login…", { User: "fin", "Password or token": "feather", Topic: "plant/fin/flow" });
+    await sees(page, "dialog", /login is allowed.*accounts.*<b>ops<\/b>.*publish is allowed/);
+    await photograph("sources-trial");
+    await page.keyboard.press("Escape");
+    await sees(page, "td", "the status is 502");
+    await audit(page);
+    await photograph("sources");
+    await confirm(page, "Refresh…");
+    assert.equal((await node.get("auth/status")).nodes[0].sources[1].cached, 0);
+    await page.goto(nodes[0].url);
+    node.process.kill();
+    service.close();
   },
 
   async "a node dies, and its clients are seen at the others"({ page, nodes, photograph }) {

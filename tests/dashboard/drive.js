@@ -33,7 +33,7 @@ const { values: options } = parseArgs({
   },
 });
 const size = new Map(Object.entries(SIZES)).get(options.size) ?? assert.fail("the size is small, medium or large");
-const ports = options.ports?.split(",").map(Number) ?? (await freePorts(3 * (size.names.length + 2)));
+const ports = options.ports?.split(",").map(Number) ?? (await freePorts(3 * (size.names.length + 3)));
 const all = new Nodes(resolve(options.program), ports);
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 setTimeout(() => process.exit(1), RUN_MS_MAX);

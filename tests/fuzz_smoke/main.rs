@@ -13,7 +13,7 @@ use std::sync::Once;
 use std::{fs, panic};
 
 use chance::Chance;
-use targets::{connection, mosquitto, packets, reload, session, topics, transports};
+use targets::{connection, identity, mosquitto, packets, reload, session, topics, transports};
 
 /// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;
@@ -79,6 +79,16 @@ fn corpus(name: &str) -> Vec<(String, Vec<u8>)> {
         .iter()
         .map(|file| (file.display().to_string(), fs::read(file).expect("the file is readable")))
         .collect()
+}
+
+#[test]
+fn answers_of_identity_sources_allow_only_with_a_success() {
+    smoke("identity_answers", 5_000, identity::answer);
+}
+
+#[test]
+fn rules_of_identity_sources_are_read_whole_or_refused() {
+    smoke("identity_rules", 5_000, identity::rules);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// The page Access: MQTT users, access rules, API keys and bans, for all nodes at once.
+// The page Access: MQTT users, access rules, API keys, bans and identity sources, for all nodes at once.
 
 import { onAddress, parameter } from "../core/address.js";
 import { get } from "../core/api.js";
@@ -11,6 +11,7 @@ import { action, field, pager, table, tabs } from "../parts/controls.js";
 import { marked } from "../parts/marks.js";
 import { hint, name, names, problem, prose, sentence } from "../parts/text.js";
 import { addKey, addRule, addUser, removeEntry, setPassword } from "./access_changes.js";
+import { sources } from "./access_sources.js";
 
 /** @import { Child } from "../core/dom.js" */
 /** @typedef {{said: string, about: Child, add: Child, rows: Child}} View */
@@ -126,7 +127,7 @@ const bans = (answer, done) => ({
 });
 
 /** @type {Map<string, (answer: any, done: Done) => View>} */
-const VIEWS = new Map(Object.entries({ users, rules, keys, bans }));
+const VIEWS = new Map(Object.entries({ users, rules, keys, bans, sources }));
 
 const currentTab = () => (VIEWS.has(parameter("tab")) ? parameter("tab") : "users");
 
@@ -139,7 +140,7 @@ export function mount(root, signal) {
     return {
       tab,
       answer: await get(
-        tab,
+        tab === "sources" ? "auth/status" : tab,
         tab === "users" ? { name: parameter("find") || null, after: parameter("after") || null } : {},
       ),
     };
@@ -165,9 +166,10 @@ export function mount(root, signal) {
         ["rules", "Rules"],
         ["keys", "API keys"],
         ["bans", "Bans"],
+        ["sources", "Sources"],
       ]),
     );
-    search.hidden = currentTab() === "rules" || currentTab() === "keys";
+    search.hidden = !["users", "bans"].includes(currentTab());
     show(list, view?.rows);
   }
 

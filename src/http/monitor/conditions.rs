@@ -279,6 +279,13 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
                       `sessions.max_copy_bytes` at the others.";
         found.push(Condition::warning("copies_below", own, text, remedy).after(SETTLING));
     }
+    for it in state.changes.identity.iter().flat_map(|it| it.status()).filter(|it| it.state == "down") {
+        let text =
+            format!("{lead}the identity source {} is down: {}.", it.name, it.last_error.unwrap_or_default());
+        let remedy =
+            "Bring it back, or correct its `[[auth.source]]` and reload. `flockmq auth try` tests it.";
+        found.push(Condition::warning("auth_source_down", own, text, remedy).about(&it.name).critical());
+    }
     for it in state.certificates.concerns() {
         let remedy = "Replace the files. The node reads new ones by itself within seconds.";
         let condition = Condition::warning("certificate", own, format!("{lead}{}.", it.text), remedy);

@@ -112,7 +112,14 @@ impl Chain {
                 }
                 Ok(Fetched { value: Decision::Deny(cause), .. }) => return Ok(deny(cause)),
                 Ok(Fetched { value: Decision::Foreign(cause), .. }) => {
-                    (outcome, only_type) = (outcome.and(Ok(deny(cause))), Some(common.type_name));
+                    only_type = Some(common.type_name);
+                    match &mut outcome {
+                        Ok(LoginOutcome::Deny { cause: causes, .. }) => {
+                            *causes = format!("{causes}; source {}: {cause}", common.name);
+                        }
+                        Ok(outcome) => *outcome = deny(cause),
+                        Err(_) => {}
+                    }
                 }
                 Ok(Fetched { value: Decision::Ignore, .. }) => {}
                 // If no other source knows the client, this one might have, so its password is not called wrong.

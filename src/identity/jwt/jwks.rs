@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::http_client::HttpClient;
-use flockmq_runtime::{tasks, warn};
+use flockmq_runtime::tasks::spawn_for_library;
+use flockmq_runtime::warn;
 use hyper::Request;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -117,7 +118,7 @@ impl RemoteKeys {
         if begins {
             let request = self.url.request(facts, "").and_then(|it| it.body(Bytes::new()).ok());
             // The task ends with its time limit, and outlives a client that hangs up.
-            tasks::spawn_for_library(Arc::clone(self).update(request));
+            spawn_for_library(Arc::clone(self).update(request));
         }
         is_outdated
     }

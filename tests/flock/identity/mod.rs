@@ -1,11 +1,19 @@
 //! Users and permissions from `[[auth.source]]`.
 
+mod chain;
+mod commands;
+mod configuration;
 mod grants;
+mod http;
 mod imported;
 mod no_way_around;
 mod service;
 mod stores;
+mod tokens;
 
+use std::io::{Read as _, Write as _};
+
+use crate::door::tcp;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
 use crate::support::{PATIENCE, wait_until, wire};
@@ -22,7 +30,13 @@ fn options(user: &str, password: &str) -> Options {
 /// Connects as the client `c1`, and returns the code of the refusal.
 #[track_caller]
 fn log_in(node: &Node, user: &str, password: &str) -> Option<u8> {
-    Client::refusal(node.mqtt(), &options(user, password))
+    let (mut stream, mut connack) = (tcp(node.mqtt()), vec![0]);
+    stream.write_all(&options(user, password).connect_packet()).expect("the node reads");
+    stream.read_exact(&mut connack).expect("the node answers");
+    // The session must have ended before another user takes its identifier.
+    _ = stream.shutdown(std::net::Shutdown::Write);
+    stream.read_to_end(&mut connack).expect("the node closes the connection");
+    Some(wire::Packet::take(&mut connack).expect("a CONNACK").body[1]).filter(|code| *code != 0)
 }
 
 #[track_caller]

@@ -68,6 +68,12 @@ pub(super) fn translate(
         providers.extend(origin.plugins.iter().map(|it| (&setup.plugins[*it].line, plugins[it].clone())));
         listener.auth = of_listener(draft, listener, &providers)?;
     }
+    if listeners.iter().any(|it| it.auth.contains_key("password_file") && it.auth["sources"] == "[]") {
+        for (number, _) in plugins.iter().filter(|(_, it)| !it.sources.is_empty()) {
+            let text = "its users are refused if the password file of any listener has the same name";
+            draft.missing(&setup.plugins[*number].line, text);
+        }
+    }
     let has_acl_file = listeners.iter().any(|listener| listener.auth.contains_key("acl_file"));
     let mut auth = take_common(listeners);
     // mosquitto lets any user resume any session.

@@ -14,6 +14,7 @@ impl Version {
     pub(super) const V1_6: Self = Self([1, 6, 0]);
     pub(super) const V2_0: Self = Self([2, 0, 0]);
     pub(super) const V2_0_12: Self = Self([2, 0, 12]);
+    pub(super) const V2_0_21: Self = Self([2, 0, 21]);
     pub(super) const V2_1: Self = Self([2, 1, 0]);
     pub(super) const V2_2: Self = Self([2, 2, 0]);
 }

@@ -97,7 +97,7 @@ struct Cursor {
 impl Setup {
     pub(super) fn new(file: &Path, lines: &[Line], launch: &Launch) -> Result<Self, ImportError> {
         let is_new = lines.iter().any(|line| is_among(SINCE_2_1, &line.option));
-        let version = launch.version.unwrap_or(Version::V2_0_12);
+        let version = launch.version.unwrap_or(Version::V2_0_21);
         let version = if is_new { version.max(Version::V2_1) } else { version };
         let listeners = vec![Listener::new(Line::implied(file, "listener", ""), 1883, None)];
         let (general, plugins, notes) = Default::default();
@@ -219,6 +219,11 @@ impl Setup {
         }
         let (port, host) = (default.options.get("port"), default.options.get("bind_address"));
         let has_no_port = !is_old && self.listeners.is_empty() && port.or(host).is_none();
+        let closing = self.general.get("allow_anonymous").filter(|line| line.flag() == Ok(false));
+        if let Some(line) = closing.filter(|_| has_no_port && version < Version::V2_0_21) {
+            let text = "without a listener this release of mosquitto takes anonymous clients all the same";
+            self.notes.push(line.note(Weight::Missing, text));
+        }
         let lines = || {
             let plugins = default.plugins.iter().map(|plugin| &self.plugins[*plugin].line);
             default.options.iter().map(|(_, line)| line).chain(plugins)

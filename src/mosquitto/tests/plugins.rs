@@ -57,4 +57,8 @@ fn dynamic_security_reports_what_clients_lose() {
     check(r#"{"acltype": "unsubscribePattern", "topic": "a", "allow": false}"#, "", &["unsubscribe"]);
     check(r#"{"acltype": "subscribePattern", "topic": "$share/g/%u", "allow": true}"#, "", &["$share", "%u"]);
     check("", "password_file passwd", &["the same clients"]);
+    let text = "per_listener_settings true\nlistener 1\npassword_file passwd\n\
+        listener 2\nplugin mosquitto_dynamic_security.so\nplugin_opt_config_file d";
+    let beside = translate_launched(text, &[("/m/d", "{}")], &Launch::default()).unwrap();
+    assert!(notes(&beside).contains("missing: m.conf:5: plugin: its users are refused"));
 }

@@ -60,6 +60,7 @@ fn a_difference_that_remains_is_missing() {
         ("1.5", "", String::new(), "m.conf: version"),
         ("2.0", "-c m.conf -c n.conf", String::new(), "m.conf: flags"),
         ("2.0", "", "max_packet_size 100".to_owned(), "m.conf:1: max_packet_size"),
+        ("2.0.20", "", "allow_anonymous false".to_owned(), "m.conf:1: allow_anonymous"),
         ("2.0", "", "log_dest topic".to_owned(), "m.conf:1: log_dest"),
         ("2.0", "", "check_retain_source true".to_owned(), "m.conf:1: check_retain_source"),
         ("2.0", "", format!("{tls}ciphers AES128-SHA"), "m.conf:4: ciphers"),

@@ -210,6 +210,12 @@ fn dynamic_security(draft: &mut Draft<'_>, line: &Line) -> Result<Provider, Impo
     if has("unsubscribe", false, "") || file["defaultACLAccess"]["unsubscribe"] != true {
         draft.missing(line, "a node lets every client unsubscribe");
     }
+    let has_pattern =
+        |start: &str| has("subscribePattern", true, start) || has("subscribePattern", false, start);
+    if draft.version < Version::V2_1 && (has_pattern("#") || has_pattern("+")) {
+        let text = "a subscribePattern that begins with # or + no longer covers $ topics, as in mosquitto 2.1: add one for $SYS/#";
+        draft.missing(line, text);
+    }
     let topics = || acls.clone().filter_map(|acl| acl["topic"].as_str());
     if topics().any(|topic| topic.starts_with("$share/")) {
         draft.missing(line, "rules see a shared subscription without $share/NAME/");

@@ -56,6 +56,7 @@ fn dynamic_security_reports_what_clients_lose() {
     check(r#"{"acltype": "publishClientSend", "topic": "$CONTROL/#", "allow": true}"#, "", &["$CONTROL"]);
     check(r#"{"acltype": "unsubscribePattern", "topic": "a", "allow": false}"#, "", &["unsubscribe"]);
     check(r#"{"acltype": "subscribePattern", "topic": "$share/g/%u", "allow": true}"#, "", &["$share", "%u"]);
+    check(r##"{"acltype": "subscribePattern", "topic": "#", "allow": false}"##, "", &["covers $ topics"]);
     check("", "password_file passwd", &["the same clients"]);
     let text = "per_listener_settings true\nlistener 1\npassword_file passwd\n\
         listener 2\nplugin mosquitto_dynamic_security.so\nplugin_opt_config_file d";

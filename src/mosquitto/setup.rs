@@ -183,6 +183,10 @@ impl Setup {
             "per_listener_settings" if is_per_listener && !line.flag()? => {
                 return Err(line.error("an earlier line says true: remove one of the two"));
             }
+            "auto_id_prefix" if is_per_listener && cursor.listener == 0 && self.version < Version::V2_1 => {
+                self.notes
+                    .push(line.note(Weight::Remark, "mosquitto ignores this before the first listener"));
+            }
             _ if is_of_listener => listener.options.set(option, line),
             _ if is_among(SECURITY, option) || is_among(GENERAL, option) => self.general.set(option, line),
             _ => self.notes.extend(unsupported::explain(line)?),

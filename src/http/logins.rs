@@ -109,7 +109,7 @@ pub(super) enum Denial {
     /// The password cannot be checked, because the node stops.
     Stopping,
     /// The API key cannot be checked, because the node has not heard from its peers yet.
-    Starting,
+    Unconfirmed,
 }
 
 /// Checks the credentials of requests, and counts the failures of each address.
@@ -239,9 +239,10 @@ impl IntoResponse for Denial {
                 let header = [(header::RETRY_AFTER, HeaderValue::from(seconds))];
                 (header, refuse(StatusCode::TOO_MANY_REQUESTS, &error)).into_response()
             }
-            Self::Starting => refuse(
+            Self::Unconfirmed => refuse(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "this node is waiting for its peers to confirm the API key: try again, or ask another node",
+                "no peer has confirmed the API key since this node's start: ask another node, or log in by \
+                 http.token_file or http.users_file",
             ),
             Self::Stopping => refuse(StatusCode::SERVICE_UNAVAILABLE, "the node stops"),
         }

@@ -50,7 +50,10 @@ impl Login {
     /// Runs the handler of a change, if the credentials are still valid.
     pub(super) async fn change<T>(self, handler: impl Future<Output = T>) -> Result<T, Denial> {
         if let (Some(cluster), Some(key)) = (&self.cluster, self.caller.key()) {
-            timeout(START_TIME_MAX, cluster.access_started(key)).await.map_err(|_| Denial::Starting)?;
+            timeout(START_TIME_MAX, cluster.access_started(key)).await.map_err(|_| Denial::Unconfirmed)?;
+        }
+        if self.freshness() != Freshness::Current {
+            return Err(Denial::Unconfirmed);
         }
         self.confirm().await?;
         Ok(LOGIN.scope(Arc::new(self), handler).await)
@@ -80,15 +83,4 @@ pub(super) async fn credentials() -> Result<(), Refusal> {
     let Ok(login) = LOGIN.try_with(Arc::clone) else { return Ok(()) };
     let ended = |_| Refusal::new(StatusCode::FORBIDDEN, "the credentials ended while the request waited");
     login.confirm().await.map_err(ended)
-}
-
-/// Like [`credentials`], for a change of users, rules or keys. Such a change could give the holder of a revoked key
-/// lasting access, so a key that no peer has confirmed is refused too.
-pub(super) async fn credentials_for_access() -> Result<(), Refusal> {
-    if LOGIN.try_with(|login| login.freshness() != Freshness::Current).unwrap_or(false) {
-        let error = "this node has met no peer since its start, so the API key may have been revoked: ask another \
-                     node, or use http.token_file or http.users_file";
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
-    }
-    credentials().await
 }

@@ -84,14 +84,15 @@ fn a_revoked_key_makes_no_key_at_a_returning_node() {
 }
 
 #[test]
-fn a_node_that_stays_alone_lets_no_stored_key_change_access() {
-    let (mut flock, [revoked, valid]) = after_a_missed_revocation();
+fn a_node_that_stays_alone_lets_no_stored_key_change_anything() {
+    let (mut flock, [revoked, _]) = after_a_missed_revocation();
     flock.nodes[0].kill();
     flock.nodes[1].restart();
     flock.nodes[1].wait_ready();
     let node = &flock.nodes[1];
     assert_eq!(ban_as(&create_key(node, "new", &["node2"]), node), 200);
-    wait_until("the last node can be operated", 2 * PATIENCE, || ban_as(&valid, node), |it| *it == 200);
+    // Each request waits 3 s for a starting node, so these outlast the 30 s for which it expects its peers.
+    (0..11).for_each(|_| assert_eq!(ban_as(&revoked, node), 503));
     for (request, body) in [
         ("POST /api/v1/keys", operator("spare")),
         ("POST /api/v1/users", json!({ "name": "spare", "password": "feather" })),
@@ -100,7 +101,7 @@ fn a_node_that_stays_alone_lets_no_stored_key_change_access() {
     ] {
         let (status, answer) = ask_as(&revoked, node, request, &body);
         assert_eq!(status, 503, "{request}");
-        assert_has(&answer.to_string(), "has met no peer");
+        assert_has(&answer.to_string(), "no peer has confirmed");
     }
 }
 

@@ -85,7 +85,7 @@ async fn change<T>(
         let error = "this node has not caught up with its peers yet: try again, or ask another node";
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
     }
-    recheck::credentials_for_access().await?;
+    recheck::credentials().await?;
     let mut progress = registry.watch();
     let (result, number) = registry.edit(edit);
     let result = result?;

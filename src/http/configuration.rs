@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::StatusCode;
+use flockmq_runtime::logs::levels;
 use flockmq_runtime::net::ask::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -58,7 +59,7 @@ async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
     let (id, name) = (state.identity.id, &state.identity.name);
     let own = audience.is_here.then(|| {
         let (settings, needs_restart) = &*state.changes.configuration.0.load_full();
-        json!({ "node": name, "node_id": id, "settings": settings, "needs_restart": needs_restart })
+        json!({ "node": name, "node_id": id, "settings": with_log_level(settings.clone()), "needs_restart": needs_restart })
     });
     let (replies, mut unreachable) = audience.ask(&Method::GET, "/api/v1/config").await;
     let mut nodes: Vec<Value> = own.into_iter().collect();
@@ -69,6 +70,15 @@ async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
         }
     }
     Ok(Json(json!({ "id": id, "name": name, "nodes": nodes, "unreachable": unreachable })))
+}
+
+/// Replaces `log.level` while `flockmq log level` overrides it.
+fn with_log_level(mut settings: Vec<Setting>) -> Vec<Setting> {
+    let level = levels::of_process().and_then(|levels| levels.overridden());
+    if let Some((setting, level)) = settings.iter_mut().find(|it| it.key == "log.level").zip(level) {
+        (setting.value, setting.from) = (json!(level).to_string(), "flockmq log level".to_owned());
+    }
+    settings
 }
 
 fn rows_of(reply: Reply) -> Result<Vec<Value>, Unreachable> {

@@ -38,6 +38,7 @@ fn a_level_holds_on_all_nodes_until_it_is_reset_or_over() {
     assert_eq!(log(&["level", "debug", "--module", "server"]).matches("server=debug").count(), 2);
     command(&flock.nodes[1], &["reload"]);
     assert_eq!(logged("after-a-reload"), [true, true]);
+    assert!(command(&flock.nodes[1], &["config", "show", "--json"]).contains("flockmq::server=debug"));
     assert!(flock.nodes[1].log().contains("level=debug module=server"), "the peer's audit log has it");
     log(&["reset", "--module", "server", "--only", "node2"]);
     assert_eq!(logged("on-one-node"), [true, false]);

@@ -15,7 +15,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "UnsupportedProtocolVersion" => "set the client to MQTT 3.1, 3.1.1 or 5.0",
         "BadAuthenticationMethod" => "use a user name and a password, or SCRAM-SHA-256",
         "NotAuthorized" => {
-            "the user or the request is not allowed: `flockmq passwd` sets users, `flockmq explain` names rules"
+            "the user or the request is not allowed: `flockmq passwd` sets users, `flockmq explain` names rules; a filter that covers a denied topic needs auth.subscribe = filter"
         }
         "shared_name" => "give each device a client identifier of its own",
         "Banned" => "`flockmq bans` lists and lifts bans",
@@ -98,7 +98,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "certificate_missing" => "give the client a certificate of listener.tls.client_ca",
         "certificate_revoked" => "listener.tls.crl names the certificate: give the client a new one",
         "certificate_invalid" => {
-            "the certificate must be from listener.tls.client_ca, valid now, and of X.509 version 3 and no CA itself unless listener.tls.legacy_certificates is set"
+            "the certificate must be from listener.tls.client_ca, valid now, and of X.509 version 3 and no CA itself unless listener.tls.legacy_certificates is set; a listener.tls.crl needs a list of its issuer"
         }
         "certificate_name" => {
             "the certificate needs exactly one name in the field that is to be the user name"

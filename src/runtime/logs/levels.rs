@@ -139,14 +139,25 @@ impl Levels {
         has_expired
     }
 
+    /// The levels in force as a value of `log.level`; `None` without an override.
+    #[must_use]
+    pub fn overridden(&self) -> Option<String> {
+        (!self.overrides.is_empty()).then(|| chosen(&self.configured, &self.overrides))
+    }
+
     fn put_in_force(&self) {
         (self.apply)(&directives(&self.configured, &self.overrides));
     }
 }
 
-/// Lists the directives in force. A later one replaces an earlier one for the same module, but the longest path
-/// wins, so the configured directives below an overridden module are left out.
+/// Lists the directives in force.
 fn directives(configured: &str, overrides: &BTreeMap<Module, Override>) -> String {
+    format!("{QUIET},{AUDIT},{}", chosen(configured, overrides))
+}
+
+/// Lists the operator's directives. A later one replaces an earlier one for the same module, but the longest path
+/// wins, so the configured directives below an overridden module are left out.
+fn chosen(configured: &str, overrides: &BTreeMap<Module, Override>) -> String {
     let is_overridden = |directive: &str| {
         let target = directive.split_once('=').map_or("", |(target, _)| target.trim());
         let covers = |module: &Module| module.as_ref().is_none_or(|module| target.starts_with(module));
@@ -157,7 +168,7 @@ fn directives(configured: &str, overrides: &BTreeMap<Module, Override>) -> Strin
         Some(module) => format!("{module}={level}"),
         None => (*level).to_owned(),
     });
-    [QUIET, AUDIT].map(str::to_owned).into_iter().chain(kept).chain(added).collect::<Vec<_>>().join(",")
+    kept.chain(added).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -70,6 +70,7 @@ pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(),
     section.fill("max_qos", integer(0..=2_u8), &mut qos_max)?;
     settings.set_qos_max(qos_max);
     section.fill("retain_available", boolean, &mut settings.retain_available)?;
+    section.fill("refuse_unavailable_retain", boolean, &mut settings.unavailable_retain_refused)?;
     section.fill("shared_available", boolean, &mut settings.shared_available)?;
     section.fill("exclusive_available", boolean, &mut settings.exclusive_available)?;
     section.fill("wildcard_available", boolean, &mut settings.wildcard_available)?;

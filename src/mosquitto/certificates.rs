@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
-use flockmq_runtime::tls::{Bundle, is_root};
+use flockmq_runtime::tls::{Bundle, has_lapsed_issuer, is_root};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -59,6 +59,9 @@ pub(super) fn translate(draft: &mut Draft<'_>, listener: &Listener) -> Result<Ke
     keys.extend(user_name.map(|(_, field)| ("user_name", quoted(field))));
     if let Some(line) = options.get("crlfile") {
         keys.insert("crl", draft.path(line)?);
+        if has_lapsed_issuer(draft.read(line).unwrap_or_default().as_bytes(), clock::unix_ms()) {
+            draft.missing(line, "a list is out of date: mosquitto refuses all clients of its issuer, and a node only those that it names");
+        }
     }
     Ok(keys)
 }

@@ -92,7 +92,10 @@ fn client_limits(draft: &mut Draft<'_>, options: &Options) -> Result<Keys, Impor
     let mut keys: Keys =
         numbers.into_iter().filter_map(|(key, value)| Some((key, value?.to_string()))).collect();
     keys.insert("refuse_control_characters", true.to_string());
-    keys.extend(options.flag("retain_available")?.map(|it| ("retain_available", it.to_string())));
+    if let Some(is_available) = options.flag("retain_available")? {
+        keys.insert("retain_available", is_available.to_string());
+        keys.extend((!is_available).then(|| ("refuse_unavailable_retain", true.to_string())));
+    }
     keys.extend(
         session_expiry_seconds_max(options)?.map(|it| ("session_expiry_max", quoted(&format!("{it}s")))),
     );

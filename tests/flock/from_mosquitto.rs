@@ -361,3 +361,20 @@ fn the_files_of_go_auth_keep_their_users_and_rights() {
     let each = "for t in all/fin own all/ann news; do pub -p PORT1 -V 5 -u fin -P feather -t $t -m x; done";
     machine.probe("flockmq", &format!("{each} => ok ok denied denied"));
 }
+
+#[test]
+fn an_expired_revocation_list_is_missing_until_a_newer_one_follows_it() {
+    let terminal = Terminal::new();
+    terminal.save("probes.bash", include_str!("../mosquitto/probes.bash"));
+    let tls =
+        "certfile server.crt\nkeyfile server.key\ncafile ca.crt\ncrlfile old.pem\nrequire_certificate true";
+    terminal.save("m.conf", &format!("listener 8883 127.0.0.1\nallow_anonymous true\n{tls}\n"));
+    terminal.run(
+        "set -e; source ./probes.bash; make_certificates; openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key \
+         -gencrl -crl_lastupdate 200101000000Z -crl_nextupdate 200201000000Z -out old.pem",
+    );
+    let import = || terminal.run("flockmq import mosquitto m.conf 2>&1");
+    assert_has(&import(), "crlfile: a list is out of date");
+    terminal.run("cat revoked.pem >>old.pem");
+    assert!(!import().contains("out of date"));
+}

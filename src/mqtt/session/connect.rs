@@ -140,8 +140,7 @@ impl Negotiated {
             return Err(ReasonCode::ClientIdentifierNotValid);
         }
         let will = connect.will.as_ref();
-        let retained_will = will.is_some_and(|will| will.retain) && connect.version == ProtocolVersion::V5;
-        if retained_will && !settings.retain_available {
+        if will.is_some_and(|will| will.retain) && settings.refuses_retain(connect.version) {
             return Err(ReasonCode::RetainNotSupported);
         }
         if will.is_some_and(|will| will.qos > settings.qos_max) {

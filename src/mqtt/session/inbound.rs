@@ -143,7 +143,7 @@ impl Inbound {
         if publish.qos > settings.qos_max {
             return Err(ReasonCode::QosNotSupported);
         }
-        if publish.retain && version == ProtocolVersion::V5 && !settings.retain_available {
+        if publish.retain && settings.refuses_retain(version) {
             return Err(ReasonCode::RetainNotSupported);
         }
         check_response_topic(properties.response_topic)?;

@@ -88,6 +88,8 @@ pub struct Settings {
     pub qos_max: Qos,
     /// Whether messages may be retained; if not, clients are told so [MQTT5-3.2.2.3.5].
     pub retain_available: bool,
+    /// Whether a client of MQTT 3 is then disconnected for RETAIN, as one of MQTT 5 is.
+    pub unavailable_retain_refused: bool,
     /// Whether shared subscriptions are taken; if not, clients are told so [MQTT5-3.2.2.3.13].
     pub shared_available: bool,
     /// Whether exclusive subscriptions are available; if not, their filters are refused as invalid.
@@ -138,6 +140,7 @@ impl Default for Settings {
             byte_rate_max: 0,
             qos_max: Qos::ExactlyOnce,
             retain_available: true,
+            unavailable_retain_refused: false,
             shared_available: true,
             exclusive_available: true,
             wildcard_available: true,
@@ -236,6 +239,11 @@ impl Settings {
             Some(mountpoint) => mountpoint.filter(filter),
             None => Ok(filter),
         }
+    }
+
+    /// Whether a client of this version is refused if it sets RETAIN.
+    pub(super) fn refuses_retain(&self, version: ProtocolVersion) -> bool {
+        !self.retain_available && (version == ProtocolVersion::V5 || self.unavailable_retain_refused)
     }
 
     /// The keep alive in force for a client that asks for `asked`, in seconds; 0 is none.

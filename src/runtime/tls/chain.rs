@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 
-use rustls::pki_types::CertificateDer;
-use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, ParsedExtension, X509Certificate};
 
 /// Most issuers above one certificate. Authorities that have signed each other form a circle.
 const DEPTH_MAX: usize = 10;
@@ -53,6 +54,20 @@ impl<'a> Bundle<'a> {
 #[must_use]
 pub fn is_root(certificate: &[u8]) -> bool {
     parse(certificate).is_some_and(|it| has_issued(&it, &it))
+}
+
+/// Whether a PEM file of revocation lists has an issuer of whose lists none is valid at `unix_ms`. OpenSSL then refuses
+/// all certificates of that issuer.
+#[must_use]
+pub fn has_lapsed_issuer(pem: &[u8], unix_ms: u64) -> bool {
+    let (now, mut has_valid) = ((unix_ms / 1_000).cast_signed(), HashMap::<_, bool>::new());
+    for der in CertificateRevocationListDer::pem_slice_iter(pem).map_while(Result::ok) {
+        let Ok((_, list)) = CertificateRevocationList::from_der(&der) else { continue };
+        *has_valid.entry(list.issuer().as_raw().to_vec()).or_default() |= list.last_update().timestamp()
+            <= now
+            && list.next_update().is_none_or(|end| now <= end.timestamp());
+    }
+    has_valid.values().any(|has_valid| !has_valid)
 }
 
 fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {

@@ -19,7 +19,7 @@ mod watcher;
 use std::sync::Arc;
 
 pub use certificates::{Certificates, Loaded};
-pub use chain::{Bundle, is_root};
+pub use chain::{Bundle, has_lapsed_issuer, is_root};
 pub use client::{authorities, client_config};
 pub use files::FileError;
 pub use names::user_name;

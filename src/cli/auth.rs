@@ -205,12 +205,12 @@ fn refresh(address: &str, user: Option<&str>, is_json: bool) -> Result<(), Failu
         false => say_table(&["node", "cache", "connected clients"], nodes.iter().map(row))?,
     }
     fail_for_silent(&unreachable)?;
-    match nodes.iter().filter_map(|it| it.failed).sum::<usize>() {
-        0 => Ok(()),
-        _ => Err(Failure::new(
-            "some clients keep their earlier rights until their source answers: see `flockmq auth status`",
-        )),
+    if nodes.iter().all(|it| it.failed == Some(0)) {
+        return Ok(());
     }
+    Err(Failure::new(
+        "some clients keep their earlier rights until their source answers: see `flockmq auth status`",
+    ))
 }
 
 fn text(value: &Value) -> String {

@@ -79,6 +79,15 @@ pub(super) fn read_redis(section: &mut Section, common: &CommonSettings) -> Read
     {
         section.warn(place, NAME_UNCHECKED);
     }
+    // EMQX sets the two up separately, but comqtt always reads both.
+    if let (Layout::Comqtt, Some(only), None) | (Layout::Comqtt, None, Some(only)) =
+        (layout, &command, &acl_command)
+    {
+        section.warn(
+            &only.place,
+            "the other command is not run then: set both command and acl_command, or neither",
+        );
+    }
     let usual = |text| RedisCommand::parse(&by_identity(text, common)).ok();
     let [command, acl_command] = match (layout, [command, acl_command].map(value)) {
         (Layout::Emqx, [None, None]) => {

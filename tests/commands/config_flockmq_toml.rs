@@ -184,6 +184,12 @@ const SOURCES: &[&str] = &[
     "type = 'http'\nlayout = 'go-auth'\nurl = 'https://a.example'\nacl_url = 'https://a.example'\ncert = 'c'\nkey = 'k'",
     "type = 'jwt'",
     "type = 'jwt'\nsecret = 's'",
+    "type = 'postgres'\nurl = 'postgres://u@a.example/d'\nquery = 'SELECT ${username}'",
+    "type = 'redis'\nurl = 'redis://a.example'\nhash = 'sha256'",
+    "type = 'redis'\nurl = 'redis://a.example'\nhash = 'hmac-sha256'",
+    "type = 'redis'\nurl = 'redis://a.example'\nhash = 'pbkdf2'\nhash_iterations = 1",
+    "type = 'ldap'\nurl = 'ldap://a.example'\nbase_dn = 'dc=a'\nbind_dn = 'cn=a'\npassword = 'p'",
+    "type = 'file'",
 ];
 
 /// The keys of a source depend on its type, so each example is tried in several sources.

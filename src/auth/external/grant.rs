@@ -12,6 +12,8 @@ use crate::user_name::UserName;
 pub struct Grant {
     /// The source that let the client in; `None` for a local user and an anonymous client.
     pub source: Option<Arc<str>>,
+    /// The number by which the chain knows that source, even after a reload has renamed it.
+    pub source_id: Option<u64>,
     /// The user as the source spells it; `None` for a client without a name.
     pub user: Option<UserName>,
     /// The user's groups, for the condition `group` of a rule.

@@ -43,7 +43,9 @@ pub struct SourceStatus {
 }
 
 pub(super) struct GuardedSource {
-    settings: SourceSettings,
+    /// The number in the grants of its clients, which it takes over from its predecessor at a reload.
+    pub(super) id: u64,
+    pub(super) settings: SourceSettings,
     pub(super) duties: Duties,
     pub(super) source: Box<dyn Source>,
     digest_key: hmac::Key,
@@ -55,9 +57,15 @@ pub(super) struct GuardedSource {
 }
 
 impl GuardedSource {
-    pub(super) fn new(settings: SourceSettings, source: Box<dyn Source>, metrics: &IdentityMetrics) -> Self {
+    pub(super) fn new(
+        id: u64,
+        settings: SourceSettings,
+        source: Box<dyn Source>,
+        metrics: &IdentityMetrics,
+    ) -> Self {
         let metrics = SourceMetrics::new(metrics, &settings.common.name);
         Self {
+            id,
             duties: settings.own.duties(),
             source,
             digest_key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
@@ -204,8 +212,7 @@ impl GuardedSource {
     ) -> Result<T, String> {
         let (now, source) = (clock::now(), &*self.common().name);
         let is_outage = matches!(outcome, Err(SourceError::Unavailable(_)));
-        let outcome =
-            outcome.map_err(|error| error.to_string().chars().take(CAUSE_CHARS_MAX).collect::<String>());
+        let outcome = outcome.map_err(|error| cause_of(&error));
         let mut health = self.health.lock();
         if is_outage {
             health.on_failure(now, name);
@@ -247,6 +254,19 @@ impl GuardedSource {
         digest.copy_from_slice(context.sign().as_ref());
         digest
     }
+}
+
+/// Shortens an error, and explains the one TLS error that a usual `openssl req -x509` leads to. The clients of the
+/// databases pass that on only as text.
+fn cause_of(error: &SourceError) -> String {
+    let plain =
+        "the server's own certificate is marked as an authority: make it with basicConstraints=CA:FALSE";
+    error
+        .to_string()
+        .replace("Other(OtherError(CaUsedAsEndEntity))", plain)
+        .chars()
+        .take(CAUSE_CHARS_MAX)
+        .collect()
 }
 
 async fn check_password(

@@ -4,6 +4,7 @@ mod cache;
 mod decision;
 mod guarded;
 mod health;
+mod succession;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -58,11 +59,17 @@ impl Chain {
     pub fn successor(&self, opened: OpenedSources, metrics: &IdentityMetrics) -> Self {
         metrics.auth_source_up.clear();
         let mut all = Vec::new();
-        for (settings, source) in opened.settings.sources.into_iter().zip(opened.sources) {
-            if let Some(earlier) = named(&self.all, &settings.common.name) {
+        let old: Vec<_> = self.all.iter().map(|source| &source.settings).collect();
+        let predecessors = succession::predecessors(&old, &opened.settings.sources);
+        for ((settings, source), earlier) in
+            opened.settings.sources.into_iter().zip(opened.sources).zip(predecessors)
+        {
+            let earlier = earlier.and_then(|index| self.all.get(index));
+            if let Some(earlier) = earlier {
                 source.inherit(&*earlier.source);
             }
-            all.push(Arc::new(GuardedSource::new(settings, source, metrics)));
+            let id = earlier.map_or_else(rand::random, |earlier| earlier.id);
+            all.push(Arc::new(GuardedSource::new(id, settings, source, metrics)));
         }
         let select =
             |names: Vec<String>| names.iter().filter_map(|name| named(&all, name).cloned()).collect();
@@ -102,8 +109,11 @@ impl Chain {
             let deny = |cause| LoginOutcome::Deny { source: Arc::clone(&common.name), cause };
             match source.log_in(&facts, hashes).await {
                 Ok(Fetched { value: Decision::Allow(grant), at }) => {
-                    let grant =
-                        Grant { renews_at: source.duties.looks_up.then(|| source.renewal_of(at)), ..grant };
+                    let grant = Grant {
+                        source_id: Some(source.id),
+                        renews_at: source.duties.looks_up.then(|| source.renewal_of(at)),
+                        ..grant
+                    };
                     let login = Login { password: None, ..login.clone() };
                     return self
                         .add_permissions(&login, grant, Occasion::Connect)
@@ -135,9 +145,11 @@ impl Chain {
     async fn renewed(&self, login: &Login, old: &Grant) -> Result<Option<Grant>, SourceFailure> {
         let mut grant = Grant { asks: false, renews_at: None, ..old.clone() };
         grant.rules.retain(|list| list.is_of_login());
-        if let Some(name) = &old.source {
-            let source = named(self.of(login.listener.as_deref()), name).filter(|it| it.duties.logs_in);
+        if let Some(id) = old.source_id {
+            let source =
+                self.of(login.listener.as_deref()).iter().find(|it| it.id == id && it.duties.logs_in);
             let Some(source) = source else { return Ok(None) };
+            grant.source = Some(Arc::clone(&source.common().name));
             if source.duties.looks_up {
                 let found = source.look_up(&Facts::new(login, source.common().identity)).await?;
                 let Decision::Allow(new) = found.value else { return Ok(None) };
@@ -209,7 +221,7 @@ impl Chain {
         let sources = self.of(login.listener.as_deref()).iter().filter_map(|source| {
             let facts = Facts::new(login, source.common().identity);
             // Only the source that has seen the login may be told a User Name that is not the proven user.
-            let user_name = match grant.source.as_ref() == Some(&source.common().name) {
+            let user_name = match grant.source_id == Some(source.id) {
                 true => proven.filter(|_| facts.identity == Identity::UserName).unwrap_or(facts.user_name),
                 false if source.duties.restricts_anonymous && proven.is_none() && grant.source.is_none() => {
                     return Some((&**source, Facts { user_name: "", identity: Identity::UserName, ..facts }));

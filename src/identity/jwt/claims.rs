@@ -14,7 +14,7 @@ type Claims = Map<String, Value>;
 /// The claims that are checked and read. A name with dots also finds a claim in nested objects.
 #[derive(Clone, Debug)]
 pub struct ClaimSettings {
-    /// The claim that must name the user; `None` takes `sub` if the token has it.
+    /// The claim that must name the user; `None` takes `sub`, or else `username`, if the token has one.
     pub user: Option<String>,
     /// The claim with the rules.
     pub acl: String,
@@ -99,7 +99,8 @@ impl ClaimSettings {
 
     /// The user, or an empty text for none. A name that the client has chosen counts only if the token confirms it.
     fn user(&self, claims: &Claims, facts: &Facts<'_>) -> Result<String, String> {
-        let name = self.user.as_deref().unwrap_or("sub");
+        let usual = ["sub", "username"].into_iter().find(|name| find(claims, name).is_some());
+        let name = self.user.as_deref().or(usual).unwrap_or("sub");
         let claimed = find(claims, name).filter(|it| it.is_string() || it.is_number()).map(plain_text);
         let is_confirmed =
             self.required.iter().any(|(_, it)| it.placeholders().contains(facts.identity.placeholder()));

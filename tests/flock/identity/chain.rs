@@ -147,3 +147,15 @@ fn a_reload_adds_a_source_and_removes_it_with_its_clients() {
     reload(node);
     assert!(fin.wait_closed(PATIENCE));
 }
+
+#[test]
+fn clients_stay_with_their_source_when_a_reload_gives_its_name_to_another() {
+    let service = Service::start(|it| Reply::allow_if(it.path == "/login" || it.field("topic") == "own"));
+    let source = service.source("url = 'URL/login'\nacl_url = 'URL/acl'");
+    let flock = start(&source);
+    let node = &flock.nodes[0];
+    let mut fin = connect(node, "fin", "feather");
+    edit(&flock, node, |text| text.replace(&source, &(service.source("url = 'URL/other'") + &source)));
+    reload(node);
+    assert_eq!(["own", "secret"].map(|topic| super::rights(&mut fin, topic)), [(true, true), (false, false)]);
+}

@@ -112,9 +112,11 @@ fn jwt_source() -> String {
     format!("[[auth.source]]\ntype = 'jwt'\nsecret = '{JWT_SECRET}'\nleeway = '0s'\n")
 }
 
-/// A token of `fin` that ends in so many seconds.
+/// A token that ends in so many seconds. Its user is `fin`, unless the claims name one.
 fn token(seconds: u64, mut claims: Value) -> String {
-    claims["sub"] = json!("fin");
+    if claims["username"].is_null() {
+        claims["sub"] = json!("fin");
+    }
     claims["exp"] =
         json!(SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs() + seconds);
     let key = jsonwebtoken::EncodingKey::from_secret(JWT_SECRET.as_bytes()).expect("a key");
@@ -367,4 +369,25 @@ fn the_answer_about_an_ended_subscription_opens_no_wider_one_after_a_refresh() {
     let mut writer = staff(&flock.nodes[0], "writer");
     ["b/news", "a/news"].iter().for_each(|topic| writer.publish(topic, b"", 1));
     assert_eq!(lamp.expect_message().topic, "a/news");
+}
+
+#[test]
+fn a_token_with_only_the_claim_username_owns_its_session() {
+    let flock = start(&jwt_source());
+    let refusal = |user| {
+        let options = fin(Version::V5).user("fin", &token(600, json!({ "username": user })));
+        Client::refusal(flock.nodes[0].mqtt(), &options)
+    };
+    assert_eq!(["fin", "eve", "fin"].map(refusal), [None, Some(NOT_AUTHORIZED), None]);
+}
+
+#[test]
+fn a_refresh_fails_while_a_hanging_source_leaves_the_old_rights() {
+    let permissions = Permissions::start(&["a"]);
+    let flock = start(&permissions.source("comqtt"));
+    let _lamp = Client::connect(flock.nodes[0].mqtt(), &fin(Version::V5));
+    let _silence = permissions.state.lock();
+    let done = flockmq(&["auth", "refresh", "--node", &flock.nodes[0].http().to_string()]);
+    assert!(String::from_utf8_lossy(&done.stderr).contains("keep their earlier rights"), "{done:?}");
+    assert_eq!(done.status.code(), Some(1));
 }

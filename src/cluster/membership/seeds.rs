@@ -16,8 +16,17 @@ pub(crate) enum Seeds {
 }
 
 /// Whether a node's address is that of a seed with these resolved addresses.
-pub(crate) fn is_at(address: &str, seed: &str, resolved: &[SocketAddr]) -> bool {
+fn is_at(address: &str, seed: &str, resolved: &[SocketAddr]) -> bool {
     address == seed || address.parse().is_ok_and(|address: SocketAddr| resolved.contains(&address))
+}
+
+/// Whether a seed stands for no node other than those at `known`. A name may have one address for each node, and the
+/// same nodes again in the other address family.
+pub(crate) fn is_covered(seed: &str, resolved: &[SocketAddr], known: &[&str]) -> bool {
+    let is_known = |address: &SocketAddr| known.iter().any(|it| it.parse() == Ok(*address));
+    let has_known_family =
+        |one: &SocketAddr| resolved.iter().filter(|it| it.is_ipv4() == one.is_ipv4()).all(is_known);
+    known.contains(&seed) || resolved.iter().any(has_known_family)
 }
 
 /// Finds the seeds among these nodes and their addresses.
@@ -40,6 +49,14 @@ pub(crate) fn find(seeds: &BTreeMap<String, Vec<SocketAddr>>, nodes: &[(NodeId, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_for_all_nodes_is_not_covered_by_the_own_address() {
+        let all = ["127.0.0.1:1", "127.0.0.2:1", "[::1]:1"].map(|it| it.parse().unwrap());
+        assert!(!is_covered("all:1", &all, &["127.0.0.1:1"]));
+        assert!(is_covered("all:1", &all, &["127.0.0.1:1", "127.0.0.2:1"]));
+        assert!(is_covered("two:2", &[], &["two:2"]) && !is_covered("three:3", &[], &["two:2"]));
+    }
 
     #[test]
     fn each_seed_names_one_node() {

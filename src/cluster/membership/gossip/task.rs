@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::frame::ControlFrame;
 use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::{Peer, PeerState};
-use crate::membership::seeds::{self, Seeds, is_at};
+use crate::membership::seeds::{self, Seeds, is_covered};
 use crate::node_id::NodeId;
 use crate::retained::driver::RetainedDriver;
 use crate::routing::driver::RoutingDriver;
@@ -246,12 +246,11 @@ impl Rounds {
             };
             members.iter().filter(is_live).collect()
         });
+        let peers = live.iter().map(|member| &member.mesh_address);
+        let known: Vec<&str> = self.own_addresses.iter().chain(peers).map(String::as_str).collect();
         let missing: Vec<String> = {
             let seeds = self.seeds.lock();
-            let missing = seeds.iter().filter(|(seed, resolved)| {
-                !self.own_addresses.iter().any(|own| is_at(own, seed, resolved))
-                    && !live.iter().any(|member| is_at(&member.mesh_address, seed, resolved))
-            });
+            let missing = seeds.iter().filter(|(seed, resolved)| !is_covered(seed, resolved, &known));
             missing.map(|(seed, _)| seed.clone()).collect()
         };
         if missing.is_empty() {

@@ -327,6 +327,17 @@ impl Rights {
         let wide = self.policy.settings.wide;
         // The modes that filter every subscription grant a part at any QoS.
         let is_meant = |rule: &RuleSettings| wide != WideSubscription::Refused || rule.has_qos(act.qos);
+        if wide == WideSubscription::Refused {
+            // A delivery is judged without a QoS, so filtering could not uphold a denial that names one.
+            let denies = |rule: &RuleSettings| {
+                rule.permission == Permission::Deny && !rule.qos.is_empty() && rule.fits(&self.client, &act)
+            };
+            if let Some((Permission::Deny, by)) =
+                self.local_rule(None, denies).or_else(|| self.granted_rule(None, denies))
+            {
+                return Verdict { is_allowed: false, by };
+            }
+        }
         let verdict = self.verdict(&act, |rule| is_meant(rule) && rule.touches(&self.client, &act));
         let is_granted = wide == WideSubscription::Granted && !verdict.is_unanswered();
         Verdict { is_allowed: verdict.is_allowed || is_granted, ..verdict }

@@ -166,6 +166,15 @@ impl Broker {
                 self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
                 self.access.authorize_filters(client, rights.as_deref(), &mut filters);
                 self.subscribe.on_subscribe(now, client, generation, packet_id, filters, &asked);
+                // Rights that were set meanwhile have not seen these subscriptions.
+                if client.rights().as_ref().map(Arc::as_ptr) != rights.as_ref().map(Arc::as_ptr) {
+                    self.grants.enforce(
+                        now,
+                        &Attached { client: Arc::clone(client), generation },
+                        None,
+                        burst,
+                    );
+                }
                 Ok(())
             }
             Ok(Request::Unsubscribe { packet_id, mut filters }) => {

@@ -161,7 +161,9 @@ impl ClientGrant {
     /// Replaces the grant with a renewed one.
     pub fn on_renewed(&self, grant: Grant) {
         let mut state = self.state.lock();
-        state.has_changed |= !state.grant.allows_the_same(&grant);
+        // An empty local grant may never have been in force.
+        let was_empty = state.grant.source.is_none() && !state.grant.restricts();
+        state.has_changed |= was_empty || !state.grant.allows_the_same(&grant);
         if !grant.asks {
             (state.publishes, state.subscriptions) = Default::default();
         }
@@ -206,7 +208,7 @@ impl ClientGrant {
                 // The subscription has ended, or is about to be made. The answer allows no further delivery, and goes
                 // if the next look finds no subscription either.
                 (answer.until, answer.renewal) = (Some(now), Some((now + SECOND_LOOK, now + SECOND_LOOK)));
-                return answer.filter.take().is_some() || has_packet;
+                return has_packet || answer.filter.take().is_some();
             }
             true
         });

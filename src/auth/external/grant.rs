@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::SourceFailure;
 use crate::rule_list::RuleList;
 use crate::rules::{Action, RuleSettings};
 use crate::user_name::UserName;
@@ -29,6 +30,8 @@ pub struct Grant {
     pub ends_at: Option<Instant>,
     /// The time at which the grant is fetched again; `None` if only a refresh or a reload can change it.
     pub renews_at: Option<Instant>,
+    /// The failure for which a renewal has kept one source's earlier part. The other sources' parts are new.
+    pub failure: Option<SourceFailure>,
 }
 
 impl Grant {

@@ -253,3 +253,13 @@ fn offline_client_has_the_rights_of_every_network() {
     assert_eq!(said(&rights, "pub a", 0), "yes by auth.rule.2");
     assert_eq!(said(&rights, "pub b", 0), "no by auth.rule.1");
 }
+
+#[test]
+fn a_partly_denied_subscription_is_kept_unless_the_denial_names_its_qos() {
+    for (qos, is_kept) in [(vec![], true), (vec![1], false), (vec![2], true)] {
+        let denial = RuleSettings { qos, ..rule(Deny, Action::Subscribe, &["payroll/#"]) };
+        let all = authorizer([rule(Allow, Action::All, &["a"]), denial], Some(Allow));
+        let verdict = rights(&all, "c", None, "").to_keep_subscription(&TopicFilter::parse("#").unwrap(), 1);
+        assert_eq!(verdict.is_allowed, is_kept);
+    }
+}

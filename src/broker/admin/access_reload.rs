@@ -144,6 +144,8 @@ impl AccessReload {
         let Some((generation, user, is_from_source, listener)) = known else { return };
         let all = self.access.authenticator();
         let (authenticator, earlier) = (all.of(listener.as_deref()), changed.earlier.of(listener.as_deref()));
+        let may_have_new_source =
+            !Arc::ptr_eq(&all, &changed.earlier) && all.coverage(listener.as_deref()).restricts_all;
         let changed =
             changed.by_listener.entry(listener).or_insert_with(|| authenticator.changed_since(earlier));
         let obstacle = match user.as_deref() {
@@ -156,6 +158,10 @@ impl AccessReload {
         };
         if let Some(detail) = obstacle {
             client.close_because(generation, ReasonCode::NotAuthorized, &detail);
+            return;
+        }
+        // A source that comes with a reload may allow what the local rules no longer do. Its first grant applies both.
+        if may_have_new_source && client.with_state(|state| state.subject().grant.is_none()) {
             return;
         }
         self.grants.enforce(now, &Attached { client: Arc::clone(client), generation }, None, burst);

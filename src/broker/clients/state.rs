@@ -376,18 +376,25 @@ impl ClientState {
     /// Sets the rights of a new connection and drops the queued messages that they do not allow.
     pub(crate) fn withhold(&mut self, rights: Option<Arc<Rights>>) {
         // Equal rights stay, because they know whether the subscriptions need filtering.
-        if self.rights == rights {
-            return;
+        if self.rights != rights {
+            self.set_rights(rights);
+            self.drop_forbidden();
         }
+    }
+
+    pub(crate) fn set_rights(&mut self, rights: Option<Arc<Rights>>) {
         self.replays.iter_mut().for_each(|replays| replays.set_rights(rights.clone()));
-        if let Some(new) = &rights {
-            let (session, out) = self.session_and_outbox();
-            session.withhold(|message| new.to_receive(message.topic().as_ref()).is_allowed, out);
-            if let Some(kept) = &mut self.kept {
-                kept.withheld_through = self.session.spilled_through();
-            }
-        }
         self.rights = rights;
+    }
+
+    /// Drops the queued messages that the client's rights do not allow.
+    pub(crate) fn drop_forbidden(&mut self) {
+        let Some(rights) = &self.rights else { return };
+        self.session
+            .withhold(|message| rights.to_receive(message.topic().as_ref()).is_allowed, &mut self.outbox);
+        if let Some(kept) = &mut self.kept {
+            kept.withheld_through = self.session.spilled_through();
+        }
     }
 
     /// Returns the Will that peers must publish if this node dies now.

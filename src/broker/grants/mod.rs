@@ -10,10 +10,9 @@ use flockmq_auth::external::{AccessQuestion, ClientGrant, Grant, IdentityChain, 
 use flockmq_auth::{Denied, Permission, Presented, Proof, Rights, Subject, UserName};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{Negotiated, Subscription};
-use parking_lot::Mutex;
 
 use super::access::{Access, grant_of, subject_of, to_keep};
-use super::clients::{Attached, Burst, Clients};
+use super::clients::{Attached, Burst, ClientState, Clients};
 use super::subscribe::{AutoSubscriber, SubscribeHandler};
 use super::topics::TopicRules;
 
@@ -24,8 +23,6 @@ pub struct Grants {
     access: Arc<Access>,
     subscribe: Arc<SubscribeHandler>,
     auto_subscriber: Arc<AutoSubscriber>,
-    /// Held while a client's rights are made and set, so that new rules and a new grant cannot undo each other.
-    enforcing: Mutex<()>,
 }
 
 impl Grants {
@@ -42,7 +39,6 @@ impl Grants {
             access: Arc::clone(access),
             subscribe: Arc::clone(subscribe),
             auto_subscriber: Arc::clone(auto_subscriber),
-            enforcing: Mutex::default(),
         }
     }
 
@@ -144,21 +140,20 @@ impl Grants {
         burst: &mut Burst,
     ) {
         let Attached { client, generation } = attached;
-        let _enforcing = self.enforcing.lock();
+        // One lock covers making and setting the rights, so that new rules and a new grant cannot undo each other.
         let made = client.with_connected(*generation, |state| {
             let subject = state.subject();
-            let rights =
-                self.access.authorizer().rights_of(Subject { grant: new.or(subject.grant), ..subject })?;
-            if rights.asks() {
-                assume_answers(now, &rights, state.rights.as_deref(), state.session.subscriptions());
+            let subject = Subject { grant: new.or(subject.grant), ..subject };
+            let rights = self.access.authorizer().rights_of(subject).map(Arc::new);
+            if let Some(rights) = &rights {
+                acquaint(now, rights, state.rights.as_deref(), state.session.subscriptions());
             }
-            Some(Arc::new(rights))
+            state.set_rights(rights.clone());
+            rights
         });
-        let Some(rights) = made else { return };
-        if let Some(rights) = &rights {
-            self.subscribe.revoke(now, client, rights, Some(*generation), false, burst);
-        }
-        client.with_connected(*generation, |state| state.withhold(rights));
+        let Some(rights) = made.flatten() else { return };
+        self.subscribe.revoke(now, client, &rights, Some(*generation), false, burst);
+        client.with_connected(*generation, ClientState::drop_forbidden);
     }
 
     /// Closes a connection whose grant has ended. Its Will is published, and its session stays.
@@ -177,18 +172,20 @@ fn local(subject: Subject<'_>) -> (Login, Grant) {
     (login, Grant::local(subject.user.and_then(|user| UserName::parse(user).ok())))
 }
 
-/// Leaves each subscription that a source has yet to decide on as the `earlier` rights had it.
-fn assume_answers(
+/// Shows new rights the existing subscriptions, so that they filter from their first delivery on if one is too wide.
+/// One on which a source has yet to decide stays as the `earlier` rights had it.
+fn acquaint(
     now: Instant,
     rights: &Rights,
     earlier: Option<&Rights>,
     subscriptions: impl Iterator<Item = Subscription>,
 ) {
-    let Some(grant) = rights.grant() else { return };
     for subscription in subscriptions.filter(|it| to_keep(rights, it).is_unanswered()) {
         let (filter, qos) = (&subscription.filter.filter, subscription.options.qos as u8);
         let was_allowed = earlier.is_none_or(|earlier| earlier.to_subscribe(filter, qos).is_allowed);
         let permission = if was_allowed { Permission::Allow } else { Permission::Deny };
-        grant.assume(now, AccessQuestion::subscription(filter, qos), permission);
+        rights
+            .grant()
+            .inspect(|grant| grant.assume(now, AccessQuestion::subscription(filter, qos), permission));
     }
 }

@@ -311,10 +311,12 @@ impl SubscribeHandler {
         burst: &mut Burst,
     ) {
         let revoked: Vec<SubscriptionFilter> = client.with_state(|state| {
-            let is_ours = state.is_here()
-                && (has_claimed || state.is_at_rest())
-                && connection.is_none_or(|generation| generation == state.generation);
-            if !is_ours || state.rights.as_deref() == Some(rights) {
+            let is_ours = state.is_here() && (has_claimed || state.is_at_rest());
+            let is_due = match connection {
+                Some(generation) => generation == state.generation,
+                None => state.rights.as_deref() != Some(rights),
+            };
+            if !is_ours || !is_due {
                 return Vec::new();
             }
             let refused = state.session.subscriptions().filter(|it| !to_keep(rights, it).is_allowed);

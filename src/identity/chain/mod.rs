@@ -115,10 +115,7 @@ impl Chain {
                         ..grant
                     };
                     let login = Login { password: None, ..login.clone() };
-                    return self
-                        .add_permissions(&login, grant, Occasion::Connect)
-                        .await
-                        .map(LoginOutcome::Allow);
+                    return self.add_permissions(&login, grant, None).await.map(LoginOutcome::Allow);
                 }
                 Ok(Fetched { value: Decision::Deny(cause), .. }) => return Ok(deny(cause)),
                 Ok(Fetched { value: Decision::Foreign(cause), .. }) => {
@@ -143,7 +140,7 @@ impl Chain {
     }
 
     async fn renewed(&self, login: &Login, old: &Grant) -> Result<Option<Grant>, SourceFailure> {
-        let mut grant = Grant { asks: false, renews_at: None, ..old.clone() };
+        let mut grant = Grant { asks: false, renews_at: None, failure: None, ..old.clone() };
         grant.rules.retain(|list| list.is_of_login());
         if let Some(id) = old.source_id {
             let source =
@@ -151,39 +148,53 @@ impl Chain {
             let Some(source) = source else { return Ok(None) };
             grant.source = Some(Arc::clone(&source.common().name));
             if source.duties.looks_up {
-                let found = source.look_up(&Facts::new(login, source.common().identity)).await?;
-                let Decision::Allow(new) = found.value else { return Ok(None) };
-                if new.user != old.user {
-                    return Ok(None);
-                }
-                (grant.groups, grant.is_superuser) = (new.groups, new.is_superuser);
-                grant.renews_at = Some(source.renewal_of(found.at));
-                if !new.rules.is_empty() {
-                    grant.rules = new.rules;
+                match source.look_up(&Facts::new(login, source.common().identity)).await {
+                    Ok(Fetched { value: Decision::Allow(new), at }) if new.user == old.user => {
+                        (grant.groups, grant.is_superuser) = (new.groups, new.is_superuser);
+                        grant.renews_at = Some(source.renewal_of(at));
+                        if !new.rules.is_empty() {
+                            grant.rules = new.rules;
+                        }
+                    }
+                    Ok(_) => return Ok(None),
+                    Err(failure) => grant.failure = Some(failure),
                 }
             }
         }
         let is_first = old.source.is_none() && old.rules.is_empty();
-        self.add_permissions(login, grant, if is_first { Occasion::Connect } else { Occasion::Renewal })
-            .await
-            .map(Some)
+        match self.add_permissions(login, grant, (!is_first).then_some(old)).await {
+            // A former superuser has no earlier list to go on with.
+            Err(_) if old.is_superuser => Ok(None),
+            outcome => outcome.map(Some),
+        }
     }
 
-    /// Adds the lists of rules. `on_error` has no say here: a missing list could be a missing denial.
+    /// Adds the lists of rules. `on_error` has no say here: a missing list could be a missing denial. A source that
+    /// fails keeps its list of the `old` grant.
     async fn add_permissions(
         &self,
         login: &Login,
         bare: Grant,
-        occasion: Occasion,
+        old: Option<&Grant>,
     ) -> Result<Grant, SourceFailure> {
         if bare.is_superuser {
             return Ok(bare);
         }
         let mut grant = bare.clone();
+        let occasion = if old.is_some() { Occasion::Renewal } else { Occasion::Connect };
         for (source, facts) in self.authorizers(login, &bare) {
             grant.asks |= source.duties.asks;
             if source.duties.lists_rules {
-                let Fetched { value, at } = source.rules(&facts, bare.user.as_ref(), occasion).await?;
+                let Fetched { value, at } = match source.rules(&facts, bare.user.as_ref(), occasion).await {
+                    Ok(fetched) => fetched,
+                    Err(failure) => {
+                        let mut lists = old.iter().flat_map(|old| &old.rules);
+                        let kept = lists.find(|it| !it.is_of_login() && *it.source() == source.common().name);
+                        grant.rules.push(Arc::clone(kept.ok_or_else(|| failure.clone())?));
+                        grant.failure = Some(failure);
+                        continue;
+                    }
+                };
                 grant.rules.push(value.rules);
                 grant.renews_at = grant.renews_at.into_iter().chain([source.renewal_of(at)]).min();
             }

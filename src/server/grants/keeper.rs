@@ -4,7 +4,7 @@ use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flockmq_broker::external::{ClientGrant, SourceFailure};
+use flockmq_broker::external::{ClientGrant, Grant, SourceFailure};
 use flockmq_broker::{Attached, Burst};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_runtime::debug;
@@ -108,7 +108,12 @@ impl Keeper {
         }
         let _turn = self.keepers.renewals.acquire().await;
         match renew(broker, self.grant.login(), &current).await? {
-            Some(grant) => self.grant.on_renewed(grant),
+            Some(grant) => {
+                let failure = grant.failure.clone();
+                let renews_at = if failure.is_some() { Some(clock::now()) } else { grant.renews_at };
+                self.grant.on_renewed(Grant { renews_at, ..grant });
+                return failure.map_or(Ok(()), Err);
+            }
             None => {
                 let detail = "its source does not have its user any more, or has been removed";
                 broker.grants().close(&self.attached, ReasonCode::NotAuthorized, detail);

@@ -391,3 +391,38 @@ fn a_refresh_fails_while_a_hanging_source_leaves_the_old_rights() {
     assert!(String::from_utf8_lossy(&done.stderr).contains("keep their earlier rights"), "{done:?}");
     assert_eq!(done.status.code(), Some(1));
 }
+
+#[test]
+fn a_failing_source_keeps_its_list_and_delays_no_change_of_another() {
+    let (own, other) = (Permissions::start(&["a"]), Permissions::start(&["b"]));
+    let flock =
+        start(&format!("{}cache = '1s'\n{}cache = '1s'\n", own.source("comqtt"), other.acl_only("comqtt")));
+    let mut lamp = Client::connect(flock.nodes[0].mqtt(), &fin(Version::V5));
+    lamp.publish("a/1", b"", 1);
+    other.set_failing(true);
+    line(&flock.nodes[0], &["an identity source fails"]);
+    own.allow(&[]);
+    wait_until("the right ends", PATIENCE, || publish_code(&mut lamp, "a/1"), |code| *code == NOT_AUTHORIZED);
+    lamp.publish("b/1", b"", 1);
+}
+
+#[test]
+fn a_reload_that_moves_the_rules_to_a_source_ends_no_subscription() {
+    let permissions = Permissions::start(&["a"]);
+    let flock = start(&format!("no_match = 'deny'\n{STAFF}"));
+    let (node, file) = (&flock.nodes[0], flock.directory().join("alone.toml"));
+    let mut client = staff(node, "reader");
+    client.subscribe("a/#", 0);
+    let moved =
+        std::fs::read_to_string(&file).expect("a file").replace(STAFF, &permissions.acl_only("comqtt"));
+    std::fs::write(&file, moved).expect("a file");
+    run(node, &["reload"]);
+    wait_until(
+        "the source decides",
+        PATIENCE,
+        || publish_code(&mut client, "b/1"),
+        |code| *code == NOT_AUTHORIZED,
+    );
+    client.publish("a/1", b"", 1);
+    assert_eq!(client.expect_message().topic, "a/1");
+}

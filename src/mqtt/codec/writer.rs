@@ -27,6 +27,7 @@ pub(super) trait Sink: Sized {
     fn u8(&mut self, value: u8) {
         self.raw(&[value]);
     }
+    #[inline]
     fn u16(&mut self, value: u16) {
         self.raw(&value.to_be_bytes());
     }

@@ -109,6 +109,16 @@ impl Acceptor {
     /// Spawns the task for a new connection as soon as the connect rate allows. Closes the connection if a
     /// limit is reached or `address` may not connect to this listener.
     pub fn accept(&self, socket: Box<dyn Socket>, address: SocketAddr) {
+        self.accept_waiting(socket, address, None);
+    }
+
+    /// Like [`Acceptor::accept`], for a connection that may have waited in the port's backlog `since` then.
+    pub(super) fn accept_waiting(
+        &self,
+        socket: Box<dyn Socket>,
+        address: SocketAddr,
+        since: Option<Instant>,
+    ) {
         let (shared, current) = (&self.shared, self.current());
         let InForce { settings, gate, .. } = &**current.in_force;
         if !settings.proxies.is_empty() && !transport::is_in(&settings.proxies, address.ip()) {
@@ -118,8 +128,9 @@ impl Acceptor {
         // QUIC brings its own TLS.
         let certificates = self.certificates.as_deref().filter(|_| settings.carrier != Carrier::Quic);
         let socket = transport::wrap_from(socket, Some(address.ip()), settings, certificates);
-        let came = clock::now();
-        let turn = gate.as_ref().map_or(Turn::Now, |gate| gate.lock().arrive(came, rand::random()));
+        let now = clock::now();
+        let came = since.unwrap_or(now);
+        let turn = gate.as_ref().map_or(Turn::Now, |gate| gate.lock().arrive(now, rand::random()));
         match turn {
             Turn::Now => self.enter(&current, socket, address, came, None),
             Turn::Busy(away) => self.enter(&current, socket, address, came, Some(away)),

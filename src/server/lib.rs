@@ -48,6 +48,7 @@ use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::tls::{Certificates, Loaded};
 use flockmq_runtime::trace::Tracer;
 use flockmq_runtime::{info, warn};
+use futures_util::FutureExt as _;
 pub use grants::{AccessTrial, GrantKeepers, GrantsRenewed, LoginTrial};
 pub use listeners::{Listeners, Prepared};
 use newcomers::Newcomers;
@@ -76,6 +77,7 @@ pub struct BindError {
 pub struct Server {
     listeners: Vec<(Port, Listener, Option<Arc<Certificates>>)>,
     session: Arc<session::Settings>,
+    bound_at: Instant,
 }
 
 /// State shared by all connections.
@@ -134,7 +136,7 @@ impl Server {
             })?;
             listeners.push((port, listener, certificates));
         }
-        Ok(Self { listeners, session: Arc::new(session) })
+        Ok(Self { listeners, session: Arc::new(session), bound_at: clock::now() })
     }
 
     /// The addresses that clients can connect to, with the ports that the system chose. Unix sockets have none.
@@ -165,7 +167,7 @@ impl Server {
                 .grouped_with(&acceptors);
             tasks.spawn_essential(
                 "listener",
-                listen(Arc::clone(&shared), port, acceptor.clone(), closing.clone()),
+                listen(Arc::clone(&shared), port, self.bound_at, acceptor.clone(), closing.clone()),
             );
             acceptors.push(acceptor);
         }
@@ -228,7 +230,13 @@ impl Shared {
     }
 }
 
-async fn listen(shared: Arc<Shared>, port: Port, acceptor: Acceptor, closing: CancellationToken) {
+async fn listen(
+    shared: Arc<Shared>,
+    port: Port,
+    bound_at: Instant,
+    acceptor: Acceptor,
+    closing: CancellationToken,
+) {
     let stopping = shared.tasks.stopping().clone();
     tokio::select! {
         () = shared.broker.caught_up() => {}
@@ -238,6 +246,15 @@ async fn listen(shared: Arc<Shared>, port: Port, acceptor: Acceptor, closing: Ca
     let listener = acceptor.listener();
     let bind = listener.shown_bind();
     info!(%bind, name = %listener.name, transport = %listener.kind(), "listening for MQTT");
+    // These connections have waited for the start, so their clients may be at another node by now.
+    for _ in 0..net::BACKLOG {
+        let Some(Ok(accepted)) = tokio::task::unconstrained(port.accept()).now_or_never() else { break };
+        shared.metrics.sockets.inc();
+        if let Some((socket, address)) = accepted {
+            acceptor.accept_waiting(socket, address, Some(bound_at));
+        }
+        tokio::task::coop::consume_budget().await;
+    }
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), 0);
     // Made once, so that a connection does not cost two registrations.
     let (mut stopped, mut closed) =

@@ -7,7 +7,8 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use crate::support::flock::Flock;
 use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::wire;
+use crate::support::node::Spec;
+use crate::support::{PATIENCE, wait_for, wire};
 
 const ROUNDS: usize = 60;
 
@@ -164,4 +165,24 @@ fn expect_nothing_more(flock: &Flock, watchers: Vec<Client>) {
     for mut watcher in watchers {
         assert_eq!(watcher.messages_before("end"), []);
     }
+}
+
+#[test]
+fn a_connect_that_waited_for_the_start_takes_no_session_from_another_node() {
+    let mut flock = Flock::start(1);
+    // The second seed never answers, so the node opens its port and then waits.
+    let seeds = vec![flock.nodes[0].spec.mesh_address(), Spec::new("absent").mesh_address()];
+    let late =
+        flock.spawn(Spec { seeds, cluster_lines: "join_grace = '4s'".to_owned(), ..Spec::new("late") });
+    let options = Options::new(Version::V311, "impatient");
+    let mut given_up =
+        wait_for("the port opens", PATIENCE, || TcpStream::connect(flock.nodes[late].mqtt()).ok());
+    given_up
+        .write_all(&[options.connect_packet(), last_words(options.version, "said", 0)].concat())
+        .expect("a buffer");
+    given_up.shutdown(Shutdown::Write).expect("a socket");
+    let mut client = Client::connect(flock.nodes[0].mqtt(), &options);
+    given_up.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    given_up.read_to_end(&mut Vec::new()).expect("the node closes the connection");
+    client.ping();
 }

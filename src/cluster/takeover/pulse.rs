@@ -8,9 +8,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(300);
 const FOUND_MAX: Duration = Duration::from_secs(1);
 
 /// Regular beats, and the last pause between two of them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Pulse {
-    last: Instant,
+    /// `None` before the first beat. A slow start is no pause: the listeners know which connections have waited for it.
+    last: Option<Instant>,
     pause: Option<Pause>,
 }
 
@@ -21,21 +22,21 @@ struct Pause {
 }
 
 impl Pulse {
-    pub(crate) fn new(now: Instant) -> Self {
-        Self { last: now, pause: None }
-    }
-
     /// To be called much more often than [`PAUSE_MIN`].
     pub(crate) fn beat(&mut self, now: Instant) {
-        if self.last + PAUSE_MIN <= now {
-            self.pause = Some(Pause { since: self.last, until: now });
+        if let Some(since) = self.silent_since(now) {
+            self.pause = Some(Pause { since, until: now });
         }
-        self.last = now;
+        self.last = Some(now);
+    }
+
+    fn silent_since(&self, now: Instant) -> Option<Instant> {
+        self.last.filter(|last| *last + PAUSE_MIN <= now)
     }
 
     /// The earliest possible arrival time of input that is read now.
     pub(crate) fn earliest(&self, now: Instant) -> Instant {
-        let present = (self.last + PAUSE_MIN <= now).then_some(self.last);
+        let present = self.silent_since(now);
         let past = self.pause.filter(|pause| now < pause.until + FOUND_MAX).map(|pause| pause.since);
         past.or(present).unwrap_or(now)
     }
@@ -48,10 +49,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_time_before_the_first_beat_is_no_pause() {
+        let (mut pulse, late) = (Pulse::default(), clock::now() + 2 * PAUSE_MIN);
+        assert_eq!(pulse.earliest(late), late);
+        pulse.beat(late);
+        assert_eq!(pulse.earliest(late), late);
+    }
+
+    #[test]
     fn input_read_after_a_process_pause_dates_from_its_start() {
         let start = clock::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        let mut pulse = Pulse::new(start);
+        let mut pulse = Pulse::default();
         (1..=10).for_each(|beat| pulse.beat(at(beat * 20)));
         assert_eq!(pulse.earliest(at(450)), at(450), "a busy moment");
         // The pause is detected both before and after the next beats.

@@ -43,7 +43,7 @@ pub(crate) struct Entrance {
     pub(crate) packet_size_max: u32,
     /// The facts of the transport, once the CONNECT has arrived and if there are any.
     pub(crate) security: Option<Box<Security>>,
-    /// When the connection was accepted.
+    /// The time at which the connection was accepted, or since which it may have waited for that.
     pub(crate) came: Instant,
     /// Whether the client has closed its side; `None` if not checked.
     pub(crate) has_end: Option<bool>,

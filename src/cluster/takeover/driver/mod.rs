@@ -82,7 +82,7 @@ impl TakeoverDriver {
                 context.settings.session_timeout,
                 context.identity.incarnation,
             )),
-            pulse: Mutex::new(Pulse::new(now())),
+            pulse: Mutex::default(),
             claimants: Mutex::default(),
             unanswered_at: Mutex::default(),
             stepped: Wakeup::default(),

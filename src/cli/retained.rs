@@ -18,7 +18,7 @@ use super::serve::runtime;
 Every live node is asked. One that does not answer, and may have others than these, is named, and then the exit code is \
 not 0. Payloads are shown, and messages removed, only where http.allow_changes allows it.")]
 pub(super) struct Arguments {
-    /// The same as --filter
+    /// Short for --filter FILTER
     #[arg(value_name = "FILTER", conflicts_with_all = ["filter", "remove"])]
     topics: Option<String>,
     /// Only topics that match this Topic Filter; by default all except those that begin with $

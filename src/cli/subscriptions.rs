@@ -16,7 +16,7 @@ use super::serve::runtime;
 Every live node is asked. One that does not answer is named, and then the exit code is not 0. To see how a \
 message would be delivered, use flockmq explain.")]
 pub(super) struct Arguments {
-    /// The same as --id
+    /// Short for --id ID
     #[arg(value_name = "ID", conflicts_with = "id")]
     client: Option<String>,
     /// Only subscriptions that match this topic

@@ -36,7 +36,7 @@ impl Template {
     /// Parses text that may have the `allowed` placeholders. `${$}` is a dollar sign.
     ///
     /// # Errors
-    /// It has another one.
+    /// The text has a placeholder that is not allowed.
     pub fn parse(text: &str, allowed: Placeholders) -> Result<Self, TemplateError> {
         let literal = |text: &str| (!text.is_empty()).then(|| Piece::Text(text.into()));
         let (mut pieces, mut rest) = (Vec::new(), text);

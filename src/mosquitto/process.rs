@@ -217,7 +217,7 @@ impl Program {
     /// Starts it in the background, and waits until `is_serving` holds.
     ///
     /// # Errors
-    /// It does not start, fails, or does not serve in time.
+    /// mosquitto does not start, fails, or does not serve in time.
     pub fn start(&self, is_serving: impl Fn() -> bool) -> Result<(), ImportError> {
         let mut command = self.command();
         command.args(&self.arguments).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);

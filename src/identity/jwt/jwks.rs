@@ -59,7 +59,7 @@ impl RemoteKeys {
             source: Arc::clone(&common.name),
             url: url.clone(),
             age_max,
-            // It ends before the chain's limit, which would count against the tokens of known keys too.
+            // A fetch ends before the chain's limit, which would count against the tokens of known keys too.
             fetch_timeout: common.timeout * 9 / 10,
             client: HttpClient::new(tls, common.timeout),
             state: watch::Sender::default(),

@@ -14,7 +14,7 @@ impl RedisCommand {
     /// Splits the text at blanks outside quotes.
     ///
     /// # Errors
-    /// It is another command, or has an unknown placeholder.
+    /// The text is another command, or has an unknown placeholder.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut words = Vec::new();
         let mut rest = text.trim();

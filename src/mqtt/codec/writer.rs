@@ -27,7 +27,6 @@ pub(super) trait Sink: Sized {
     fn u8(&mut self, value: u8) {
         self.raw(&[value]);
     }
-    #[inline]
     fn u16(&mut self, value: u16) {
         self.raw(&value.to_be_bytes());
     }
@@ -146,6 +145,13 @@ impl Sink for Vec<u8> {
     #[inline]
     fn raw(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    fn u16(&mut self, value: u16) {
+        let [high, low] = value.to_be_bytes();
+        self.push(high);
+        self.push(low);
     }
 
     #[inline]

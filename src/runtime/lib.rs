@@ -14,3 +14,4 @@ pub mod simulated;
 pub mod tasks;
 pub mod tls;
 pub mod trace;
+pub mod workers;

@@ -57,6 +57,8 @@ steps! {
     PeerForgotten, "peer_forgotten", "the other node was forgotten";
     OutOfDate, "out_of_date", "it came from an outdated data directory";
     AuthUnavailable, "auth_unavailable", "the source of the publisher's permissions gave no answer";
+    BridgeRejected, "bridge_rejected", "the target or a template of the bridge has rejected it";
+    BridgeLoop, "bridge_loop", "it had passed the same bridge before";
 }
 
 impl Step {

@@ -51,10 +51,14 @@ pub enum DropReason {
     OutOfDate,
     /// The source that decides whether the client may publish the message has failed.
     AuthUnavailable,
+    /// A bridge's target or template has rejected the message.
+    BridgeRejected,
+    /// The message had passed the same bridge before.
+    BridgeLoop,
 }
 
 /// Every reason, for registration and listings.
-pub const DROP_REASONS: [(DropReason, &str); 23] = [
+pub const DROP_REASONS: [(DropReason, &str); 25] = [
     (DropReason::QueueFull, "queue_full"),
     (DropReason::OutboxFull, "outbox_full"),
     (DropReason::PacketTooLarge, "packet_too_large"),
@@ -78,6 +82,8 @@ pub const DROP_REASONS: [(DropReason, &str); 23] = [
     (DropReason::PeerForgotten, "peer_forgotten"),
     (DropReason::OutOfDate, "out_of_date"),
     (DropReason::AuthUnavailable, "auth_unavailable"),
+    (DropReason::BridgeRejected, "bridge_rejected"),
+    (DropReason::BridgeLoop, "bridge_loop"),
 ];
 
 impl DropReason {

@@ -11,20 +11,37 @@ use super::Source;
 /// Crates that hold several modules of the table.
 const GROUPS: [&str; 2] = ["mqtt", "runtime"];
 /// Crates that are one module of the table.
-pub(super) const MODULES: [&str; 8] =
-    ["auth", "broker", "cluster", "http", "identity", "server", "spans", "storage"];
-/// Libraries that take long to build, each with the only crate that may use it.
-const HEAVY: [(&str, &str); 11] = [
+pub(super) const MODULES: [&str; 11] = [
+    "auth",
+    "bridges",
+    "broker",
+    "cluster",
+    "discovery",
+    "http",
+    "identity",
+    "redis_store",
+    "server",
+    "spans",
+    "storage",
+];
+/// Libraries that take long to build, with the only crates that may use them.
+const HEAVY: [(&str, &str); 17] = [
     ("axum", "http"),
     ("chitchat", "cluster"),
     ("fjall", "storage"),
+    ("hickory-resolver", "discovery"),
     ("jsonwebtoken", "identity"),
+    ("krafka", "bridges"),
     ("ldap3", "identity"),
+    ("minijinja", "bridges"),
     ("mysql_async", "identity"),
     ("openraft", "cluster"),
     ("opentelemetry", "spans"),
+    ("pulsar", "bridges"),
     ("quinn", "server"),
     ("redis", "identity"),
+    ("redis", "redis_store"),
+    ("tokio-postgres", "bridges"),
     ("tokio-postgres", "identity"),
 ];
 
@@ -116,8 +133,9 @@ fn every_build_of_tests_has_the_same_libraries() {
 fn heavy_libraries_stay_in_their_crates() {
     for folder in folders() {
         let used = names(&manifest(&folder), "dependencies");
-        for (library, home) in HEAVY {
-            assert_eq!(used.contains(library), folder == format!("src/{home}"), "{library} in {folder}");
+        for (library, _) in HEAVY {
+            let is_home = HEAVY.contains(&(library, folder.trim_start_matches("src/")));
+            assert_eq!(used.contains(library), is_home, "{library} in {folder}");
         }
     }
     assert!(!names(&manifest("src/mqtt"), "dependencies").iter().any(|name| name.starts_with("tokio")));

@@ -115,6 +115,10 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("config"),
             all("http"),
+            all("bridges"),
+            all("discovery"),
+            all("redis_store"),
+            all("workers"),
             all("identity"),
             all("server"),
             all("spans"),
@@ -152,6 +156,10 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             // The settings of a source are templates, URLs and queries, each with its parser.
             all("identity"),
+            all("bridges"),
+            all("discovery"),
+            all("workers"),
+            only("redis_store", SETTINGS),
             only("http", SETTINGS),
             only("server", SETTINGS),
             only("spans", SETTINGS),
@@ -198,6 +206,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "broker",
         &[
+            all("workers"),
             all("cluster"),
             all("storage"),
             all("auth"),
@@ -211,6 +220,22 @@ pub(crate) const TABLE: &[Row] = &[
         ],
         true,
     ),
+    row(
+        "bridges",
+        &[
+            all("workers"),
+            only("auth", &["Secret"]),
+            all("topic"),
+            all("codec"),
+            all("tls"),
+            all("net"),
+            all("seeded_bugs"),
+        ],
+        true,
+    ),
+    row("workers", &[all("codec")], false),
+    row("discovery", &[only("auth", &["Secret"]), all("tls"), all("net")], true),
+    row("redis_store", &[all("storage"), all("tls"), all("net")], true),
     row(
         "identity",
         &[all("auth"), only("session", &["ClientId"]), all("topic"), all("tls"), all("net")],

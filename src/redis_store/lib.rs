@@ -1,0 +1,1 @@
+//! Redis as the store of one node. This crate knows nothing of sessions or of other nodes.

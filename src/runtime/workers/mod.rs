@@ -1,0 +1,99 @@
+//! The boundary between the broker and the bridges, which do not know each other.
+//!
+//! A bridge has one or more workers. A worker is a persistent session without a socket, with the Client Identifier
+//! `$bridge/NAME/N`. The broker queues [`Event`]s in that session and decides on which node the worker runs. The bridge
+//! selects the events, and talks to the other system.
+
+mod event;
+mod session;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+pub use event::{Content, ContentProperties, Event, EventKind};
+pub use session::{FromBroker, SessionClosed, Settlement, ToBroker, WorkerSession};
+
+/// The first level of the Client Identifiers and topics of workers. Clients may not use it.
+pub const WORKER_PREFIX: &str = "$bridge/";
+
+/// One configured bridge or web-hook, as the broker sees it.
+#[async_trait]
+pub trait Bridge: Send + Sync + 'static {
+    /// The settings of its workers and their queues.
+    fn settings(&self) -> &WorkerSettings;
+
+    /// Whether [`Bridge::selects`] may accept an event of this kind and topic. This check is cheap, and comes before the
+    /// event is built. With `None`, any topic counts.
+    fn may_select(&self, kind: EventKind, topic: Option<&str>) -> bool;
+
+    /// Decides whether the event is queued for this bridge. Called on the node where it happened; never waits.
+    fn selects(&self, event: &Event) -> Selection;
+
+    /// Runs worker `number` until its session is closed. The broker may also drop the future at any time.
+    async fn run(&self, number: u16, session: Arc<dyn WorkerSession>);
+
+    /// The connection of a worker that runs on this node.
+    fn status(&self, number: u16) -> WorkerStatus;
+}
+
+/// The answer of a bridge to an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// No rule wants the event.
+    Skip,
+    /// The message has passed this bridge before.
+    Loop,
+    /// The event is queued, and leaves the queue with [`ToBroker::Acknowledge`].
+    AtLeastOnce,
+    /// The event is queued at QoS 2, for a bridge that relays the steps of QoS 2 to another broker.
+    ExactlyOnce,
+}
+
+/// The settings of a bridge that the broker applies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkerSettings {
+    /// The bridge's name, which is one topic level.
+    pub name: String,
+    /// The bridge's `type`, for listings.
+    pub kind: &'static str,
+    /// The number of workers, at least 1. They are numbered from 0.
+    pub workers: u16,
+    /// Most events that a worker has received and not yet acknowledged.
+    pub inflight_max: u16,
+    /// Most events in a worker's queue; `None` follows from the machine.
+    pub queue_len_max: Option<usize>,
+    /// Most bytes in a worker's queue; `None` follows from the machine.
+    pub queue_bytes_max: Option<usize>,
+    /// The behaviour of a full queue.
+    pub queue_drop: QueueDrop,
+    /// Whether messages of QoS 0 are kept while the target is away.
+    pub queue_qos0: bool,
+    /// Time that a worker waits after another node's worker has taken its session.
+    pub retry_delay_max: Duration,
+    /// First levels that begin with `$`, such as `$aws`, and that clients may use because the bridge names them.
+    pub opened_levels: Vec<String>,
+    /// A hash of the configuration without secrets, by which nodes notice that theirs differ.
+    pub digest: u64,
+}
+
+/// The behaviour of a worker's full queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum QueueDrop {
+    /// The arriving event is dropped.
+    #[default]
+    Newest,
+    /// The oldest event is dropped.
+    Oldest,
+    /// All nodes refuse matching messages while the queue is nearly full.
+    Never,
+}
+
+/// The state of a worker's connection to the other system.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WorkerStatus {
+    /// Whether the last attempt has succeeded.
+    pub is_connected: bool,
+    /// The latest failure, without secrets.
+    pub last_error: Option<String>,
+}

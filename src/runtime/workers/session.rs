@@ -1,0 +1,85 @@
+//! A worker's connection to its session. The steps are those of MQTT, with Packet Identifiers that outlive the
+//! connection, so a bridge to another broker can relay QoS 2 without state of its own.
+
+use async_trait::async_trait;
+use flockmq_mqtt::codec::{PacketId, ReasonCode};
+
+use super::event::{Content, Event};
+
+/// A worker's connection to its session. One task may receive while others send.
+#[async_trait]
+pub trait WorkerSession: Send + Sync + 'static {
+    /// Waits for at least one step, and appends all that are ready. Cancelling the call loses nothing.
+    ///
+    /// # Errors
+    /// The connection has ended. The next one gets all unacknowledged events again, in their order.
+    async fn receive(&self, steps: &mut Vec<FromBroker>) -> Result<(), SessionClosed>;
+
+    /// Hands over steps in their order. A call with a [`ToBroker::Publish`] waits while the broker pauses publishers.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    async fn send(&self, steps: Vec<ToBroker>) -> Result<(), SessionClosed>;
+
+    /// Queues for this worker the retained messages that its bridge selects, in slices.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    async fn queue_retained(&self) -> Result<(), SessionClosed>;
+
+    /// Whether two nodes can run this worker at once, as the sides of a partition do in gossip mode.
+    fn may_have_twin(&self) -> bool;
+}
+
+/// The worker was paused, moved or stopped, or another node has taken its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the worker's session is closed")]
+pub struct SessionClosed;
+
+/// A step of the broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FromBroker {
+    /// The next event of the queue (PUBLISH).
+    Deliver {
+        /// The same in every repeat, until the event has left the queue.
+        id: PacketId,
+        /// Whether it was queued at QoS 2, so that a [`FromBroker::Release`] follows the acknowledgement.
+        is_exactly_once: bool,
+        /// Whether an earlier connection may have received it.
+        is_repeat: bool,
+        /// The event.
+        event: Box<Event>,
+    },
+    /// The acknowledgement of an event of QoS 2 is stored (PUBREL). The answer is [`ToBroker::Complete`].
+    Release(PacketId),
+    /// A message of the worker is stored, or refused if the code is an error (PUBACK or PUBREC).
+    Published(PacketId, ReasonCode),
+    /// The answer to [`ToBroker::Release`] (PUBCOMP).
+    Completed(PacketId),
+}
+
+/// A step of the worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ToBroker {
+    /// Removes an event from the queue (PUBACK or PUBREC). Events may be acknowledged in any order.
+    Acknowledge(PacketId, Settlement),
+    /// The answer to [`FromBroker::Release`] (PUBCOMP).
+    Complete(PacketId),
+    /// Publishes as a client does. Only a message of QoS 0 has no identifier, and gets no answer.
+    Publish(Option<PacketId>, Box<Content>),
+    /// Frees the identifier of a message of QoS 2 (PUBREL).
+    Release(PacketId),
+}
+
+/// The reason for which an event leaves a worker's queue. Only `Delivered` is followed by a [`FromBroker::Release`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Settlement {
+    /// The target has acknowledged it.
+    Delivered,
+    /// The target or a template has rejected it, which is counted as `bridge_rejected`.
+    Rejected,
+    /// It has QoS 0 and the target is away, which is counted as `offline`.
+    Offline,
+    /// Its Message Expiry Interval has passed, which is counted as `expired`.
+    Expired,
+}

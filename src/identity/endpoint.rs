@@ -11,7 +11,7 @@ use hyper::{Request, Uri};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::secret::Secret;
+use crate::Secret;
 use crate::template::{Facts, Placeholders, Template};
 
 const FORM: &str =

@@ -8,7 +8,6 @@ pub mod http;
 pub mod jwt;
 mod metrics;
 pub mod rule_layouts;
-mod secret;
 mod settings;
 pub mod source;
 pub mod stores;
@@ -16,8 +15,8 @@ pub mod template;
 
 pub use chain::{Chain, OpenedSources, SourceState, SourceStatus};
 pub use endpoint::Endpoint;
+pub use flockmq_runtime::secret::Secret;
 pub use metrics::IdentityMetrics;
-pub use secret::Secret;
 pub use settings::{CommonSettings, Identity, OnError, Settings, SourceSettings, TlsSettings};
 
 /// Users know the sources as a part of `auth`, in the log as in the configuration.

@@ -9,6 +9,7 @@ pub mod incidents;
 pub mod logs;
 pub mod metrics;
 pub mod net;
+pub mod secret;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 pub mod tasks;

@@ -15,8 +15,8 @@ use std::time::Duration;
 pub use claims::ClaimSettings;
 pub use token::Token;
 
+use crate::Secret;
 use crate::endpoint::Endpoint;
-use crate::secret::Secret;
 use crate::settings::CommonSettings;
 use crate::source::{Duties, OpenError, Source, SourceType};
 use crate::template::Placeholder;

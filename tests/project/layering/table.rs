@@ -222,19 +222,11 @@ pub(crate) const TABLE: &[Row] = &[
     ),
     row(
         "bridges",
-        &[
-            all("workers"),
-            only("auth", &["Secret"]),
-            all("topic"),
-            all("codec"),
-            all("tls"),
-            all("net"),
-            all("seeded_bugs"),
-        ],
+        &[all("workers"), all("topic"), all("codec"), all("tls"), all("net"), all("seeded_bugs")],
         true,
     ),
     row("workers", &[all("codec")], false),
-    row("discovery", &[only("auth", &["Secret"]), all("tls"), all("net")], true),
+    row("discovery", &[all("tls"), all("net")], true),
     row("redis_store", &[all("storage"), all("tls"), all("net")], true),
     row(
         "identity",
@@ -289,6 +281,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("files", &[], false),
     row("visible", &[], false),
     row("sorting", &[], false),
+    row("secret", &[], false),
     row("hashing", &[], false),
     row("tasks", &[all("logs"), all("simulated")], false),
     row("logs", &[], false),
@@ -302,8 +295,18 @@ pub(crate) const TABLE: &[Row] = &[
 pub(crate) const FOLDERS: &[Folders] = &[super::broker::BROKER, super::cluster::CLUSTER];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
-pub(crate) const LEAVES: &[&str] =
-    &["black_box", "files", "hashing", "incidents", "logs", "metrics", "sorting", "tasks", "visible"];
+pub(crate) const LEAVES: &[&str] = &[
+    "black_box",
+    "files",
+    "hashing",
+    "incidents",
+    "logs",
+    "metrics",
+    "secret",
+    "sorting",
+    "tasks",
+    "visible",
+];
 
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] =

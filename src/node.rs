@@ -52,6 +52,7 @@ pub struct Node {
     cluster: Option<Arc<Cluster>>,
     mqtt_addresses: Vec<SocketAddr>,
     http_address: SocketAddr,
+    readiness: Arc<dyn flockmq_http::Readiness>,
     /// Cancelled when an operator asks the node to leave.
     leave: CancellationToken,
     drain: Arc<DrainOrder>,
@@ -79,6 +80,11 @@ impl Node {
     #[must_use]
     pub fn http_address(&self) -> SocketAddr {
         self.http_address
+    }
+
+    /// The reasons for which the node takes no clients, as in `/health/ready`; empty if it is ready.
+    pub(crate) fn obstacles(&self) -> Vec<String> {
+        self.readiness.obstacles()
     }
 
     /// The handle for reloading the configuration; `None` if the node has no source to read it from.

@@ -237,7 +237,7 @@ impl Default for SessionsSettings {
             connections_max: 0,
             will_bytes_max: 256 << 20,
             queued_max: 10_000_000,
-            queued_bytes_max: 64 << 30,
+            queued_bytes_max: usize::try_from(64_u64 << 30).unwrap_or(usize::MAX / 2),
             outbox_memory_max: 256 << 20,
             queue_memory_max: 256 << 20,
             will_after_restart: Duration::from_secs(10),

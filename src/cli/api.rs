@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use flockmq_runtime::net::ask::{Access, Answer, AskError, Method, ask_with};
@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::console::{Failure, visible};
 use super::login::Login;
+use super::probe_tls::ChainCounter;
 use super::serve::environment;
 use crate::config::{self, CliSettings};
 
@@ -75,6 +76,21 @@ impl Target {
             _ = ACCESS.set(self.login.access(&cli, file, node.is_https)?);
         }
         Ok(node.host_port)
+    }
+
+    /// Like `address`, for a health check. Without `--node` it goes to `http.bind` on this machine, sends no
+    /// credentials and accepts any certificate.
+    pub(super) fn probe_address(&self) -> Result<String, Failure> {
+        if self.node.is_some() {
+            return self.address();
+        }
+        let failed = |error: config::ConfigError| Failure::new(error.to_string());
+        let file = self.config.as_deref();
+        let cli = config::cli_settings(file, environment()).and_then(|cli| cli).map_err(failed)?;
+        let tls = cli.node_has_tls.then(|| Arc::new(ChainCounter::default()).client_config());
+        let tls = tls.transpose().map_err(|error| Failure::new(error.to_string()))?;
+        _ = ACCESS.set(Access { authorization: None, tls });
+        Ok(reachable(config::http_bind(file, environment()).map_err(failed)?).to_string())
     }
 }
 

@@ -17,6 +17,7 @@ mod console;
 mod demo;
 mod drain;
 mod explain;
+mod health;
 mod import;
 mod ledger;
 mod listing;
@@ -27,12 +28,14 @@ mod manual;
 mod message;
 mod passwd;
 mod plan;
+mod probe_tls;
 mod prompt;
 mod publish;
 mod raft;
 mod reload;
 mod retained;
 mod serve;
+mod service_manager;
 mod signal;
 mod status;
 mod store;
@@ -75,6 +78,8 @@ enum Command {
     CheckConfig(check_config::Arguments),
     /// Run three nodes in this process, send a message through them, and leave them running to try out
     Demo(demo::Arguments),
+    /// Exit with 0 if a node is ready for clients, for health checks
+    Health(health::Arguments),
     /// Publish a message and wait until the broker has acknowledged it
     Pub(publish::Arguments),
     /// Subscribe, and print the messages that arrive
@@ -152,6 +157,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Serve(arguments) => serve::run(arguments),
         Command::CheckConfig(arguments) => check_config::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
+        Command::Health(arguments) => health::run(&arguments),
         Command::Pub(arguments) => publish::run(&arguments),
         Command::Sub(arguments) => subscribe::run(&arguments),
         Command::Passwd(arguments) => passwd::run(&arguments),

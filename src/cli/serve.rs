@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::console::Failure;
 use super::logging;
+use super::service_manager::ServiceManager;
 use super::signal::{HangUp, HangUps, StopSignals};
 use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
 use crate::node::{Node, Process, Renewal};
@@ -105,6 +106,7 @@ pub(super) fn run_checked(
     };
     let mut check = Some(check);
     let source = Arc::new(Sources { file, overrides });
+    let manager = ServiceManager::from_environment();
     let mut start = Start::First;
     loop {
         // Start on a separate thread: a slow disk or large store may block it, and signals must still be
@@ -112,7 +114,8 @@ pub(super) fn run_checked(
         let context = runtime.handle().clone();
         let own = Arc::clone(&source);
         let starting = runtime.spawn_blocking(move || context.block_on(start.run(own)));
-        let (node, config, is_asked_to_stop) = match runtime.block_on(started(starting, &mut signals)) {
+        let starting = manager.without_timeout("starting", started(starting, &mut signals));
+        let (node, config, is_asked_to_stop) = match runtime.block_on(starting) {
             Started::Running(node, config, is_asked_to_stop) => (*node, config, is_asked_to_stop),
             Started::Refused(failure) => return Err(failure),
             Started::Abandoned => {
@@ -127,7 +130,7 @@ pub(super) fn run_checked(
             return Err(failure);
         }
         let reloader = node.reloader();
-        match runtime.block_on(serve(node, is_asked_to_stop, &mut signals, &mut hang_ups))? {
+        match runtime.block_on(serve(node, is_asked_to_stop, &mut signals, &mut hang_ups, &manager))? {
             Some(renewal) => {
                 // The node comes back with what it has reloaded meanwhile.
                 let config = reloader.map_or(config, |reloader| Box::new(reloader.in_force()));
@@ -234,13 +237,14 @@ async fn serve(
     is_asked_to_stop: bool,
     signals: &mut StopSignals,
     hang_ups: &mut HangUps,
+    manager: &ServiceManager,
 ) -> Result<Option<Renewal>, Failure> {
     let reloader = node.reloader();
     let reloading = async move {
         while hang_ups.next().await == HangUp::Reload {
             if let Some(reloader) = &reloader {
                 // The outcome is logged.
-                _ = reloader.reload().await;
+                _ = manager.reloading(reloader.reload()).await;
             }
         }
     };
@@ -250,11 +254,13 @@ async fn serve(
             () = node.leave_requested() => false,
             () = node.failed() => false,
             () = reloading => true,
+            never = manager.report_readiness(|| node.obstacles()) => match never {},
             code = node.unavailable() => return exit_unavailable(node, code, signals).await,
             renewal = node.renewal() => return stop_to_start_again(node, renewal, signals).await,
         };
+    manager.stopping();
     let drained = tokio::select! {
-        drained = async { !is_signal || node.drain().await } => drained,
+        drained = async { !is_signal || manager.without_timeout("stopping", node.drain()).await } => drained,
         () = signals.requested() => false,
         () = node.failed() => false,
     };

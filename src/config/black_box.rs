@@ -10,7 +10,7 @@ pub(super) fn read(reader: &mut Reader, mut settings: Settings) -> Result<Settin
     let mut section = reader.section("black_box")?;
     section.fill("enabled", boolean, &mut settings.enabled)?;
     section.fill("messages", integer(1..=1_000_000_000), &mut settings.messages_max)?;
-    section.fill_size("max_bytes", 1 << 20..=usize::MAX, &mut settings.bytes_max)?;
+    section.fill_size("max_bytes", 1 << 20..=u64::MAX, &mut settings.bytes_max)?;
     section.fill("payload_bytes", bytes(0..=1_024), &mut settings.payload_bytes)?;
     reader.close(section);
     Ok(settings)

@@ -4,6 +4,7 @@ use flockmq_broker::Settings as BrokerSettings;
 use flockmq_cluster::Settings as ClusterSettings;
 use flockmq_mqtt::session::Settings as SessionSettings;
 
+use super::kind::capped as size;
 use super::machine::Machine;
 
 const MIB: u64 = 1 << 20;
@@ -105,10 +106,6 @@ pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
     follow(&mut cluster.link_buffer_bytes);
     broker.retained.payload_max = needs.packet_size_max;
     defaults
-}
-
-fn size(bytes: u64) -> usize {
-    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -30,12 +30,15 @@ impl fmt::Display for Machine {
 
 /// cgroup v1 reports an unlimited group as a value at least this large.
 const NO_LIMIT: u64 = 1 << 60;
+/// The memory that a process can fill. With 32 bits it has 3 GiB of addresses, and needs some for code and stacks.
+const ADDRESSABLE_BYTES: u64 = 1 << (usize::BITS - 1);
 
 impl Machine {
     /// The machine that this process runs on.
     #[must_use]
     pub fn here(data_dir: Option<&Path>) -> Self {
-        Self { memory: memory_below(Path::new("/")), disk: data_dir.and_then(disk_of) }
+        let memory = memory_below(Path::new("/")).map(|memory| memory.min(ADDRESSABLE_BYTES));
+        Self { memory, disk: data_dir.and_then(disk_of) }
     }
 }
 

@@ -7,7 +7,9 @@ use flockmq_broker::{Overlapping, RetainedMode, Settings as BrokerSettings, Shar
 use flockmq_mqtt::session::Settings;
 
 use super::error::ConfigError;
-use super::kind::{Fit, boolean, bytes, duration, duration_or_never, entries, integer, text, word};
+use super::kind::{
+    Fit, boolean, bytes, capped_bytes, duration, duration_or_never, entries, integer, text, word,
+};
 use super::section::{Reader, Section};
 use super::tree::Node;
 
@@ -36,7 +38,7 @@ pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(),
         word(&[("newest", false), ("oldest", true)]),
         &mut settings.queue_drops_oldest,
     )?;
-    section.fill("max_outbox_bytes", bytes(4 << 10..=1 << 40), &mut settings.outbox_bytes_max)?;
+    section.fill("max_outbox_bytes", capped_bytes(4 << 10..=1 << 40), &mut settings.outbox_bytes_max)?;
     let expiry = Duration::ZERO..=Duration::from_secs(u64::from(u32::MAX) - 1);
     let place =
         section.fill("session_expiry_max", duration_or_never(expiry), &mut settings.session_expiry_max)?;
@@ -143,7 +145,7 @@ pub(super) fn read_broker(
         &mut retained.window,
     )?;
     section.fill_count("max_messages", 0..=u32::MAX, &mut retained.messages_max)?;
-    section.fill_size("max_payload", 0..=Settings::PACKET_SIZE_MAX as usize, &mut retained.payload_max)?;
+    section.fill_size("max_payload", 0..=u64::from(Settings::PACKET_SIZE_MAX), &mut retained.payload_max)?;
     section.fill_size("max_bytes", 0..=1 << 40, &mut retained.bytes_max)?;
     section.fill_size("max_memory", 0..=1 << 40, &mut retained.memory_max)?;
     reader.close(section);

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::error::{ConfigError, Origin};
-use super::kind::{Fit, bytes, integer, or_auto, show_bytes, table, text};
+use super::kind::{Fit, SIZE_MAX, capped_bytes, integer, or_auto, show_bytes, table, text};
 use super::tree::{Node, Table, Value, parse_value};
 
 /// The part of the tree that has not been consumed yet.
@@ -314,10 +314,20 @@ impl Section {
     pub(super) fn fill_size(
         &mut self,
         key: &'static str,
-        range: RangeInclusive<usize>,
+        range: RangeInclusive<u64>,
         setting: &mut usize,
     ) -> Result<(), ConfigError> {
-        self.fill_or_leave(key, bytes(range), |bytes| show_bytes(*bytes as u64), setting)
+        let automatic = self.left.len();
+        self.fill_or_leave(key, capped_bytes(range), |bytes| show_bytes(*bytes as u64), setting)?;
+        let is_set = self.left.len() == automatic;
+        if is_set && *setting == SIZE_MAX {
+            let place = self.place(key);
+            self.warn(
+                &place,
+                &format!("is lowered to {SIZE_MAX} bytes, the most for a {}-bit program", usize::BITS),
+            );
+        }
+        Ok(())
     }
 
     fn fill_or_leave(

@@ -85,6 +85,12 @@ impl State {
         Self { traces: Traces::new(tracer), ..self }
     }
 
+    /// Returns the check behind `/health/ready`.
+    #[must_use]
+    pub fn readiness(&self) -> Arc<dyn Readiness> {
+        Arc::clone(&self.readiness)
+    }
+
     /// Replaces the readiness check.
     #[must_use]
     pub fn with_readiness(self, readiness: Arc<dyn Readiness>) -> Self {

@@ -100,6 +100,7 @@ impl Node {
         running.start_drainer(&changes, closing);
         let (leave, drain) = (changes.leave.clone(), Arc::clone(&changes.drain));
         let state = running.http_state().with_changes(changes).with_tracer(tracer);
+        let readiness = state.readiness();
         http.with_tls(http_certificates).start(state.with_certificates(watcher.clone()), tasks);
         watcher.start(tasks);
         start_notes::log(config, &mqtt_addresses, http_address);
@@ -111,6 +112,7 @@ impl Node {
             cluster,
             mqtt_addresses,
             http_address,
+            readiness,
             leave,
             drain,
             reloader,

@@ -7,3 +7,4 @@ mod config_sources;
 mod passwd;
 #[path = "../support/ports.rs"]
 mod ports;
+mod service;

@@ -6,14 +6,13 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use flockmq_mqtt::codec::{Connect, ProtocolVersion};
-use flockmq_runtime::tls;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme, StreamOwned};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, StreamOwned};
+
+use crate::cli::probe_tls::ChainCounter;
 
 /// Longest wait for each answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -95,7 +94,7 @@ impl Endpoint {
         let stream =
             if self.has_tls { encrypted(stream, &counter).map_err(io::Error::other) } else { Ok(stream) };
         let is_admitted = stream.and_then(|mut it| self.connect(&mut *it, probe)).unwrap_or(false);
-        Outcome::Answered { is_admitted, certificates: counter.0.load(Ordering::Relaxed) }
+        Outcome::Answered { is_admitted, certificates: counter.certificates() }
     }
 
     fn open(&self) -> io::Result<Box<dyn Stream>> {
@@ -170,52 +169,6 @@ fn upgrade(stream: &mut dyn Stream) -> io::Result<()> {
 }
 
 fn encrypted(stream: Box<dyn Stream>, counter: &Arc<ChainCounter>) -> Result<Box<dyn Stream>, rustls::Error> {
-    let config = ClientConfig::builder_with_provider(tls::provider())
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::<ChainCounter>::clone(counter))
-        .with_no_client_auth();
-    let connection = ClientConnection::new(Arc::new(config), ServerName::from(Ipv4Addr::LOCALHOST))?;
+    let connection = ClientConnection::new(counter.client_config()?, ServerName::from(Ipv4Addr::LOCALHOST))?;
     Ok(Box::new(StreamOwned::new(connection, stream)))
-}
-
-/// Counts a server's certificates and verifies nothing. A probe stays on this machine, has no secret, and does not
-/// know the authorities that devices trust.
-#[derive(Debug, Default)]
-struct ChainCounter(AtomicUsize);
-
-impl ServerCertVerifier for ChainCounter {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        issuers: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        self.0.store(1 + issuers.iter().filter(|it| !tls::is_root(it)).count(), Ordering::Relaxed);
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        tls::provider().signature_verification_algorithms.supported_schemes()
-    }
 }

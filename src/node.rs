@@ -18,9 +18,9 @@ use std::time::Duration;
 
 pub use check::check;
 use flockmq_auth::Authenticator;
-use flockmq_broker::{Broker, DrainOrder, LAST_PACKETS_WAIT_MAX};
+use flockmq_broker::{Broker, DrainOrder, DrainReport, LAST_PACKETS_WAIT_MAX, Remains};
 pub use flockmq_cluster::Renewal;
-use flockmq_cluster::{Cluster, NodeId, Sessions as _};
+use flockmq_cluster::{Cluster, NodeId, Sessions as _, VoteHandover};
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
@@ -115,33 +115,42 @@ impl Node {
         }
     }
 
-    /// Hands this node's unreplicated state to peers, within the configured timeout. Returns false if any
-    /// remains, which is lost when the node stops.
+    /// Hands this node's unreplicated state to peers, within the configured timeout. Returns false if any remains,
+    /// unless the whole flock is stopping and the data directory keeps it.
     pub async fn drain(&self) -> bool {
-        let timeout = self.cluster.as_ref().map_or(Duration::ZERO, |cluster| cluster.drain_timeout());
-        if timeout.is_zero() {
+        let Some(cluster) = self.cluster.as_ref().filter(|it| !it.drain_timeout().is_zero()) else {
             return true;
-        }
+        };
         info!("stopping: draining");
         self.drain.give();
+        let is_empty = |report: &DrainReport| Remains { vote: false, ..report.remains }.is_nothing();
+        let is_vote_moving =
+            || cluster.raft().is_some_and(|raft| raft.vote_handover() == VoteHandover::Pending);
+        // Without peers there is nothing to wait for.
+        let is_over =
+            |report: DrainReport| report.done || report.peers == 0 || is_empty(&report) && !is_vote_moving();
         let ended = async {
-            loop {
-                match self.drain.report() {
-                    // Without peers there is nothing to wait for.
-                    Some(report) if report.done || report.peers == 0 => break,
-                    _ => tokio::time::sleep(DRAIN_TICK).await,
-                }
+            while !self.drain.report().is_some_and(is_over) {
+                tokio::time::sleep(DRAIN_TICK).await;
             }
         };
         // When the time is up the report says what is left.
-        _ = tokio::time::timeout(timeout, ended).await;
+        _ = tokio::time::timeout(cluster.drain_timeout(), ended).await;
         self.drain.on_end_known();
         let report = self.drain.report();
-        let is_done = report.as_ref().is_some_and(|report| report.done);
-        if !is_done {
-            warn!(?report, "not all state could be handed over");
+        if cluster.raft().is_some_and(|raft| raft.vote_handover() != VoteHandover::Done) {
+            info!("this node keeps its Raft vote, so the group counts on its return");
         }
-        is_done
+        if report.as_ref().is_some_and(is_empty) {
+            return true;
+        }
+        let has_disk = self.store.as_ref().is_some_and(|store| store.has_disk() && !store.is_failing());
+        if has_disk && cluster.membership().is_flock_stopping() {
+            info!("the other nodes are stopping too: the remaining state stays in the data directory");
+            return true;
+        }
+        warn!(?report, "not all state could be handed over");
+        false
     }
 
     /// Waits until an essential task has failed.

@@ -15,10 +15,12 @@ use crate::config::{CHOSEN, is_same_value};
 const OWN_KEYS: &[&str] = &[
     "data_dir",
     "node.name",
+    "node.zone",
     "cluster.listen",
     "cluster.advertise",
     "cluster.server_reference",
     "cluster.node_address",
+    "cluster.raft.founders",
 ];
 
 #[derive(Debug, clap::Args)]

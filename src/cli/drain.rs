@@ -39,6 +39,8 @@ struct Report {
     delayed: u64,
     unacknowledged: u64,
     retained: u64,
+    #[serde(default)]
+    vote: bool,
 }
 
 /// Drains the node at `address`, or through it the node that `whom` names.
@@ -125,6 +127,9 @@ impl Report {
         if self.moving && self.sessions == 0 {
             left.push("moves of sessions that are not complete".to_owned());
         }
+        if self.vote {
+            left.push("its Raft vote".to_owned());
+        }
         if self.peers == 0 {
             left.push("no live peer takes them".to_owned());
         }
@@ -146,6 +151,7 @@ mod tests {
         let check = |report: Report, expected: &str| assert_eq!(report.describe(), expected);
         let quiet = Report { peers: 2, ..Report::default() };
         check(quiet.clone(), "begins");
+        check(Report { vote: true, ..quiet.clone() }, "left: its Raft vote");
         check(
             Report { connections: 3, sessions: 5, moving: true, ..quiet.clone() },
             "left: 3 clients connected, 5 sessions",

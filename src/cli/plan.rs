@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api::{Place, parse};
 use super::console::{Failure, say, say_json, visible};
+use super::raft::Quorum;
 use super::status::{NodeStatus, get_status};
 
 #[derive(Debug, clap::Subcommand)]
@@ -13,7 +14,8 @@ pub(super) enum Command {
   flockmq cluster plan remove node3
   flockmq cluster plan remove 0f3a92c1 --json
 
-Nothing is changed. The exit code is 0 only when no session and no delayed message would be lost.")]
+Nothing is changed. The exit code is 0 only when no session and no delayed message would be lost, and a Raft \
+group would keep its quorum.")]
     Remove {
         /// The node's id, or its short id or name if unique
         #[arg(value_name = "NODE")]
@@ -61,6 +63,10 @@ struct Plan {
     refilled: Vec<String>,
     /// The nodes for whose copies too few nodes would remain.
     below_copies: Vec<String>,
+    /// `None` in gossip mode.
+    quorum: Option<Quorum>,
+    #[serde(skip)]
+    keeps_state: bool,
     is_safe: bool,
 }
 
@@ -83,13 +89,16 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
             copies: copies.unwrap_or_default(),
         });
     }
-    let plan = Plan::of(&members[gone], &members);
+    let plan = Plan::of(&members[gone], &members).with_quorum(Quorum::without(address, &meant.id).await?);
     match json {
         true => say_json(&serde_json::json!(plan))?,
         false => plan.lines().iter().try_for_each(|line| say(visible(line)))?,
     }
     match plan.is_safe {
         true => Ok(()),
+        false if plan.keeps_state => {
+            Err(Failure::new(visible(&format!("the Raft group has no quorum without {}", plan.node))))
+        }
         false => Err(Failure::new(visible(&format!("{} has state that no other node has", plan.node)))),
     }
 }
@@ -103,13 +112,17 @@ impl Plan {
         let is_short = |member: &Member| others().count() < member.copies.wanted;
         let Copies { sessions, delayed, adopting, standbys, .. } = &gone.copies;
         let adopters = names(&|member| standbys.iter().any(|it| it.id == member.id && it.state == "full"));
+        let keeps_state =
+            *adopting == 0 && (!adopters.is_empty() || (*sessions, *delayed) == (Some(0), Some(0)));
         Self {
             node: gone.name.clone(),
             node_id: gone.id.clone(),
             sessions: *sessions,
             delayed: *delayed,
             adopting: *adopting,
-            is_safe: *adopting == 0 && (!adopters.is_empty() || (*sessions, *delayed) == (Some(0), Some(0))),
+            quorum: None,
+            keeps_state,
+            is_safe: keeps_state,
             adopters,
             refilled: names(&|it| {
                 !is_short(it) && it.copies.standbys.iter().any(|standby| standby.id == gone.id)
@@ -118,9 +131,13 @@ impl Plan {
         }
     }
 
+    fn with_quorum(self, quorum: Option<Quorum>) -> Self {
+        Self { quorum, is_safe: self.is_safe && quorum.is_none_or(|it| it.holds), ..self }
+    }
+
     fn lines(&self) -> Vec<String> {
         let count = |count: Option<u64>| count.map_or("unknown".to_owned(), |count| count.to_string());
-        let outcome = match (self.adopters.is_empty(), self.is_safe) {
+        let outcome = match (self.adopters.is_empty(), self.keeps_state) {
             _ if 0 < self.adopting => {
                 "it keeps the sessions of a silent node: wait for their adoption".to_owned()
             }
@@ -137,7 +154,12 @@ impl Plan {
         let refilled = self.refilled.iter().map(|node| format!("{node} would fill a new standby"));
         let short =
             self.below_copies.iter().map(|node| format!("{node} would have fewer copies than it asks for"));
-        [held, outcome].into_iter().chain(refilled).chain(short).collect()
+        let quorum = self.quorum.map(|Quorum { voters, remaining, holds }| {
+            let verdict =
+                if holds { "a quorum" } else { "no quorum: drain the node, which hands over its vote" };
+            format!("{remaining} of {voters} Raft voters would remain, which is {verdict}")
+        });
+        [held, outcome].into_iter().chain(refilled).chain(short).chain(quorum).collect()
     }
 }
 

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::api::{get, parse, post};
+use super::api::{get, look_up, parse, post};
 use super::console::{Failure, say, say_json, say_table, visible};
 
 const PATH: &str = "/api/v1/cluster/raft";
@@ -80,6 +80,31 @@ struct Line {
     state: String,
     is_linked: bool,
     lag: Option<u64>,
+}
+
+/// The voters of the group after the death of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+pub(super) struct Quorum {
+    pub(super) voters: usize,
+    /// The linked voters besides that node.
+    pub(super) remaining: usize,
+    pub(super) holds: bool,
+}
+
+impl Quorum {
+    /// Asks the node at `address`. `None` if its flock needs no quorum.
+    pub(super) async fn without(address: &str, id: &str) -> Result<Option<Self>, Failure> {
+        // A node in gossip mode refuses the request.
+        let (answer, None) = look_up(address, PATH).await? else { return Ok(None) };
+        let Status { mode, nodes, .. } = parse(address, answer)?;
+        let all = || nodes.iter().filter(|node| node.role == "voter");
+        let (voters, remaining) = (all().count(), all().filter(|it| it.is_linked && it.id != id).count());
+        Ok((0 < voters && mode != "disabled").then_some(Self {
+            voters,
+            remaining,
+            holds: voters < 2 * remaining,
+        }))
+    }
 }
 
 pub(super) async fn run(address: &str, command: &Command, as_json: bool) -> Result<(), Failure> {

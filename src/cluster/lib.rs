@@ -90,7 +90,7 @@ pub use self::membership::twins::Renewal;
 pub use self::node_id::NodeId;
 pub use self::raft::driver::{
     Lease, RaftClaim, RaftDirectory, RaftDisk, RaftDriver, RaftError, RaftFile, RaftNode, RaftOperator,
-    RaftStatus, Spread, Unavailable,
+    RaftStatus, Spread, Unavailable, VoteHandover,
 };
 use self::retained::driver::RetainedDriver;
 pub use self::retained::{Arrival, RetainedStore};
@@ -196,6 +196,7 @@ impl Cluster {
             &takeover,
             &wills,
             raft.clone(),
+            &address,
         );
         let queries = QueryDriver::new(&context);
         let twins = TwinWatch::new(&context, &membership);

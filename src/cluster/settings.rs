@@ -77,6 +77,8 @@ pub struct Settings {
     pub keeps_sessions: bool,
     /// The number of nodes that are to have this node's sessions, itself included.
     pub copies: usize,
+    /// `node.zone`: the machine, rack or site with which this node may fail.
+    pub zone: Option<String>,
     /// Memory for the replicas that this node keeps as a standby.
     pub copy_bytes_max: usize,
     /// The incarnation that last wrote the data directory; 0 if there was none.
@@ -125,6 +127,7 @@ impl Default for Settings {
             retained_fetch: false,
             keeps_sessions: false,
             copies: 1,
+            zone: None,
             copy_bytes_max: 256 << 20,
             data_of: 0,
             data_until_ms: 0,

@@ -42,12 +42,22 @@ pub(super) fn text(node: &Node) -> Fit<String> {
 
 /// A human-readable name: 1 to 64 bytes, visible characters only.
 pub(super) fn name(node: &Node) -> Fit<String> {
+    name_within(node, 64)
+}
+
+/// The name of a zone, which may be as long as a host name.
+pub(super) fn zone(node: &Node) -> Fit<String> {
+    name_within(node, 253)
+}
+
+fn name_within(node: &Node, bytes_max: usize) -> Fit<String> {
     let name = text(node)?;
     let is_visible = |c: char| !c.is_control() && !c.is_whitespace();
-    if name.is_empty() || name.len() > 64 || !name.chars().all(is_visible) {
-        return Err(
-            format!("{name:?} is not a name: 1 to 64 bytes without spaces or control characters").into()
-        );
+    if name.is_empty() || name.len() > bytes_max || !name.chars().all(is_visible) {
+        return Err(format!(
+            "{name:?} is not a name: 1 to {bytes_max} bytes without spaces or control characters"
+        )
+        .into());
     }
     Ok(name)
 }

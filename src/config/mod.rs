@@ -336,8 +336,9 @@ impl Draft {
         reader.close(root);
         let mut node = reader.section("node")?;
         let node_name = node.take("name", kind::name)?.map(|placed| placed.value);
+        let zone = node.take("zone", kind::zone)?.map(|placed| placed.value);
         reader.close(node);
-        let cluster = cluster::read(reader, defaults.cluster)?;
+        let cluster = cluster::read(reader, flockmq_cluster::Settings { zone, ..defaults.cluster })?;
         let session = mqtt::read(reader, defaults.session)?;
         let mut broker = defaults.broker;
         broker.sessions.copies = cluster.as_ref().map_or(1, cluster::Draft::default_copies);

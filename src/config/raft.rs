@@ -52,6 +52,12 @@ pub(super) fn read(
     {
         return Err(voters.error(format!("{twice:?} is listed twice")));
     }
+    let founders = section.fill("founders", list(name), &mut settings.founders)?;
+    if !settings.founders.is_empty() && !settings.voters.is_empty() {
+        return Err(
+            founders.error("the nodes of cluster.raft.voters found the group: set only one of the two keys")
+        );
+    }
     section.fill(
         "isolated",
         word(&[("serve", Isolated::Serve), ("close", Isolated::Close)]),

@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use flockmq_auth::managed::KEY_PREFIX;
 use flockmq_broker::{DrainOrder, DrainReport};
 use flockmq_cluster::{
-    AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod,
+    AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod, VoteHandover,
 };
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
@@ -337,6 +337,13 @@ async fn drain(
     if order.report().is_none() && cluster.membership().heirs().is_empty() {
         let error =
             "there is no live peer to take over this node's state: wait for one, or let the node leave";
+        return Err(Refusal(StatusCode::CONFLICT, error.to_owned()));
+    }
+    if order.report().is_none()
+        && cluster.raft().is_some_and(|raft| raft.vote_handover() == VoteHandover::NoSuccessor)
+    {
+        let error =
+            "no other node can take this node's Raft vote: start one with a data_dir, or let the node leave";
         return Err(Refusal(StatusCode::CONFLICT, error.to_owned()));
     }
     order.give();

@@ -132,3 +132,26 @@ fn sigterm_drain_fails_if_no_peer_can_take_the_sessions() {
     flock.nodes[0].terminate();
     assert!(!flock.nodes[0].wait_exit().success(), "there is nobody to wait for");
 }
+
+/// The connected clients keep each node draining until it has heard of the other's drain.
+#[test]
+fn nodes_that_drain_together_succeed_only_if_their_disks_keep_the_sessions() {
+    for in_memory in [false, true] {
+        let mut flock = Flock::start_with(2, |_, spec| {
+            spec.cluster_lines = "drain_timeout = \"10m\"\ndrain_rate = 1\n".to_owned();
+            spec.in_memory = in_memory;
+        });
+        let options = |n: usize| Options::new(Version::V5, &format!("device {n}")).persistent();
+        let _connected: Vec<Client> = (0..20).map(|n| at(&flock.nodes[n % 2], &options(n))).collect();
+        flock.nodes.iter().for_each(Node::terminate);
+        for node in &mut flock.nodes {
+            assert_eq!(node.wait_exit().success(), !in_memory, "{}", node.log());
+        }
+        if !in_memory {
+            flock.nodes.iter_mut().for_each(Node::restart);
+            flock.nodes.iter_mut().for_each(Node::wait_ready);
+            flock.wait_converged(2);
+            assert!((0..20).all(|n| at(&flock.nodes[0], &options(n)).session_present));
+        }
+    }
+}

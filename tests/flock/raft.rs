@@ -14,16 +14,16 @@ use crate::support::{PATIENCE, http, wait_for, wait_until, wire};
 const RAFT: &str = "consistency = \"raft\"\n";
 const SERVER_UNAVAILABLE: u8 = 0x88;
 
-fn in_raft_mode(spec: &mut Spec) {
+pub(crate) fn in_raft_mode(spec: &mut Spec) {
     spec.cluster_lines.push_str(RAFT);
 }
 
-fn status(node: &Node) -> Value {
+pub(crate) fn status(node: &Node) -> Value {
     let answer = http::get(node.http(), "/api/v1/cluster/raft").ok();
     answer.and_then(|answer| serde_json::from_str(&answer.body).ok()).unwrap_or_default()
 }
 
-fn with_role(status: &Value, role: &str) -> Vec<String> {
+pub(crate) fn with_role(status: &Value, role: &str) -> Vec<String> {
     let nodes = status["nodes"].as_array().into_iter().flatten();
     let is_meant = |it: &&Value| it["role"] == role && it["is_linked"] == true && it["state"] == "in";
     nodes.filter(is_meant).map(|it| it["name"].as_str().unwrap().to_owned()).collect()
@@ -31,7 +31,7 @@ fn with_role(status: &Value, role: &str) -> Vec<String> {
 
 /// Waits until these nodes have leases in one strict group with so many linked voters.
 #[track_caller]
-fn wait_group(flock: &Flock, nodes: impl IntoIterator<Item = usize> + Clone, voters: usize) {
+pub(crate) fn wait_group(flock: &Flock, nodes: impl IntoIterator<Item = usize> + Clone, voters: usize) {
     let look = || nodes.clone().into_iter().map(|node| status(&flock.nodes[node])).collect::<Vec<_>>();
     wait_until("the group is whole", PATIENCE, look, |all| {
         all.iter().all(|it| {
@@ -51,7 +51,7 @@ pub(crate) fn start(nodes: usize, mut adapt: impl FnMut(usize, &mut Spec)) -> Fl
 }
 
 #[track_caller]
-fn wait_unready(node: &Node, reason: &str) {
+pub(crate) fn wait_unready(node: &Node, reason: &str) {
     let look = || http::get(node.http(), "/health/ready").ok();
     wait_until(reason, PATIENCE, look, |it| {
         it.as_ref().is_some_and(|it| it.status == 503 && it.body.contains(reason))
@@ -63,7 +63,7 @@ fn command(node: &Node, arguments: &[&str]) -> Output {
 }
 
 #[track_caller]
-fn succeed(node: &Node, arguments: &[&str]) -> String {
+pub(crate) fn succeed(node: &Node, arguments: &[&str]) -> String {
     let output = wait_for("the command succeeds", PATIENCE, || {
         Some(command(node, arguments)).filter(|it| it.status.success())
     });
@@ -85,7 +85,7 @@ fn try_subscribe(client: &mut Client, version: Version, filter: &str) -> Option<
 }
 
 /// Creates an offline session with one message.
-fn sleeper(node: &Node) -> Options {
+pub(crate) fn sleeper(node: &Node) -> Options {
     let options = Options::new(Version::V5, "sleeper").persistent();
     let mut sleeper = Client::connect(node.mqtt(), &options);
     sleeper.subscribe("post", 1);
@@ -95,7 +95,7 @@ fn sleeper(node: &Node) -> Options {
 }
 
 #[track_caller]
-fn wake(node: &Node, options: &Options) {
+pub(crate) fn wake(node: &Node, options: &Options) {
     let mut sleeper =
         wait_for("the client is accepted", PATIENCE, || Client::try_connect(node.mqtt(), options).ok());
     assert!(sleeper.session_present);

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::mqtt::is_timeout;
 
@@ -17,6 +18,8 @@ const TICK: Duration = Duration::from_millis(20);
 /// Large enough for any handshake. Later bytes are useless for a replay.
 const STREAM_BYTES_KEPT_MAX: usize = 64 * 1024;
 const DATAGRAMS_KEPT_MAX: usize = 1_000;
+/// Reads that may be under way in one direction of a connection.
+const PIECES_MAX: usize = 256;
 
 #[derive(Default)]
 struct Kept {
@@ -40,6 +43,15 @@ impl Relay {
     /// Like `start`, with a delay that grows per connection: `lag` on the second, four times that on the
     /// third, nine times on the fourth.
     pub(crate) fn start_lagging(port: u16, target: SocketAddr, lag: Duration) -> Self {
+        Self::start_with(port, target, lag, Duration::ZERO)
+    }
+
+    /// Like `start`, with this round trip on every connection.
+    pub(crate) fn start_distant(port: u16, target: SocketAddr, round_trip: Duration) -> Self {
+        Self::start_with(port, target, Duration::ZERO, round_trip / 2)
+    }
+
+    fn start_with(port: u16, target: SocketAddr, lag: Duration, latency: Duration) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let kept = Arc::new(Mutex::new(Kept::default()));
         let stopping = Arc::new(AtomicBool::new(false));
@@ -49,7 +61,7 @@ impl Relay {
         socket.set_read_timeout(Some(TICK)).expect("the tick is not zero");
         {
             let (kept, stopping) = (Arc::clone(&kept), Arc::clone(&stopping));
-            thread::spawn(move || relay_streams(&listener, target, lag, &kept, &stopping));
+            thread::spawn(move || relay_streams(&listener, target, lag, latency, &kept, &stopping));
         }
         {
             let (kept, stopping) = (Arc::clone(&kept), Arc::clone(&stopping));
@@ -128,6 +140,7 @@ fn relay_streams(
     listener: &TcpListener,
     target: SocketAddr,
     lag: Duration,
+    latency: Duration,
     kept: &Arc<Mutex<Kept>>,
     stopping: &Arc<AtomicBool>,
 ) {
@@ -157,13 +170,21 @@ fn relay_streams(
             thread::sleep(lag);
         };
         let stop = Arc::clone(stopping);
-        thread::spawn(move || copy(inside, outside, &stop, keep));
+        thread::spawn(move || copy(inside, outside, latency, &stop, keep));
         let stop = Arc::clone(stopping);
-        thread::spawn(move || copy(outside_back, inside_back, &stop, |_| {}));
+        thread::spawn(move || copy(outside_back, inside_back, latency, &stop, |_| {}));
     }
 }
 
-fn copy(mut from: TcpStream, mut to: TcpStream, stopping: &AtomicBool, mut keep: impl FnMut(&[u8])) {
+fn copy(
+    mut from: TcpStream,
+    to: TcpStream,
+    latency: Duration,
+    stopping: &AtomicBool,
+    mut keep: impl FnMut(&[u8]),
+) {
+    let (pieces, under_way) = sync_channel(PIECES_MAX);
+    let writer = thread::spawn(move || write_when_due(&under_way, to));
     let mut buffer = vec![0; 64 * 1024];
     let mut pass = || -> io::Result<()> {
         from.set_read_timeout(Some(TICK))?;
@@ -172,7 +193,9 @@ fn copy(mut from: TcpStream, mut to: TcpStream, stopping: &AtomicBool, mut keep:
                 Ok(0) => return Ok(()),
                 Ok(count) => {
                     keep(&buffer[..count]);
-                    to.write_all(&buffer[..count])?;
+                    pieces
+                        .send((Instant::now() + latency, buffer[..count].to_vec()))
+                        .map_err(io::Error::other)?;
                 }
                 Err(error) if is_timeout(&error) => {}
                 Err(error) => return Err(error),
@@ -182,6 +205,16 @@ fn copy(mut from: TcpStream, mut to: TcpStream, stopping: &AtomicBool, mut keep:
     };
     // Close both sides, regardless of why the copy ended.
     let _ = pass();
+    drop(pieces);
+    let _ = writer.join();
     let _ = from.shutdown(Shutdown::Both);
+}
+
+fn write_when_due(pieces: &Receiver<(Instant, Vec<u8>)>, mut to: TcpStream) {
+    let _ = to.set_nodelay(true);
+    let _ = pieces.iter().try_for_each(|(due, bytes)| {
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        to.write_all(&bytes)
+    });
     let _ = to.shutdown(Shutdown::Both);
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flockmq_cluster::{Cluster, NodeId, Stamp};
+use flockmq_cluster::{Cluster, NodeId, Stamp, VoteHandover};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::ClientId;
 use parking_lot::Mutex;
@@ -68,6 +68,8 @@ pub struct Remains {
     pub unacknowledged: u64,
     /// Retained messages, until a peer confirms that it has the same set.
     pub retained: u64,
+    /// Whether the Raft group may still count on this node's vote.
+    pub vote: bool,
 }
 
 impl Remains {
@@ -139,6 +141,9 @@ impl Drain {
         now: Instant,
     ) -> Self {
         cluster.takeover().start_draining();
+        if let Some(raft) = cluster.raft() {
+            raft.resign();
+        }
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),
@@ -262,6 +267,7 @@ impl Drain {
             delayed: gauge(metrics.delayed.get()),
             unacknowledged: self.cluster.forwarding().unacknowledged(),
             retained: if self.retained_is_elsewhere { 0 } else { retained },
+            vote: self.cluster.raft().is_some_and(|raft| raft.vote_handover() != VoteHandover::Done),
         }
     }
 }

@@ -13,9 +13,12 @@ use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 
+/// Feature bit: the node knows [`Question::Resign`].
+pub(super) const FEATURE_RESIGN: u64 = 1 << 28;
+
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
-    Kinds::control(STANDING..=ANSWER, "raft").needing(FEATURE_RAFT),
+    Kinds::control(STANDING..=ANSWER, "raft").needing(FEATURE_RAFT).announced_by(FEATURE_RESIGN),
     Kinds::control(OUTDATED..=OUTDATED, "raft").needing(FEATURE_RAFT),
 ];
 
@@ -60,6 +63,8 @@ pub(super) enum Question {
     Transfer(NodeId),
     /// Asks a voter to begin an election.
     Elect,
+    /// The sender is being drained. Only the leader answers `Done`, once the sender has no vote and will get none.
+    Resign,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

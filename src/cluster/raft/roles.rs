@@ -8,6 +8,7 @@ use flockmq_mqtt::sorting::SortCold as _;
 use super::command::RaftId;
 use super::log::Member;
 use super::table::NodeState;
+use crate::node_id::NodeId;
 
 /// Most voters of a flock that does not list them.
 const VOTERS_MAX: usize = 5;
@@ -22,9 +23,17 @@ pub(super) struct Candidate {
     /// A linked node has this Raft id.
     pub(super) is_present: bool,
     pub(super) is_caught_up: bool,
+    /// The node is being drained, and wants no vote.
+    pub(super) has_resigned: bool,
     /// `None` if the node has never joined.
     pub(super) state: Option<NodeState>,
     pub(super) preference: Option<bool>,
+}
+
+impl Candidate {
+    fn is_up(&self) -> bool {
+        self.is_present && self.is_caught_up
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,22 +54,45 @@ pub(super) fn is_wanted(preference: Option<bool>, name: &str, listed: &[String])
     preference.unwrap_or(listed.is_empty() || listed.iter().any(|it| it == name))
 }
 
+/// The voter to which a leader that has resigned gives way. A leader that removed its own vote and stopped could leave
+/// the longest log with a node that cannot be elected.
+pub(super) fn next_leader(members: &[Candidate]) -> Option<NodeId> {
+    members.iter().find(|it| it.is_leader && it.has_resigned)?;
+    members.iter().find(|it| it.is_voter && it.is_up() && !it.has_resigned).map(|it| it.member.node)
+}
+
 /// Returns the next change, if one is due. `listed` are the names of `cluster.raft.voters`.
 pub(super) fn next_change(members: &[Candidate], listed: &[String]) -> Option<Change> {
-    // A node that has lost its log or its disk comes under a new Raft id.
-    let is_replaced = |old: &Candidate| {
-        let is_successor = |new: &Candidate| {
-            let has_its_name = new.member.name == old.member.name && old.state != Some(NodeState::In);
-            new.is_present && (new.member.node == old.member.node || has_its_name && !new.is_voter)
-        };
-        !old.is_present && (old.state == Some(NodeState::Forgotten) || members.iter().any(is_successor))
+    let voters: BTreeSet<RaftId> = members.iter().filter(|it| it.is_voter).map(|it| it.id).collect();
+    if let Some(wanted) = wanted_voters(members, listed).filter(|wanted| *wanted != voters) {
+        return Some(Change::SetVoters(wanted));
+    }
+    let is_gone = |it: &&Candidate| {
+        !it.is_voter && !it.is_present && (it.state != Some(NodeState::In) || is_replaced(it, members))
     };
-    let is_eligible = |it: &&Candidate| {
-        it.member.has_disk
-            && is_wanted(it.preference, &it.member.name, listed)
-            && (it.is_present || it.is_voter && !is_replaced(it))
-    };
-    let mut chosen: Vec<&Candidate> = members.iter().filter(is_eligible).collect();
+    let gone: BTreeSet<RaftId> = members.iter().filter(is_gone).map(|it| it.id).collect();
+    (!gone.is_empty()).then_some(Change::RemoveLearners(gone))
+}
+
+fn wanted_voters(members: &[Candidate], listed: &[String]) -> Option<BTreeSet<RaftId>> {
+    let able = || members.iter().filter(|it| it.member.has_disk && !it.has_resigned);
+    let allowed = || able().filter(|it| is_wanted(it.preference, &it.member.name, listed));
+    let usual =
+        choose(allowed().filter(|it| it.is_present || it.is_voter && !is_replaced(it, members)), listed);
+    if !members.iter().any(|it| it.is_voter && it.has_resigned) {
+        return usual;
+    }
+    // The quorum must outlast the drain: without the voters that are away if need be, and at last with unlisted nodes.
+    let mut wanted = usual
+        .or_else(|| choose(allowed().filter(|it| it.is_up()), listed))
+        .or_else(|| choose(able().filter(|it| it.is_up() && it.preference != Some(false)), &[]))?;
+    wanted.extend(members.iter().filter(|it| it.is_leader && it.has_resigned).map(|it| it.id));
+    Some(wanted)
+}
+
+/// Chooses an odd number of voters. `None` if they would have no quorum, or a new one has not caught up.
+fn choose<'a>(eligible: impl Iterator<Item = &'a Candidate>, listed: &[String]) -> Option<BTreeSet<RaftId>> {
+    let mut chosen: Vec<&Candidate> = eligible.collect();
     let count = voter_count(chosen.len(), listed);
     // A voter that is away keeps its vote unless the number of voters shrinks.
     chosen.sort_cold_by_key(|it| {
@@ -70,15 +102,16 @@ pub(super) fn next_change(members: &[Candidate], listed: &[String]) -> Option<Ch
         )
     });
     chosen.truncate(count);
-    let voters: BTreeSet<RaftId> = members.iter().filter(|it| it.is_voter).map(|it| it.id).collect();
-    let wanted: BTreeSet<RaftId> = chosen.iter().map(|it| it.id).collect();
-    let has_quorum = count < 2 * chosen.iter().filter(|it| it.is_present && it.is_caught_up).count();
-    if wanted != voters && has_quorum && chosen.iter().all(|it| it.is_voter || it.is_caught_up) {
-        return Some(Change::SetVoters(wanted));
-    }
-    let is_gone = |it: &&Candidate| {
-        !it.is_voter && !it.is_present && (it.state != Some(NodeState::In) || is_replaced(it))
+    let has_quorum = count < 2 * chosen.iter().filter(|it| it.is_up()).count();
+    (has_quorum && chosen.iter().all(|it| it.is_voter || it.is_caught_up))
+        .then(|| chosen.iter().map(|it| it.id).collect())
+}
+
+/// Whether a member will not return. A node that has lost its log or its disk comes under a new Raft id.
+fn is_replaced(old: &Candidate, members: &[Candidate]) -> bool {
+    let is_successor = |new: &Candidate| {
+        let has_its_name = new.member.name == old.member.name && old.state != Some(NodeState::In);
+        new.is_present && (new.member.node == old.member.node || has_its_name && !new.is_voter)
     };
-    let gone: BTreeSet<RaftId> = members.iter().filter(is_gone).map(|it| it.id).collect();
-    (!gone.is_empty()).then_some(Change::RemoveLearners(gone))
+    !old.is_present && (old.state == Some(NodeState::Forgotten) || members.iter().any(is_successor))
 }

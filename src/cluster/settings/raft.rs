@@ -41,6 +41,8 @@ pub enum Compression {
 pub struct RaftSettings {
     /// The names of the voters. If empty, the seeds found the group and the leader chooses the voters.
     pub voters: Vec<String>,
+    /// The names of the nodes that found the group, if `voters` is empty. Unused once the group exists.
+    pub founders: Vec<String>,
     /// The fate of connected clients without a lease.
     pub isolated: Isolated,
     /// Longest wait of a SUBACK, or of an operator's command.
@@ -67,6 +69,13 @@ impl RaftSettings {
     /// Most commands in one entry of the log, so that any entry fits into a frame.
     pub const COMMANDS_MAX: usize = 8_192;
 
+    /// The number of heartbeats for which a member waits for an answer, which takes a round trip and a synced write.
+    pub(crate) const REQUEST_HEARTBEATS: u32 = 10;
+
+    pub(crate) fn request_timeout(&self) -> Duration {
+        Self::REQUEST_HEARTBEATS * self.heartbeat_interval
+    }
+
     /// Longest time from a leader's death to an election. A follower waits for two timeouts, and looks at its timer
     /// every one and a half heartbeats.
     #[must_use]
@@ -79,6 +88,7 @@ impl Default for RaftSettings {
     fn default() -> Self {
         Self {
             voters: Vec::new(),
+            founders: Vec::new(),
             isolated: Isolated::Serve,
             timeout: Duration::from_secs(5),
             claim_timeout: Duration::from_secs(8),

@@ -14,9 +14,13 @@ use crate::stamp::Stamp;
 /// Feature bit: the node can be a standby, and passes spooled messages on to an adopter.
 pub(super) const FEATURE_STANDBY: u64 = 1 << 18;
 
+/// Feature bit: the node knows [`Question::Zone`].
+pub(super) const FEATURE_ZONE: u64 = 1 << 27;
+
 /// The kinds of these frames.
-pub(super) const KINDS: &[Kinds] =
-    &[Kinds::control(LOG..=ANSWER, "standby").needing(FEATURE_SESSIONS).announced_by(FEATURE_STANDBY)];
+pub(super) const KINDS: &[Kinds] = &[Kinds::control(LOG..=ANSWER, "standby")
+    .needing(FEATURE_SESSIONS)
+    .announced_by(FEATURE_STANDBY | FEATURE_ZONE)];
 
 const LOG: u8 = 0x23;
 const PROGRESS: u8 = 0x24;
@@ -116,6 +120,8 @@ pub enum Question {
     Tail(Tail),
     /// Asks whether the receiver has a client's session, or a copy of it that is about to be adopted.
     Copy(String),
+    /// The sender's `node.zone`. It is sent first on each connection, and not answered.
+    Zone(Option<String>),
 }
 
 /// The tail of a session that was moving to an adopted node.

@@ -233,6 +233,13 @@ impl MembershipDriver {
         self.open_peers(|_, peer| peer.clients.clone()).into_iter().flatten().collect()
     }
 
+    /// Whether the whole flock is being stopped: no peer takes clients, and at least one drains or has said goodbye.
+    #[must_use]
+    pub fn is_flock_stopping(&self) -> bool {
+        let is_stopping = |peer: &Peer| peer.draining || peer.state() == PeerState::Left;
+        self.heirs().is_empty() && self.with_peers(|peers| peers.iter().any(|(_, peer)| is_stopping(peer)))
+    }
+
     /// The live peers that can take over this node's state, sorted by id.
     #[must_use]
     pub fn heirs(&self) -> Vec<NodeId> {

@@ -1,6 +1,6 @@
 //! The work of the leader: it writes the nodes' batches, grants leases, declares nodes out, and chooses the voters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,7 +22,7 @@ use crate::raft::founding::Standing;
 use crate::raft::frame::{Answer, Question};
 use crate::raft::leases::{LeaseRequest, Leases};
 use crate::raft::log;
-use crate::raft::roles::{Candidate, Change, next_change};
+use crate::raft::roles::{Candidate, Change, next_change, next_leader};
 use crate::raft::table::{Head, Mode};
 use crate::settings::RaftSettings;
 
@@ -41,6 +41,8 @@ pub(super) struct Leadership {
     /// Lock order: after the replica.
     tenure: Mutex<Option<Tenure>>,
     is_giving_way: AtomicBool,
+    /// The resigned nodes that have no vote, and get none from a change that is under way.
+    released: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The leases of one term.
@@ -67,6 +69,10 @@ impl Leadership {
         self.has_requests.notify_one();
     }
 
+    pub(super) fn has_released(&self, node: NodeId) -> bool {
+        self.released.lock().contains(&node)
+    }
+
     pub(super) async fn run(&self, member: &Arc<Member>) {
         tokio::join!(
             self.write_batches(member),
@@ -81,7 +87,14 @@ impl Leadership {
         loop {
             self.has_batches.notified().await;
             let (mut batches, mut commands) = (Vec::new(), 0);
-            for batch in std::mem::take(&mut *self.batches.lock()).into_values() {
+            let mut waiting = std::mem::take(&mut *self.batches.lock());
+            // A slow commit makes a node repeat its batch, and writing that again would slow the next commit.
+            member.replicated.with_head(|head| {
+                waiting.retain(|node, it| {
+                    head.nodes.get(node).is_none_or(|known| known.last_batch < (it.life, it.number))
+                });
+            });
+            for batch in waiting.into_values() {
                 if RaftSettings::COMMANDS_MAX < commands + batch.commands.len() && !batches.is_empty() {
                     self.on_batch(batch);
                 } else {
@@ -98,7 +111,7 @@ impl Leadership {
     async fn write(&self, member: &Member, proposal: Proposal) {
         if member.engine.backlog() < BACKLOG_MAX && !self.is_giving_way.load(Ordering::Relaxed) {
             // The outcome shows in the table.
-            _ = timeout(member.parts.settings().election_max, member.engine.write(proposal)).await;
+            _ = timeout(member.parts.settings().request_timeout(), member.engine.write(proposal)).await;
         }
     }
 
@@ -129,7 +142,7 @@ impl Leadership {
             self.has_requests.notified().await;
             let (requests, leader) = (std::mem::take(&mut *self.requests.lock()), as_leader(member));
             let is_confirmed = leader.is_some()
-                && timeout(settings.election_min, member.engine.confirm()).await == Ok(true)
+                && timeout(settings.request_timeout(), member.engine.confirm()).await == Ok(true)
                 && as_leader(member) == leader;
             if is_confirmed {
                 member.on_leader_heard();
@@ -153,7 +166,7 @@ impl Leadership {
             let Some(Leader { term, .. }) = as_leader(member) else { continue };
             let decide = |leases: &mut Leases, head: &Head| (leases.decisions(now(), head), head.mode);
             let Some((mut decisions, mode)) = self.with_leases(member, term, decide) else { continue };
-            let has_lease = || present(member).values().all(|standing| standing.has_lease);
+            let has_lease = || member.present().values().all(|standing| standing.has_lease);
             if mode == Mode::Starting
                 && member.parts.lease.is_valid()
                 && has_lease()
@@ -173,12 +186,23 @@ impl Leadership {
             sleep(settings.heartbeat_interval).await;
             let is_current = |it: Leader| self.with_leases(member, it.term, |_, _| ()).is_some();
             if !as_leader(member).is_some_and(is_current) || BACKLOG_MAX <= member.engine.backlog() {
+                self.released.lock().clear();
                 continue;
             }
-            let progress = member.engine.progress();
+            let (progress, resigned) = (member.engine.progress(), member.parts.peers.resigned());
+            let candidates = candidates(member, &progress, &resigned);
+            let is_released = |node: &NodeId| {
+                *node != member.identity.node
+                    && !candidates.iter().any(|it| it.member.node == *node && it.is_voter)
+            };
+            *self.released.lock() = resigned.into_iter().filter(is_released).collect();
             if !progress.roster.is_voter(member.identity.raft_id) {
                 self.give_way(member, None).await;
-            } else if let Some(change) = due_change(member, &progress)
+            } else if let Some(successor) =
+                next_leader(&candidates).filter(|_| progress.roster.voters.len() == 1)
+            {
+                self.give_way(member, Some(successor)).await;
+            } else if let Some(change) = due_change(member, &progress.roster, &candidates)
                 && timeout(settings.timeout, member.engine.change(change)).await == Ok(true)
             {
                 let roster = member.engine.progress().roster;
@@ -202,7 +226,7 @@ impl Leadership {
         let roster = member.engine.progress().roster;
         let is_meant =
             |(node, it): &(NodeId, Standing)| roster.is_voter(it.raft_id) && to.is_none_or(|to| to == *node);
-        let heir = present(member).into_iter().filter(is_meant).max_by_key(|(_, it)| it.has_lease);
+        let heir = member.present().into_iter().filter(is_meant).max_by_key(|(_, it)| it.has_lease);
         let Some((node, Standing { raft_id, .. })) = heir.filter(|_| as_leader(member).is_some()) else {
             return false;
         };
@@ -223,23 +247,21 @@ impl Leadership {
     }
 }
 
-/// The standings of the linked nodes of this group.
-fn present(member: &Member) -> BTreeMap<NodeId, Standing> {
-    let mut standings = member.parts.standings();
-    standings.retain(|_, standing| standing.group == Some(member.identity.group));
-    standings
-}
-
-fn due_change(member: &Member, Progress { roster, last, matched, .. }: &Progress) -> Option<Change> {
+fn due_change(member: &Member, roster: &log::Roster, candidates: &[Candidate]) -> Option<Change> {
     if let [_, wanted] = &roster.voters[..] {
         return Some(Change::SetVoters(wanted.clone())); // An earlier leader has begun this change.
     }
-    let standings = present(member);
+    let standings = member.present();
     if let Some((node, new)) = standings.iter().find(|(_, it)| !roster.members.contains_key(&it.raft_id)) {
         let new_member = log::Member { node: *node, name: new.name.clone(), has_disk: new.has_disk };
         return Some(Change::AddLearner(new.raft_id, new_member));
     }
-    let candidates: Vec<Candidate> = member.replicated.with_head(|head| {
+    next_change(candidates, &member.parts.settings().voters)
+}
+
+fn candidates(member: &Member, progress: &Progress, resigned: &BTreeSet<NodeId>) -> Vec<Candidate> {
+    let (Progress { roster, last, matched, .. }, standings) = (progress, member.present());
+    member.replicated.with_head(|head| {
         let candidate = |(id, it): (&RaftId, &log::Member)| {
             let (is_leader, record) = (*id == member.identity.raft_id, head.nodes.get(&it.node));
             Candidate {
@@ -251,11 +273,11 @@ fn due_change(member: &Member, Progress { roster, last, matched, .. }: &Progress
                     || standings.get(&it.node).is_some_and(|standing| standing.raft_id == *id),
                 is_caught_up: is_leader
                     || matched.get(id).is_some_and(|index| *last <= Some(index + LAG_MAX)),
+                has_resigned: resigned.contains(&it.node),
                 state: record.map(|record| record.state),
                 preference: record.and_then(|record| record.preference),
             }
         };
         roster.members.iter().map(candidate).collect()
-    });
-    next_change(&candidates, &member.parts.settings().voters)
+    })
 }

@@ -29,6 +29,11 @@ impl Lease {
         self.until_ms.store(ms(until), Ordering::Release);
     }
 
+    /// Moves the end to a later time, but never to an earlier one.
+    pub(super) fn extend(&self, until: Duration) {
+        self.until_ms.fetch_max(ms(until), Ordering::AcqRel);
+    }
+
     pub(super) fn set_needed(&self, is_needed: bool) {
         self.is_needed.store(is_needed, Ordering::Release);
     }

@@ -194,7 +194,11 @@ impl<'a> Lifecycle<'a> {
         seeds: &impl Fn() -> Seeds,
     ) -> Result<BTreeSet<NodeId>, String> {
         let parts = &self.driver.parts;
-        let (me, listed) = (parts.context.me(), &parts.settings().voters);
+        let (me, settings) = (parts.context.me(), parts.settings());
+        let (kind, listed) = match settings.voters.is_empty() {
+            true => ("founders", &settings.founders),
+            false => ("voters", &settings.voters),
+        };
         let in_gossip_mode: Vec<String> = parts.gossip_peers().into_iter().map(|(_, name)| name).collect();
         if !in_gossip_mode.is_empty() {
             return Err(waiting_for("nodes that run in gossip mode", &in_gossip_mode));
@@ -207,7 +211,7 @@ impl<'a> Lifecycle<'a> {
                 let missing: Vec<String> =
                     listed.iter().filter(|name| !nodes.contains_key(name)).cloned().collect();
                 if !missing.is_empty() {
-                    return Err(waiting_for("voters", &missing));
+                    return Err(waiting_for(kind, &missing));
                 }
                 listed.iter().filter_map(|name| nodes.get(name).copied()).collect()
             }
@@ -218,7 +222,7 @@ impl<'a> Lifecycle<'a> {
             Seeds::Missing(seeds) => return Err(waiting_for("seeds", &seeds)),
             Seeds::Ambiguous(seed) => {
                 return Err(format!(
-                    "the seed {seed} has several addresses: list the founders in cluster.raft.voters"
+                    "the seed {seed} has several addresses: name the nodes in cluster.raft.founders or cluster.raft.voters"
                 ));
             }
         };

@@ -1,5 +1,6 @@
 //! This node as a member of one group under one Raft id: its batches, its lease, and its answers to other members.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -7,9 +8,10 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::net::clock::{now, since_boot};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::barriers::Barriers;
@@ -18,10 +20,12 @@ use super::fences::Fences;
 use super::leader::Leadership;
 use super::peers::Reply;
 use super::replicated::Replicated;
+use super::resignation::Resignation;
 use super::{Parts, TICK};
 use crate::membership::peers::PeerState;
 use crate::node_id::NodeId;
 use crate::raft::command::ClientKey;
+use crate::raft::founding::Standing;
 use crate::raft::frame::{Answer, Question, RaftFrame, Request};
 use crate::raft::journal::Identity;
 use crate::raft::leases::LeaseRequest;
@@ -39,6 +43,7 @@ pub(super) struct Member {
     pub(super) leadership: Leadership,
     pub(super) fences: Fences,
     pub(super) barriers: Barriers,
+    pub(super) resignation: Resignation,
     pub(super) stop: CancellationToken,
     requests: Arc<Semaphore>,
     /// The last time at which a leader has reached this member, or a quorum has confirmed it as the leader.
@@ -64,6 +69,7 @@ impl Member {
             leadership: Leadership::default(),
             fences: Fences::default(),
             barriers: Barriers::default(),
+            resignation: Resignation::default(),
             stop: context.stop.child_token(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             heard_at: Mutex::default(),
@@ -72,8 +78,16 @@ impl Member {
         let this = Arc::clone(&member);
         context.tasks.spawn("raft-member", async move {
             let (leading, fences) = (this.leadership.run(&this), this.fences.run(&this));
+            let resigning = this.resignation.run(&this);
             let all = async {
-                tokio::join!(this.send_batches(), this.keep_lease(), this.get_routes(), leading, fences)
+                tokio::join!(
+                    this.send_batches(),
+                    this.keep_lease(),
+                    this.get_routes(),
+                    leading,
+                    fences,
+                    resigning
+                )
             };
             this.stop.run_until_cancelled(all).await;
         });
@@ -93,6 +107,13 @@ impl Member {
 
     pub(super) fn key(&self, client: &ClientId) -> ClientKey {
         ClientKey::new(self.identity.group, client)
+    }
+
+    /// The standings of the linked nodes of this group.
+    pub(super) fn present(&self) -> BTreeMap<NodeId, Standing> {
+        let mut standings = self.parts.standings();
+        standings.retain(|_, standing| standing.group == Some(self.identity.group));
+        standings
     }
 
     pub(super) fn on_leader_heard(&self) {
@@ -138,6 +159,10 @@ impl Member {
                 this.engine.elect().await;
                 Answer::Done
             }),
+            Question::Resign => {
+                self.parts.peers.on_resigned(from);
+                reply(if self.leadership.has_released(from) { Answer::Done } else { Answer::Refused });
+            }
             Question::Protocol(..) | Question::Routes(_) => reply(Answer::Refused),
         }
     }
@@ -174,12 +199,26 @@ impl Member {
         }
     }
 
+    /// Asks for a lease at each heartbeat, also while earlier requests are under way. Neither a slow answer nor a lost
+    /// one then delays the next.
     async fn keep_lease(self: &Arc<Self>) {
-        let settings = self.parts.settings();
+        let (mut requests, mut pause) = (FuturesUnordered::new(), TICK);
         loop {
             let since = self.replicated.until(Replica::since).await;
-            let is_granted = timeout(settings.election_max, self.renew_lease(since)).await == Ok(true);
-            sleep(if is_granted { settings.heartbeat_interval } else { TICK }).await;
+            let asked_at = now();
+            requests.push(timeout(self.parts.context.settings.dead_after, self.renew_lease(since)));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(outcome) = requests.next() => match outcome {
+                        Ok(true) => pause = self.parts.settings().heartbeat_interval,
+                        Ok(false) => pause = TICK,
+                        // The leader answers only the latest of a node's waiting requests.
+                        Err(_) => {}
+                    },
+                    () = sleep_until((asked_at + pause).into()) => break,
+                }
+            }
         }
     }
 
@@ -204,7 +243,7 @@ impl Member {
         let is_usable =
             is_granted && is_caught_up && replica.since() == Some(since) && !self.stop.is_cancelled();
         if is_usable {
-            self.parts.lease.set_end(asked_at + self.parts.context.settings.dead_after);
+            self.parts.lease.extend(asked_at + self.parts.context.settings.dead_after);
         }
         if has_risen {
             self.replicated.nodes_changed.notify_waiters();
@@ -233,7 +272,9 @@ impl Member {
 
     async fn get_routes_of(self: &Arc<Self>, node: NodeId, since: u64) {
         let position = loop {
-            match timeout(self.parts.settings().election_max, self.ask(node, Question::Routes(since))).await {
+            match timeout(self.parts.settings().request_timeout(), self.ask(node, Question::Routes(since)))
+                .await
+            {
                 Ok(Answer::Routes(position)) => break position,
                 _ => sleep(TICK).await,
             }

@@ -12,6 +12,7 @@ mod member;
 mod operator;
 mod peers;
 mod replicated;
+mod resignation;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 pub use self::barriers::Spread;
 pub use self::claim::{RaftClaim, Unavailable};
@@ -34,6 +36,7 @@ use self::lifecycle::Lifecycle;
 use self::member::Member;
 pub use self::operator::{RaftError, RaftNode, RaftOperator, RaftStatus};
 use self::peers::{Peers, speaks_for_member};
+pub use self::resignation::VoteHandover;
 use super::command::{Command, GroupId, RaftId};
 use super::founding::Standing;
 use super::frame::{Answer, RaftFrame};
@@ -68,6 +71,7 @@ struct Parts {
     disk: OnceLock<Arc<dyn RaftDisk>>,
     /// The nodes that gossip has given up and the log has not.
     ended: Mutex<BTreeSet<NodeId>>,
+    drain_begun: CancellationToken,
 }
 
 impl Parts {
@@ -138,6 +142,7 @@ impl RaftDriver {
             lease: Arc::new(Lease::new(context.settings.raft.isolated == Isolated::Close)),
             disk: OnceLock::new(),
             ended: Mutex::default(),
+            drain_begun: CancellationToken::new(),
         });
         Arc::new(Self { parts, member: ArcSwapOption::empty(), state: Mutex::default() })
     }
@@ -175,6 +180,17 @@ impl RaftDriver {
         self.parts
             .membership
             .reach_peers(position, Box::new(move |_| member.barriers.wait(&member, position, began, done)));
+    }
+
+    /// Begins to give up this node's vote, for a drain. The node may vote again after a restart.
+    pub fn resign(&self) {
+        self.parts.drain_begun.cancel();
+    }
+
+    /// The progress of [`RaftDriver::resign`], or its prospects before the call.
+    #[must_use]
+    pub fn vote_handover(&self) -> VoteHandover {
+        self.member.load_full().map_or(VoteHandover::Done, |member| member.resignation.state(&member))
     }
 
     /// Runs until the cluster stops.

@@ -1,8 +1,8 @@
 //! The peers of Raft mode: their standings, and the questions that wait for their answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use flockmq_runtime::net::clock::now;
@@ -29,11 +29,14 @@ struct Report {
     life: u64,
     at: Instant,
     is_outdated: bool,
+    has_resigned: bool,
 }
 
 pub(super) struct Peers {
     context: Arc<Context>,
     last_number: AtomicU64,
+    /// This node wants no vote.
+    has_resigned: AtomicBool,
     /// Each entry has a waiting task, which removes it.
     open: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<Answer>)>>,
 }
@@ -50,7 +53,12 @@ impl Drop for Asking<'_> {
 impl Peers {
     pub(super) fn new(context: &Arc<Context>) -> Arc<Self> {
         let last_number = AtomicU64::new(first_number(context.identity.incarnation));
-        Arc::new(Self { context: Arc::clone(context), last_number, open: Mutex::default() })
+        Arc::new(Self {
+            context: Arc::clone(context),
+            last_number,
+            has_resigned: AtomicBool::new(false),
+            open: Mutex::default(),
+        })
     }
 
     /// Returns false if there is no connection to the peer, or the peer runs in gossip mode.
@@ -96,7 +104,27 @@ impl Peers {
         let mut report = link.state::<Heard>().0.lock();
         let is_outdated =
             report.as_ref().is_some_and(|it| it.is_outdated && it.standing.raft_id == standing.raft_id);
-        *report = Some(Report { standing, life, at: now(), is_outdated });
+        let has_resigned = report.as_ref().is_some_and(|it| it.has_resigned && it.life == life);
+        *report = Some(Report { standing, life, at: now(), is_outdated, has_resigned });
+    }
+
+    /// Notes that a node, which may be this one, wants no vote until it has restarted.
+    pub(super) fn on_resigned(&self, node: NodeId) {
+        if node == self.context.me() {
+            self.has_resigned.store(true, Ordering::Relaxed);
+        } else if let Some(link) = self.context.links.get(node)
+            && let Some(report) = link.state::<Heard>().0.lock().as_mut()
+        {
+            report.has_resigned = true;
+        }
+    }
+
+    /// The nodes that want no vote.
+    pub(super) fn resigned(&self) -> BTreeSet<NodeId> {
+        let has_resigned =
+            |link: &Arc<Link>| link.state::<Heard>().0.lock().as_ref().is_some_and(|it| it.has_resigned);
+        let me = self.has_resigned.load(Ordering::Relaxed).then(|| self.context.me());
+        self.context.links.all().into_iter().filter(has_resigned).map(|link| link.peer).chain(me).collect()
     }
 
     /// Shuts out a Raft id whose log has lost entries, and tells its node.

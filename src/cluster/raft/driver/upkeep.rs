@@ -18,6 +18,8 @@ use crate::raft::table::{Mode, NodeRecord, NodeState};
 /// A snapshot is due when the log has grown by this much, and by the size of the table.
 const SNAPSHOT_BYTES_MIN: u64 = 4 << 20;
 const CLAIM_BYTES: u64 = 32;
+/// The longest pause between two elections, in shortest election timeouts.
+const BACKOFF_MAX: u32 = 8;
 
 pub(super) struct Upkeep {
     /// The time, the appended bytes and the mode at the last snapshot.
@@ -25,6 +27,30 @@ pub(super) struct Upkeep {
     /// The leader and the states that were last logged.
     leader: Option<Leader>,
     states: BTreeMap<NodeId, NodeState>,
+    backoff: ElectionBackoff,
+}
+
+/// Gives each further election more time, so that one succeeds even if votes take longer than the election timeout.
+struct ElectionBackoff {
+    term: u64,
+    /// The number of terms since a leader was last heard.
+    elections: u32,
+    until: Instant,
+}
+
+impl ElectionBackoff {
+    /// Follows the term, and returns whether the pause after the last election is over.
+    fn on_tick(&mut self, member: &Member) -> bool {
+        let (now, term) = (now(), member.engine.progress().term);
+        let is_new = std::mem::replace(&mut self.term, term) != term;
+        if member.hears_leader() {
+            (self.elections, self.until) = (0, now);
+        } else if is_new {
+            self.until = now + self.elections * member.parts.settings().election_min;
+            self.elections = BACKOFF_MAX.min(self.elections + 1);
+        }
+        self.until <= now
+    }
 }
 
 /// The names of the nodes that are in and have no working link to this one. A node that joined without them would hold up
@@ -43,7 +69,8 @@ pub(super) fn unlinked(member: &Member) -> Vec<String> {
 impl Upkeep {
     pub(super) fn new(member: &Member) -> Self {
         let mode = member.replicated.with_head(|head| head.mode);
-        Self { snapshot: (now(), 0, mode), leader: None, states: BTreeMap::new() }
+        let backoff = ElectionBackoff { term: 0, elections: 0, until: now() };
+        Self { snapshot: (now(), 0, mode), leader: None, states: BTreeMap::new(), backoff }
     }
 
     /// Call only after the clients of a node without a lease have been closed.
@@ -55,7 +82,7 @@ impl Upkeep {
         audit(member);
         forget_ended(member);
         member.barriers.on_tick(member);
-        allow_elections(member);
+        member.engine.allow_elections(self.backoff.on_tick(member) && is_election_due(member));
         let has_commands = {
             let proposals = &mut member.replicated.replica.lock().proposals;
             proposals.hurry();
@@ -178,13 +205,12 @@ fn forget_ended(member: &Member) {
 }
 
 /// Stands in for a pre-vote: an election begins only if a quorum has recently said that it hears no leader.
-fn allow_elections(member: &Member) {
-    let is_due = !member.hears_leader() && {
+fn is_election_due(member: &Member) -> bool {
+    !member.hears_leader() && {
         let standings = member.parts.peers.standings(member.parts.settings().election_max);
         let has_no_leader = |id| standings.values().any(|it| it.raft_id == id && !it.hears_leader);
         member.engine.progress().roster.has_quorum(|id| id == member.identity.raft_id || has_no_leader(id))
-    };
-    member.engine.allow_elections(is_due);
+    }
 }
 
 /// Whether a peer's log is older than the one with which it has last joined, as after a restored backup.

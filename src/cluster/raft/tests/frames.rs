@@ -33,6 +33,10 @@ fn raft_frames_have_their_golden_bytes() {
             RaftFrame::Answer { number: 7, answer: Answer::Lease { is_granted: true, watermark: 8 } },
             "00000006 011f 07 05 01 08".to_owned(),
         ),
+        (
+            RaftFrame::Question { number: 7, group, question: Question::Resign },
+            format!("00000014 011e 07 {groups} 06"),
+        ),
         (RaftFrame::Outdated(3), "00000003 012e 03".to_owned()),
     ] {
         let mut bytes = Vec::new();

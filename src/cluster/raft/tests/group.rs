@@ -10,7 +10,7 @@ use crate::raft::command::{Decision, GroupId};
 use crate::raft::founding::{Standing, Step, next_step};
 use crate::raft::leases::{LeaseRequest, Leases};
 use crate::raft::log::Member;
-use crate::raft::roles::{Candidate, Change, next_change, voter_count};
+use crate::raft::roles::{Candidate, Change, next_change, next_leader, voter_count};
 use crate::raft::table::{NodeState, Table};
 
 fn group(number: u8) -> Option<GroupId> {
@@ -80,6 +80,7 @@ fn members(roles: &str) -> Vec<Candidate> {
         is_present: role.is_uppercase(),
         is_caught_up: role.is_uppercase(),
         state: Some(if role.is_uppercase() { NodeState::In } else { NodeState::Out }),
+        has_resigned: false,
         preference: None,
     };
     (1..).zip(roles.chars()).map(candidate).collect()
@@ -109,6 +110,31 @@ fn leader_keeps_an_odd_number_of_voters() {
         |it: &mut [Candidate]| (it[3].member.node, it[3].state) = (node(2), Some(NodeState::In));
     check("VVVl", with_new_id, &[], Some(Change::RemoveLearners([4].into())));
     check("VVVl", |_| (), &[], Some(Change::RemoveLearners([4].into())));
+}
+
+#[test]
+fn resigned_voters_leave_a_quorum_behind() {
+    let resigned = |roles: &str, ids: &[u64]| {
+        let mut members = members(roles);
+        members.iter_mut().for_each(|it| it.has_resigned = ids.contains(&it.id));
+        members
+    };
+    let check = |roles: &str, ids: &[u64], listed: &[String], voters: &[u64]| {
+        let expected = (!voters.is_empty()).then(|| Change::SetVoters(voters.iter().copied().collect()));
+        assert_eq!(next_change(&resigned(roles, ids), listed), expected, "{roles} without {ids:?}");
+    };
+    check("VVVL", &[2], &[], &[1, 3, 4]);
+    check("VVV", &[3], &[], &[1]);
+    check("VVVVV", &[4, 5], &[], &[1, 2, 3]);
+    check("VVVvv", &[2, 3], &[], &[1]);
+    check("VLL", &[3], &[], &[]);
+    check("VVV", &[1, 2, 3], &[], &[]);
+    // A leader keeps its vote until another voter leads.
+    check("VL", &[1], &[], &[1, 2]);
+    check("VL", &[1], &["node1".to_owned()], &[1, 2]);
+    assert_eq!(next_leader(&resigned("VL", &[1])), None);
+    assert_eq!(next_leader(&resigned("VVV", &[2])), None);
+    assert_eq!(next_leader(&resigned("VVvVV", &[1, 2])), Some(node(4)));
 }
 
 #[test]

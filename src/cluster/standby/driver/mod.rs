@@ -33,7 +33,7 @@ use self::replicas::{Life, Replicas};
 use self::sender::LogSender;
 use self::tails::Tails;
 use super::CopiesStatus;
-use super::frame::{Answer, FEATURE_STANDBY, Progress, Question, StandbyFrame};
+use super::frame::{Answer, FEATURE_STANDBY, FEATURE_ZONE, Progress, Question, StandbyFrame};
 use crate::context::{Context, Wakeup};
 use crate::feature::{ControlWriter, Feature};
 use crate::forwarding::driver::ForwardingDriver;
@@ -59,6 +59,9 @@ const FORGET_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Operator advice while copies are missing.
 const SHORT_ADVICE: &str = "the sessions of this node have fewer copies than sessions.copies asks for: start more \
 nodes, upgrade older ones, or raise their sessions.max_copy_bytes";
+/// Operator advice while copies could be lost together.
+const ZONE_ADVICE: &str = "copies of this node's sessions share a zone, and could be lost together: start a node with \
+another node.zone";
 
 /// Keeps this node's sessions at other nodes, and theirs here.
 pub struct StandbyDriver {
@@ -95,6 +98,7 @@ impl StandbyDriver {
         takeover: &Arc<TakeoverDriver>,
         wills: &Arc<WillDriver>,
         raft: Option<Arc<RaftDriver>>,
+        address: &str,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this: &Weak<Self>| {
             let questions = Questions::new(context, membership, this.clone());
@@ -131,7 +135,7 @@ impl StandbyDriver {
                 forwarding: Arc::clone(forwarding),
                 wills: Arc::clone(wills),
                 questions,
-                sender: LogSender::new(context, membership),
+                sender: LogSender::new(context, membership, address),
                 replicas,
                 relay,
                 records,
@@ -363,10 +367,16 @@ impl StandbyDriver {
         }
     }
 
-    /// Operator advice if copies have been missing for a while; otherwise empty.
+    /// Operator advice if copies have been missing for a while or share a zone; otherwise empty.
     #[must_use]
     pub fn advice(&self) -> &'static str {
-        if self.sender.is_short() { SHORT_ADVICE } else { "" }
+        if self.sender.is_short() {
+            SHORT_ADVICE
+        } else if self.sender.shares_zone() {
+            ZONE_ADVICE
+        } else {
+            ""
+        }
     }
 
     pub(crate) fn on_round(&self, members: &[Member]) {
@@ -456,6 +466,7 @@ impl Respondent for StandbyDriver {
                 self.adopter.name_adopter((from, life), &watermarks, reply)
             }
             Question::Redirected(owner) => reply(self.relay.end_redirect(owner)),
+            Question::Zone(zone) => self.sender.on_zone(from, zone),
             Question::Load => {
                 reply(Answer::Sessions(self.context.metrics.sessions.get().try_into().unwrap_or_default()));
             }
@@ -506,6 +517,9 @@ impl Feature for StandbyDriver {
         self.questions.set_open(link, true);
         self.sender.on_connection(link.peer);
         let is_used = 1 < self.context.settings.copies || peer.features & FEATURE_COPIED != 0;
+        if is_used && peer.features & FEATURE_ZONE != 0 {
+            self.questions.tell(&[link.peer], &Question::Zone(self.context.settings.zone.clone()));
+        }
         Some(Box::new(StandbyWriter {
             driver: self,
             link,

@@ -1,5 +1,6 @@
 //! Sends this node's log to its standbys, and fills new ones.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -21,6 +22,7 @@ use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 use crate::standby::frame::{FEATURE_STANDBY, Progress};
+use crate::standby::location::Location;
 use crate::standby::streams::{CopiesStatus, Patience, Settled, Streams};
 use crate::standby::{FillStep, Filler};
 
@@ -31,10 +33,15 @@ const FILL_PAUSE: Duration = Duration::from_millis(5);
 /// `cluster.link_buffer` times this is the memory for one standby's unconfirmed batches.
 const BUFFERS_PER_STANDBY: usize = 4;
 
+/// The zone that a link's peer has named.
+#[derive(Default)]
+struct Zone(Mutex<Option<Arc<str>>>);
+
 /// The owner's driver.
 pub(super) struct LogSender {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
+    location: Location,
     log: OnceLock<Arc<dyn Log>>,
     streams: Mutex<Streams>,
     /// Keeps batches in order. Held while the log waits for transactions, so nothing in one may need it.
@@ -48,7 +55,7 @@ pub(super) struct LogSender {
 }
 
 impl LogSender {
-    pub(super) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Self {
+    pub(super) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>, address: &str) -> Self {
         let settings = &context.settings;
         let ticks =
             |time: Duration| u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX).max(2);
@@ -61,6 +68,7 @@ impl LogSender {
         Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
+            location: Location::new(settings.zone.as_deref().map(Arc::from), address),
             log: OnceLock::new(),
             streams: Mutex::new(streams),
             batching: Mutex::default(),
@@ -115,9 +123,11 @@ impl LogSender {
         self.close_batch();
         self.links.load().iter().filter(|_| !self.is_flushed()).for_each(|link| link.wake_control());
         let reachable = self.reachable(now);
+        let locations = self.locations(&reachable);
         let (standbys, has_changed) = self.drive(|streams| {
             let was_complete = streams.is_complete();
             if !keeps_standbys {
+                streams.set_locations(locations);
                 streams.on_tick(now, &reachable);
             }
             (streams.peers().collect::<Vec<_>>(), was_complete != streams.is_complete())
@@ -155,6 +165,26 @@ impl LogSender {
             }
         }
         reachable
+    }
+
+    /// The locations of these peers and of this node.
+    fn locations(&self, peers: &[(NodeId, u64)]) -> BTreeMap<NodeId, Location> {
+        let locate = |&(peer, _): &(NodeId, u64)| {
+            let link = self.context.links.get(peer)?;
+            let zone = link.state::<Zone>().0.lock().clone();
+            self.membership.with_peers(|known| Some((peer, Location::new(zone, &known.get(peer)?.address))))
+        };
+        peers.iter().filter_map(locate).chain([(self.context.me(), self.location.clone())]).collect()
+    }
+
+    pub(super) fn on_zone(&self, peer: NodeId, zone: Option<String>) {
+        if let Some(link) = self.context.links.get(peer) {
+            *link.state::<Zone>().0.lock() = zone.map(Arc::from);
+        }
+    }
+
+    pub(super) fn shares_zone(&self) -> bool {
+        self.streams.lock().shares_zone()
     }
 
     /// Updates the metrics, and logs a lasting lack of copies and its end.

@@ -9,6 +9,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::frame::{Piece, Progress, StandbyFrame};
+use super::location::Location;
 use crate::hash::ring_position;
 use crate::node_id::NodeId;
 
@@ -99,6 +100,7 @@ pub(super) struct Streams {
     refused: BTreeMap<NodeId, Instant>,
     shunned: BTreeMap<NodeId, Instant>,
     retiring: BTreeSet<(NodeId, u64)>,
+    locations: BTreeMap<NodeId, Location>,
 }
 
 /// The log on its way to one standby.
@@ -145,6 +147,7 @@ impl Streams {
             refused: BTreeMap::new(),
             shunned: BTreeMap::new(),
             retiring: BTreeSet::new(),
+            locations: BTreeMap::new(),
         }
     }
 
@@ -194,17 +197,51 @@ impl Streams {
         spare.into_iter().for_each(|peer| self.remove(peer));
     }
 
-    /// The next nodes on the ring that are willing and able.
+    /// Chooses among the willing nodes: those that answer, then by zone, then by host, then the next on the ring.
     fn choose(&self, reachable: &[(NodeId, u64)]) -> Vec<(NodeId, u64)> {
         let is_willing =
             |it: &(NodeId, u64)| !self.retiring.contains(it) && !self.refused.contains_key(&it.0);
         let mut willing: Vec<(NodeId, u64)> = reachable.iter().copied().filter(is_willing).collect();
         let own = ring_position(self.me);
-        willing.sort_by_key(|(peer, _)| {
-            (self.shunned.contains_key(peer), ring_position(*peer).wrapping_sub(own))
-        });
-        willing.truncate(self.copies - 1);
-        willing
+        let mut chosen: Vec<(NodeId, u64)> = Vec::new();
+        while chosen.len() + 1 < self.copies {
+            let rank = |&(peer, _): &(NodeId, u64)| {
+                let holders = || chosen.iter().map(|(holder, _)| *holder);
+                (
+                    self.shunned.contains_key(&peer),
+                    self.copies_beside(peer, holders(), Location::shares_zone),
+                    self.copies_beside(peer, holders(), Location::shares_host),
+                    ring_position(peer).wrapping_sub(own),
+                )
+            };
+            let Some(best) = willing.iter().copied().min_by_key(rank) else { break };
+            willing.retain(|it| *it != best);
+            chosen.push(best);
+        }
+        chosen
+    }
+
+    /// Counts those among this node and the other standbys that share a failure domain with a peer.
+    fn copies_beside(
+        &self,
+        peer: NodeId,
+        standbys: impl Iterator<Item = NodeId>,
+        shares: fn(&Location, &Location) -> bool,
+    ) -> usize {
+        let Some(location) = self.locations.get(&peer) else { return 0 };
+        let others = standbys.chain([self.me]).filter(|other| *other != peer);
+        others.filter(|other| self.locations.get(other).is_some_and(|it| shares(it, location))).count()
+    }
+
+    /// Sets the locations of this node and its peers, for the next tick.
+    pub(super) fn set_locations(&mut self, locations: BTreeMap<NodeId, Location>) {
+        self.locations = locations;
+    }
+
+    /// Whether two copies are in one zone, and no better standby is being filled.
+    pub(super) fn shares_zone(&self) -> bool {
+        self.is_complete
+            && self.peers().any(|peer| 0 < self.copies_beside(peer, self.peers(), Location::shares_zone))
     }
 
     fn remove(&mut self, peer: NodeId) {

@@ -143,3 +143,30 @@ fn leaving_owner_acknowledges_nothing_without_its_standbys() {
     (0..2 * PATIENCE.lost_ticks).for_each(|_| assert_eq!(owner.tick().released, None));
     assert_eq!(owner.confirm(0, 2).released, Some(2));
 }
+
+/// Zones and hosts are one letter for each node: the owner, and then its peers in the order of the ring.
+#[test]
+fn standbys_are_chosen_by_zone_then_by_host_then_by_the_ring() {
+    let check = |copies, zones: &str, hosts: &str, expected: &[usize], shares_zone| {
+        let mut owner = Owner::new(copies);
+        let locate = |(zone, host): (char, char)| {
+            Location::new((zone != '-').then(|| zone.to_string().into()), &format!("{host}:7946"))
+        };
+        let nodes = [owner.streams.me].into_iter().chain(owner.peers.clone());
+        owner.streams.set_locations(nodes.zip(zones.chars().zip(hosts.chars()).map(locate)).collect());
+        owner.tick();
+        owner.push(1);
+        for peer in owner.standbys() {
+            owner.confirm(peer, 2);
+        }
+        owner.tick();
+        assert_eq!(owner.standbys(), expected, "{zones} {hosts}");
+        assert_eq!(owner.streams.shares_zone(), shares_zone, "{zones}");
+    };
+    check(2, "-----", "hhhhh", &[0], false);
+    check(2, "-----", "hhhij", &[2], false);
+    check(2, "aaaab", "hijkh", &[3], false);
+    check(2, "aaaaa", "hhijk", &[1], true);
+    check(3, "abbac", "hijkl", &[0, 3], false);
+    check(3, "aaaab", "hijkl", &[0, 3], true);
+}

@@ -1,9 +1,11 @@
-//! The library's runtime: tokio, with tasks that a simulation can pause with their node.
+//! The library's runtime: tokio, with tasks that a simulation can pause with their node, and longer timeouts.
 
 use std::time::Duration;
 
 use flockmq_runtime::tasks;
 use openraft::{AsyncRuntime, TokioRuntime as Tokio};
+
+use crate::settings::RaftSettings;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Runtime;
@@ -32,8 +34,10 @@ impl AsyncRuntime for Runtime {
         Tokio::sleep_until(deadline)
     }
 
+    /// The library gives a request only one heartbeat, or one election timeout for a vote, and has no setting for
+    /// that. No distant member and no slow disk could answer in time.
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Tokio::timeout(duration, future)
+        Tokio::timeout(duration.saturating_mul(RaftSettings::REQUEST_HEARTBEATS), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(

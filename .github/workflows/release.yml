@@ -1,0 +1,54 @@
+# A tag such as v1.2.3 runs the tests, builds and tries all packages, and attaches them to a draft of the release.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    # The tests and the trials create namespaces.
+    container: { image: "rust:1.95.0-bookworm", options: --privileged --init }
+    steps:
+      - uses: actions/checkout@v5
+        with: { persist-credentials: false }
+      - name: Compare the tag with the version
+        run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: scripts/test
+
+  packages:
+    runs-on: ubuntu-24.04
+    container: { image: "rust:1.95.0-bookworm", options: --privileged --init }
+    strategy:
+      matrix:
+        arch: [x86_64, aarch64, armv7]
+    env:
+      MAINTAINER: ${{ vars.MAINTAINER }}
+    steps:
+      - uses: actions/checkout@v5
+        with: { persist-credentials: false }
+      - run: packaging/make --arch ${{ matrix.arch }}
+      - run: packaging/try --arch ${{ matrix.arch }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.arch }}
+          path: dist/
+          if-no-files-found: error
+
+  draft:
+    needs: [test, packages]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with: { merge-multiple: true }
+      - run: sha256sum flockmq* >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." flockmq* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}

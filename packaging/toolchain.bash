@@ -1,0 +1,93 @@
+# Sourced by make and try: the names of each architecture, and the static build for it on Debian or Ubuntu.
+# shellcheck shell=bash disable=SC2034,SC2154 # The variables are shared with the script that sources this file.
+
+# need FILE_OR_COMMAND PACKAGE...: installs the Debian packages if the file or command is missing.
+need() {
+    local wanted="$1"
+    shift
+    if command -v "$wanted" >/dev/null || [[ "$wanted" == /* && -e "$wanted" ]]; then return; fi
+    [ "$(id -u)" = 0 ] || fail "$wanted is missing: run 'apt-get install $*' as root"
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+}
+
+# Sets the names that Rust, GCC, Debian, RPM, OCI and QEMU have for $arch.
+name_architecture() {
+    local names
+    case "$arch" in amd64 | x86-64) arch=x86_64 ;; arm64) arch=aarch64 ;; arm | armhf | armv7l) arch=armv7 ;; esac
+    case "$arch" in
+    x86_64) names="x86_64-unknown-linux-gnu x86_64-linux-gnu amd64 x86_64 amd64 x86_64" ;;
+    aarch64) names="aarch64-unknown-linux-gnu aarch64-linux-gnu arm64 aarch64 arm64 aarch64" ;;
+    armv7) names="armv7-unknown-linux-gnueabihf arm-linux-gnueabihf armhf armv7hl arm arm" ;;
+    *) fail "the architecture is x86_64, aarch64 or armv7, not $arch" ;;
+    esac
+    read -r triple gnu deb_arch rpm_arch oci_arch qemu_arch <<<"$names"
+}
+
+is_foreign() {
+    [[ "$(uname -m)" != "$arch"* ]]
+}
+
+# Prints the version in the form that sorts a prerelease before its release in dpkg and rpm.
+package_version() {
+    sed -n '/^version = /{s/.*"\(.*\)"/\1/; s/-/~/g; p; q}' "$root/Cargo.toml"
+}
+
+# unpack_debian_rust DIR: Debian's compiler conflicts with the package of rustup, so it is unpacked, not installed.
+unpack_debian_rust() {
+    local into="$1" packages package
+    rm -rf "$into"
+    mkdir -p "$into/download/lists/partial"
+    local apt=(-o "Dir::State::Lists=$into/download/lists" -o "Dir::Cache=$into/download" -o APT::Sandbox::User=root
+        -o APT::Architectures::=amd64 -o APT::Architectures::=arm64 -o APT::Architectures::=armhf)
+    apt-get "${apt[@]}" update -qq
+    mapfile -t packages < <(apt-cache "${apt[@]}" depends --recurse --important rustc-web |
+        grep -E '^(rustc-web|libstd-rust-web-[0-9.]+|libllvm[0-9]+|libz3-4|libedit2|libxml2|libicu[0-9]+|libbsd0)$')
+    [ "${#packages[@]}" -gt 0 ] || fail "neither rustup nor the package rustc-web has Rust for $triple"
+    (cd "$into/download" && apt-get "${apt[@]}" download -qq "${packages[@]}" libstd-rust-web-dev:{amd64,arm64,armhf})
+    for package in "$into"/download/*.deb; do dpkg-deb --extract "$package" "$into"; done
+    rm -r "$into/download"
+    cat >"$into/rustc" <<EOF
+#!/bin/sh
+usr="\$(dirname "\$0")/usr"
+LD_LIBRARY_PATH="\$usr/lib:\$usr/lib/$(gcc -print-multiarch)" exec "\$usr/bin/rustc" --sysroot "\$usr" "\$@"
+EOF
+    chmod +x "$into/rustc"
+}
+
+choose_rust() {
+    local debian
+    debian="$(realpath -m "$root/target/servers/debian-rust")"
+    [ ! -d "$(rustc --print target-libdir --target "$triple")" ] || return 0
+    if [ ! -x "$debian/rustc" ]; then
+        if rustup target add "$triple"; then return; fi
+        echo "rustup cannot add $triple, so Debian's Rust builds it." >&2
+        unpack_debian_rust "$debian"
+    fi
+    export RUSTC="$debian/rustc"
+}
+
+# build_static NAME: builds that program of the package in this directory with $profile, and sets $program.
+build_static() {
+    local name="$1" key="${triple//-/_}" target
+    target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+    if is_foreign; then
+        need "$gnu-gcc" "gcc-${gnu/_/-}"
+        need "/usr/$gnu/lib/libc.a" "libc6-dev-$deb_arch-cross"
+    fi
+    choose_rust
+    export "CARGO_TARGET_${key^^}_LINKER=$gnu-gcc" "CC_$key=$gnu-gcc" "AR_$key=$gnu-ar"
+    # jemalloc does not start on a kernel whose pages are larger than those it was built for. A Raspberry Pi 5 has
+    # 16 KiB, also for 32-bit programs, and some Arm servers have 64 KiB.
+    case "$arch" in
+    aarch64) export JEMALLOC_SYS_WITH_LG_PAGE=16 ;;
+    armv7) export JEMALLOC_SYS_WITH_LG_PAGE=14 ;;
+    esac
+    mkdir -p "$target/$triple"
+    "$gnu-gcc" -O2 -fPIC -c "$root/packaging/resolver.c" -o "$target/$triple/resolver.o"
+    RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" cargo rustc --locked --package "$name" --bin "$name" \
+        --target "$triple" --target-dir "$target" --profile "$profile" "${cargo_options[@]}" \
+        -- -C "link-arg=$target/$triple/resolver.o"
+    program="$target/$triple/$profile/$name"
+    [ "$profile" != dev ] || program="$target/$triple/debug/$name"
+}

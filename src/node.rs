@@ -24,6 +24,7 @@ use flockmq_cluster::{Cluster, NodeId, Sessions as _, VoteHandover};
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
+use flockmq_runtime::net::seeds::SeedSources;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{info, warn};
 use flockmq_server as server;
@@ -307,6 +308,13 @@ impl Drained {
 fn moment() -> Moment {
     let (now, unix_ms) = clock::both();
     Moment { now, unix_ms }
+}
+
+/// Creates the sources that the seeds name, and checks their files.
+fn seed_sources(config: &Config) -> Result<SeedSources, ConfigError> {
+    let seeds = config.cluster.as_ref().map_or(&[][..], |cluster| &cluster.node_address);
+    flockmq_discovery::open(seeds, &config.discovery)
+        .map_err(|problem| config.places.error("cluster.node_address", problem))
 }
 
 /// Registers the metrics of every crate, so that a node shows the same names whichever features are on.

@@ -15,6 +15,7 @@ use super::console::{Failure, Progress, say, say_json, say_list, say_table, visi
 use super::drain;
 use super::plan;
 use super::raft;
+use super::seeds;
 use super::serve::runtime;
 use super::status::{Status, get_status, not_ready, status, yes};
 use super::verify;
@@ -53,6 +54,11 @@ enum Command {
   flockmq cluster routes
   flockmq cluster routes --json | jq '.routes[].filter'")]
     Routes,
+    /// List the node's seeds with their addresses, the age of those, and the error of their source
+    #[command(after_help = "Examples:
+  flockmq cluster seeds
+  flockmq cluster seeds --node 10.0.0.5:8080 --json")]
+    Seeds,
     /// Wait until the node is ready, or the cluster has converged or has a given number of live nodes
     #[command(after_help = "Examples:
   flockmq cluster wait --converged --nodes 3 --timeout 30
@@ -148,6 +154,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Command::Status => status(&address, arguments.json).await,
             Command::Nodes => nodes(&address, arguments.json).await,
             Command::Routes => routes(&address, arguments.json).await,
+            Command::Seeds => seeds::run(&address, arguments.json).await,
             Command::Verify => verify::run(&address, arguments.json).await,
             Command::Join { address: by } => join(&address, by, arguments.json).await,
             Command::Leave { whom: None } => leave(&address, arguments.json).await,

@@ -34,6 +34,7 @@ mod publish;
 mod raft;
 mod reload;
 mod retained;
+mod seeds;
 mod serve;
 mod service_manager;
 mod signal;

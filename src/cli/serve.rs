@@ -52,7 +52,7 @@ pub(super) struct Arguments {
     /// Address for peers; makes the node a member of a cluster
     #[arg(long, value_name = "IP:PORT")]
     cluster_listen: Option<String>,
-    /// Address of a cluster member to join through; may be repeated
+    /// Address of a cluster member to join through, or an srv:, etcd:, k8s: or mcast: seed; may be repeated
     #[arg(long, value_name = "HOST:PORT")]
     seed: Vec<String>,
     /// File with the cluster's secret

@@ -64,6 +64,8 @@ pub struct Context {
     message_seq: AtomicU64,
     warned_at: Mutex<Option<Instant>>,
     started_at: OnceLock<Instant>,
+    /// The time from which the waits of a start are limited.
+    grace_began_at: OnceLock<Instant>,
 }
 
 impl Context {
@@ -97,6 +99,7 @@ impl Context {
             message_seq: AtomicU64::new(0),
             warned_at: Mutex::default(),
             started_at: OnceLock::new(),
+            grace_began_at: OnceLock::new(),
         })
     }
 
@@ -112,6 +115,9 @@ impl Context {
     /// Starts the join timer, so earlier startup work such as reading the store does not count against it.
     pub(super) fn start_joining(&self, inbound: Arc<dyn Inbound>) {
         self.started_at.get_or_init(now);
+        if !self.settings.join_required {
+            self.begin_grace();
+        }
         // Nobody else sets it, and this runs once.
         let _ = self.inbound.set(inbound);
     }
@@ -121,14 +127,25 @@ impl Context {
         self.started_at.get().map_or(Duration::ZERO, |at| now().saturating_duration_since(*at))
     }
 
+    /// Starts the time limits of the join, if they do not run yet. With `join_required` they wait for the first peer.
+    pub(super) fn begin_grace(&self) {
+        self.grace_began_at.get_or_init(now);
+    }
+
+    /// Time since [`Context::begin_grace`]; `None` while `join_required` holds this node back.
+    pub(super) fn grace_age(&self) -> Option<Duration> {
+        let age = self.grace_began_at.get().map(|at| now().saturating_duration_since(*at));
+        age.or((!self.settings.join_required).then_some(Duration::ZERO))
+    }
+
     /// Whether seeds have had their time to answer.
     pub(super) fn is_grace_over(&self) -> bool {
-        self.settings.join_grace <= self.age()
+        Some(self.settings.join_grace) <= self.grace_age()
     }
 
     /// Whether the startup wait for retained messages has timed out.
     pub(super) fn is_join_over(&self) -> bool {
-        JOIN_MAX <= self.age()
+        Some(JOIN_MAX) <= self.grace_age()
     }
 
     /// The broker, once the cluster has started.

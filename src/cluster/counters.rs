@@ -2,6 +2,8 @@
 
 use flockmq_runtime::metrics::{Counter, Family, Gauge, KindLabel, PeerLabel, ReasonLabel, StateLabel};
 
+type Labels = Vec<(&'static str, String)>;
+
 flockmq_runtime::metrics! {
     /// The metrics of membership, routes, links and moving sessions.
     pub struct ClusterMetrics {
@@ -26,6 +28,10 @@ flockmq_runtime::metrics! {
             "Gossip datagrams, mesh connections and frames that were refused";
         cluster_repairs: Family<ReasonLabel, Counter> = "cluster_repairs",
             "Requests to peers for missing routes or retained messages";
+        seed_addresses: Family<Labels, Gauge> = "cluster_seed_addresses",
+            "Addresses in the last usable answer of a seed's source";
+        seed_errors: Family<Labels, Counter> = "cluster_seed_errors",
+            "Polls of a seed's source that failed in whole or in part";
         suback_timeouts: Counter = "cluster_suback_timeouts",
             "SUBACKs sent before every live peer had acknowledged the route";
         takeovers_failed: Family<ReasonLabel, Counter> = "takeovers_failed",

@@ -9,6 +9,7 @@
 
 pub mod access;
 pub mod admin;
+mod advertise;
 pub mod bans;
 #[doc(hidden)]
 pub mod compat;
@@ -32,6 +33,7 @@ mod raft;
 mod rendezvous;
 pub mod retained;
 pub mod routing;
+mod seed_list;
 mod settings;
 pub mod shared;
 pub mod stamp;
@@ -97,6 +99,8 @@ pub use self::retained::{Arrival, RetainedStore};
 use self::routing::driver::RoutingDriver;
 pub use self::routing::suback_barrier::Reach;
 pub use self::routing::table::RouteKey;
+use self::seed_list::SeedList;
+pub use self::seed_list::SeedStatus;
 pub use self::settings::{
     Compression, Consistency, HealthSettings, Identity, Isolated, RaftSettings, Secret, SecretError,
     Settings, SubackMode,
@@ -139,6 +143,7 @@ pub struct Cluster {
     queries: Arc<QueryDriver>,
     twins: Arc<TwinWatch>,
     rounds: Arc<Rounds>,
+    seeds: Arc<SeedList>,
     admin: Arc<Admin>,
     route_inspector: Arc<RouteInspector>,
     connections: Arc<Connections>,
@@ -154,6 +159,9 @@ struct Entrance {
     listener: TcpListener,
     /// `host:port` that peers dial.
     address: String,
+    /// That address, resolved.
+    resolved: SocketAddr,
+    seeds: Arc<SeedList>,
     membership: Arc<dyn Membership>,
     /// The credentials that gossip and links share.
     keyring: Keyring,
@@ -164,7 +172,7 @@ struct Entrance {
 impl Cluster {
     /// Builds the features, each from those that it calls. Calls in the other direction go through `this`.
     fn compose(this: &Weak<Self>, context: Arc<Context>, entrance: Entrance, local_addr: SocketAddr) -> Self {
-        let Entrance { listener, address, membership: gossip, tunnel, .. } = entrance;
+        let Entrance { listener, address, resolved, seeds, membership: gossip, tunnel, .. } = entrance;
         let membership = MembershipDriver::new(&context, Arc::clone(&gossip), this.clone());
         let routing = RoutingDriver::new(&context, &membership);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
@@ -199,7 +207,7 @@ impl Cluster {
             &address,
         );
         let queries = QueryDriver::new(&context);
-        let twins = TwinWatch::new(&context, &membership);
+        let twins = TwinWatch::new(&context, &membership, &seeds);
         let rounds = Arc::new(Rounds::new(
             &context,
             &membership,
@@ -207,8 +215,8 @@ impl Cluster {
             &retained,
             &access,
             Arc::clone(&gossip),
-            local_addr,
-            &address,
+            &seeds,
+            [local_addr.to_string(), resolved.to_string(), address.clone()],
         ));
         let admin =
             Admin::new(&context, &membership, &routing, &forwarding, &retained, &standby, &twins, &rounds);
@@ -251,6 +259,7 @@ impl Cluster {
             queries,
             twins,
             rounds,
+            seeds,
             admin,
             route_inspector,
             connections,
@@ -372,6 +381,12 @@ impl Cluster {
     #[must_use]
     pub fn route_inspector(&self) -> &RouteInspector {
         &self.route_inspector
+    }
+
+    /// The seeds, each with the last answer of its source.
+    #[must_use]
+    pub fn seeds(&self) -> Vec<SeedStatus> {
+        self.seeds.status()
     }
 
     /// The credentials in force.

@@ -20,11 +20,12 @@ pub struct Settings {
     pub name: String,
     /// TCP and UDP address of this node; port 0 lets the system choose one that is free for both.
     pub listen: SocketAddr,
-    /// `host:port` that peers use to reach this node; `None` means the address it listens on.
+    /// `host:port` that peers use to reach this node, or [`Settings::ADVERTISE_AUTO`]; `None` means the address it
+    /// listens on.
     pub advertise: Option<String>,
     /// `host:port` at which MQTT clients reach this node. Draining peers redirect their clients to it.
     pub server_reference: Option<String>,
-    /// Seeds, `host:port`; this node's own address may be among them.
+    /// Seeds, each `host:port` or the name of a source; this node's own address may be among them.
     pub node_address: Vec<String>,
     /// The shared secret at the start; [`Keyring`](super::Keyring) has the one in force. `None` is for a cluster with
     /// TLS or on loopback only, and `config` enforces that.
@@ -87,12 +88,19 @@ pub struct Settings {
     pub data_until_ms: u64,
     /// Time that a starting node waits for silent seeds before it reports ready.
     pub join_grace: Duration,
+    /// Whether a starting node waits without a limit until it has met a peer, unless its seeds list only itself.
+    pub join_required: bool,
     /// Gossip mode or Raft mode.
     pub consistency: Consistency,
     /// The settings of Raft mode.
     pub raft: RaftSettings,
     /// The check that ends an unavailable node.
     pub health: HealthSettings,
+}
+
+impl Settings {
+    /// The value of `advertise` that stands for this machine's address on the route to its seeds.
+    pub const ADVERTISE_AUTO: &'static str = "auto";
 }
 
 impl Default for Settings {
@@ -132,6 +140,7 @@ impl Default for Settings {
             data_of: 0,
             data_until_ms: 0,
             join_grace: Duration::from_secs(2),
+            join_required: false,
             consistency: Consistency::Gossip,
             raft: RaftSettings::default(),
             health: HealthSettings::default(),

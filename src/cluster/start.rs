@@ -5,10 +5,11 @@ use std::sync::{Arc, Weak};
 
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::mesh::TcpListener;
-use flockmq_runtime::net::names;
+use flockmq_runtime::net::seeds::SeedSources;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{info, warn};
 
+use super::advertise::advertised_address;
 use super::connections::accept::run_listener;
 use super::connections::gossip::run_dialers;
 use super::context::Context;
@@ -61,15 +62,32 @@ impl Cluster {
         tasks: Tasks,
         metrics: Arc<Metrics>,
     ) -> Result<Arc<Self>, StartError> {
+        Self::bind_with_sources(settings, SeedSources::new(), identity, tasks, metrics).await
+    }
+
+    /// Like [`Cluster::bind`], with the sources of the seeds that are not `host:port`.
+    ///
+    /// # Errors
+    /// An address cannot be bound or advertised.
+    pub async fn bind_with_sources(
+        settings: Settings,
+        mut sources: SeedSources,
+        identity: Identity,
+        tasks: Tasks,
+        metrics: Arc<Metrics>,
+    ) -> Result<Arc<Self>, StartError> {
         if settings.secret.is_none() && settings.tls.is_none() {
             warn!("no cluster secret: every process on this machine can join");
         }
         let keyring = Keyring::new(&settings);
         let tunnel = settings.tls.is_some().then(Arc::default);
         let mut attempts = 1;
-        let (listener, gossip, address) = loop {
+        let (listener, gossip, address, resolved) = loop {
             let (listener, local_addr) = bind_tcp(settings.listen).await?;
-            let (address, resolved) = advertised_address(&settings, local_addr).await?;
+            let (address, resolved) =
+                advertised_address(&settings, &mut sources, local_addr).await.map_err(|error| {
+                    StartError::Advertise { text: settings.advertise.clone().unwrap_or_default(), error }
+                })?;
             let gossip_settings = GossipSettings {
                 cluster_name: settings.name.clone(),
                 listen: local_addr,
@@ -81,9 +99,9 @@ impl Cluster {
             };
             let (id, incarnation, name) = (identity.id, identity.incarnation, &identity.name);
             let started =
-                Gossip::start(gossip_settings, id, incarnation, name, &address, &metrics, &tasks).await;
+                Gossip::bind(gossip_settings, id, incarnation, name, &address, &metrics, &tasks).await;
             match started {
-                Ok(gossip) => break (listener, gossip, address),
+                Ok(gossip) => break (listener, gossip, address, resolved),
                 // The system assigned a TCP port that is in use for UDP.
                 Err(GossipError::Bind { .. })
                     if settings.listen.port() == 0 && attempts < PORT_ATTEMPTS_MAX =>
@@ -93,8 +111,10 @@ impl Cluster {
                 Err(error) => return Err(error.into()),
             }
         };
+        let seeds = gossip.poll_seeds(sources, &tasks);
         let release = Release::THIS;
-        let entrance = Entrance { listener, address, membership: Arc::new(gossip), keyring, tunnel };
+        let entrance =
+            Entrance { listener, address, resolved, seeds, membership: Arc::new(gossip), keyring, tunnel };
         Self::with_entrance(settings, identity, release, tasks, metrics, entrance)
     }
 
@@ -179,21 +199,4 @@ async fn bind_tcp(listen: SocketAddr) -> Result<(TcpListener, SocketAddr), Start
     let listener = TcpListener::bind(listen).await.map_err(failed)?;
     let local_addr = listener.local_addr().map_err(failed)?;
     Ok((listener, local_addr))
-}
-
-/// The address that peers dial, as text and resolved.
-async fn advertised_address(
-    settings: &Settings,
-    local_addr: SocketAddr,
-) -> Result<(String, SocketAddr), StartError> {
-    let Some(text) = &settings.advertise else { return Ok((local_addr.to_string(), local_addr)) };
-    let failed = |error| StartError::Advertise { text: text.clone(), error };
-    let found = names::look_up(text).await.map_err(failed)?;
-    let none = || failed(std::io::Error::from(std::io::ErrorKind::NotFound));
-    let mut resolved = *found.first().ok_or_else(none)?;
-    if resolved.port() != 0 {
-        return Ok((text.clone(), resolved));
-    }
-    resolved.set_port(local_addr.port());
-    Ok((resolved.to_string(), resolved))
 }

@@ -7,7 +7,6 @@ use flockmq_auth::RulesSettings;
 use flockmq_identity::source::SourceType;
 use flockmq_identity::template::{Placeholders, Template};
 use flockmq_identity::{CommonSettings, Endpoint, Identity, OnError, Secret, Settings, SourceSettings};
-use flockmq_runtime::tls::KeyPairSettings;
 
 use super::error::ConfigError;
 use super::kind::{Fit, duration, integer, name, parsed, path, table, text, word};
@@ -120,13 +119,7 @@ fn read_common(
     section.fill("stale", duration(Duration::ZERO..=WEEK), &mut common.stale)?;
     section.fill("on_error", word(OnError::WORDS), &mut common.on_error)?;
     common.tls.cafile = section.take("cafile", path)?.map(|placed| placed.value);
-    common.tls.key_pair = match (section.take("cert", path)?, section.take("key", path)?) {
-        (Some(cert), Some(key)) => Some(KeyPairSettings { cert: cert.value, key: key.value }),
-        (None, None) => None,
-        (Some(one), None) | (None, Some(one)) => {
-            return Err(one.place.error("cert and key are set together"));
-        }
-    };
+    common.tls.key_pair = super::tls::take_client_key_pair(section)?;
     Ok(common)
 }
 

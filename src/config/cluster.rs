@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use flockmq_cluster::{Consistency, Secret, Settings, SubackMode};
+use flockmq_discovery::Seed;
 
 use super::error::ConfigError;
 use super::kind::{
     boolean, duration, duration_or_never, host_port, integer, list, name, path, socket_address, word,
 };
 use super::section::{Place, Placed, Reader, Section};
-use super::{raft, text_file, tls};
+use super::{discovery, raft, text_file, tls};
 
 const MS: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -22,6 +23,9 @@ pub(super) struct Draft {
     settings: Settings,
     listen: Place,
     advertise: Place,
+    node_address: Place,
+    /// The settings of the seeds' sources.
+    pub(super) discovery: flockmq_discovery::Settings,
     dead_after: Place,
     secret: SecretKeys,
     accepted_secret: SecretKeys,
@@ -42,6 +46,7 @@ pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Dra
     if let Some(Placed { value, place }) = read_tls(reader, &mut section)? {
         (draft.settings.tls, draft.tls) = (Some(value), Some(place));
     }
+    draft.discovery = discovery::read(reader, &mut section)?;
     let modes = &[("gossip", Consistency::Gossip), ("raft", Consistency::Raft)];
     let consistency = section.fill("consistency", word(modes), &mut draft.settings.consistency)?;
     let election = raft::read(reader, &mut section, &mut draft.settings.raft)?;
@@ -55,12 +60,15 @@ pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Dra
 fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, ConfigError> {
     section.fill("name", name, &mut settings.name)?;
     let listen = section.fill("listen", socket_address, &mut settings.listen)?;
-    let advertised = section.take("advertise", host_port)?;
+    let advertised = section.take("advertise", discovery::advertise(settings.listen.port()))?;
     let advertise =
         advertised.as_ref().map_or_else(|| section.place("advertise"), |placed| placed.place.clone());
     settings.advertise = advertised.map(|placed| placed.value);
+    if settings.listen.is_ipv4() && settings.advertise.as_ref().is_some_and(|it| it.starts_with('[')) {
+        section.warn(&advertise, "is an IPv6 address, but cluster.listen takes only IPv4: [::] takes both");
+    }
     settings.server_reference = section.take("server_reference", host_port)?.map(|placed| placed.value);
-    section.fill("node_address", list(host_port), &mut settings.node_address)?;
+    let node_address = section.fill("node_address", list(discovery::seed), &mut settings.node_address)?;
     let secret =
         SecretKeys { text: section.take_secret("secret")?, file: section.take("secret_file", path)? };
     let accepted_secret = SecretKeys {
@@ -93,7 +101,19 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.fill("drain_rate", rate, &mut settings.drain_rate)?;
     section.fill("drain_timeout", duration(Duration::ZERO..=24 * HOUR), &mut settings.drain_timeout)?;
     section.fill("join_grace", duration(Duration::ZERO..=HOUR), &mut settings.join_grace)?;
-    Ok(Draft { settings, listen, advertise, dead_after, secret, accepted_secret, tls: None })
+    section.fill("join_required", boolean, &mut settings.join_required)?;
+    let discovery = flockmq_discovery::Settings::default();
+    Ok(Draft {
+        settings,
+        listen,
+        advertise,
+        node_address,
+        discovery,
+        dead_after,
+        secret,
+        accepted_secret,
+        tls: None,
+    })
 }
 
 fn check_raft(settings: &Settings, consistency: &Place, election: &Place) -> Result<(), ConfigError> {
@@ -135,6 +155,11 @@ impl Draft {
         (&self.listen, self.settings.listen)
     }
 
+    /// The source location of the seeds, whose files are read at the start.
+    pub(super) fn node_address(&self) -> &Place {
+        &self.node_address
+    }
+
     /// The source location of the certificate, whose faults appear when it is read.
     pub(super) fn tls(&self) -> Option<&Place> {
         self.tls.as_ref()
@@ -142,7 +167,7 @@ impl Draft {
 
     /// Checks the values against each other and reads the secret.
     pub(super) fn settle(self) -> Result<Settings, ConfigError> {
-        let Self { mut settings, listen, advertise, dead_after, secret, accepted_secret, tls } = self;
+        let Self { mut settings, listen, advertise, dead_after, secret, accepted_secret, tls, .. } = self;
         settings.secret = read_secret(secret)?.map(|placed| placed.value);
         if let Some(Placed { value, place }) = read_secret(accepted_secret)? {
             if settings.secret.is_none() {
@@ -169,6 +194,11 @@ impl Draft {
             );
             return Err(advertise.error(problem));
         }
+        let is_auto = settings.advertise.as_deref() == Some(Settings::ADVERTISE_AUTO);
+        if is_auto && settings.listen.ip().is_unspecified() && settings.node_address.is_empty() {
+            return Err(advertise
+                .error("\"auto\" is the address towards the seeds, but cluster.node_address is empty"));
+        }
         let pause = settings.gossip_interval.max(settings.heartbeat_interval);
         if settings.dead_after < 2 * pause {
             let problem = format!(
@@ -184,7 +214,8 @@ impl Draft {
 
 /// The host names in the cluster's configured addresses.
 pub(super) fn host_names(settings: &Settings) -> impl Iterator<Item = String> {
-    let addresses = settings.advertise.iter().chain(&settings.server_reference).chain(&settings.node_address);
+    let hosts = settings.node_address.iter().filter(|seed| Seed::parse(seed) == Ok(None));
+    let addresses = settings.advertise.iter().chain(&settings.server_reference).chain(hosts);
     addresses.filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned()))
 }
 

@@ -9,6 +9,7 @@ mod auth_sources;
 mod auth_stores;
 mod black_box;
 mod cluster;
+mod discovery;
 mod effective;
 mod environment;
 mod error;
@@ -68,6 +69,8 @@ pub struct Config {
     pub node_name: String,
     /// Cluster settings; `None` for a standalone node.
     pub cluster: Option<flockmq_cluster::Settings>,
+    /// The settings of the sources that the cluster's seeds name.
+    pub discovery: flockmq_discovery::Settings,
     /// The MQTT listeners.
     pub server: flockmq_server::Settings,
     /// Limits of one client's session, where its listener has none of its own.
@@ -213,6 +216,7 @@ fn load_on(
 ) -> Result<Config, ConfigError> {
     let environment: Vec<(String, String)> = environment.into_iter().collect();
     let names: Vec<String> = environment.iter().map(|(name, _)| name.clone()).collect();
+    let api_server = discovery::api_server_of_pod(&environment);
     let (root, host_name) = read_sources(file, environment, flags)?;
     let mut reader = Reader::new(root.clone());
     let draft = Draft::read(&mut reader, Defaults::default())?;
@@ -228,6 +232,7 @@ fn load_on(
     let draft = Draft::read(&mut reader, defaults)?;
     warnings.append(&mut reader.take_warnings());
     let mut config = draft.settle(machine, host_name, values)?;
+    config.discovery.kubernetes.server = config.discovery.kubernetes.server.or(api_server);
     warnings.append(&mut config.warnings);
     Ok(Config { warnings, ..config })
 }
@@ -399,6 +404,7 @@ impl Draft {
         places.extend(self.auth.password_file.as_ref().map(|file| &file.place));
         places.extend(self.cluster.as_ref().map(|cluster| cluster.listen().0));
         places.extend(self.cluster.as_ref().and_then(cluster::Draft::tls));
+        places.extend(self.cluster.as_ref().map(cluster::Draft::node_address));
         places.extend(self.listeners.places());
         places.extend(self.auth.sources.iter().map(|source| &source.place));
         let places = Places::new(places);
@@ -407,6 +413,7 @@ impl Draft {
         let mut ports = vec![(&self.http.bind, self.http.settings.bind)];
         ports.extend(self.cluster.as_ref().map(cluster::Draft::listen));
         let server = self.listeners.settle(&ports)?;
+        let discovery = self.cluster.as_ref().map(|cluster| cluster.discovery.clone()).unwrap_or_default();
         let cluster = self.cluster.map(cluster::Draft::settle).transpose()?;
         let mut http = self.http.settings;
         // Accept the names by which peers and the machine's operator know this node.
@@ -434,6 +441,7 @@ impl Draft {
             storage: flockmq_storage::Settings { retained_memory_max, ..self.storage },
             node_name: self.node_name.unwrap_or_else(|| default_name(host_name)),
             cluster,
+            discovery,
             server,
             session: self.session,
             broker,

@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 
 const HIDDEN: &str = "(not shown)";
-/// Keys whose values are never displayed. A variable can set all sources at once.
-const KEYS: &[&str] = &["cluster.secret", "cluster.accepted_secret", "auth.source"];
+/// Keys whose values are never displayed. A variable can set a whole section at once.
+const KEYS: &[&str] =
+    &["cluster.secret", "cluster.accepted_secret", "cluster.etcd", "cluster.etcd.password", "auth.source"];
 
 /// Returns a value in TOML syntax as it may be displayed, if that differs from the value.
 pub(super) fn masked(key: &str, value: &str) -> Option<String> {

@@ -87,3 +87,12 @@ fn read_client_cert(section: &mut Section) -> Result<Option<ClientCertSettings>,
         user_name: user_name.map(|it| it.value),
     }))
 }
+
+/// Takes the optional `cert` and `key` that a node shows to another system.
+pub(super) fn take_client_key_pair(section: &mut Section) -> Result<Option<KeyPairSettings>, ConfigError> {
+    match (section.take("cert", path)?, section.take("key", path)?) {
+        (Some(cert), Some(key)) => Ok(Some(KeyPairSettings { cert: cert.value, key: key.value })),
+        (None, None) => Ok(None),
+        (Some(one), None) | (None, Some(one)) => Err(one.place.error("cert and key are set together")),
+    }
+}

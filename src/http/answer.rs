@@ -50,6 +50,7 @@ fn register(routes: &mut Routes) {
     super::openapi::register(routes);
     super::publish::register(routes);
     super::raft::register(routes);
+    super::seeds::register(routes);
     super::remote_query::register(routes);
     super::retained::register(routes);
     super::retained_tree::register(routes);

@@ -41,6 +41,7 @@ mod retained_tree;
 mod route_views;
 mod routes;
 mod search;
+mod seeds;
 mod settings;
 mod shapes;
 mod state;

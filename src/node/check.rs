@@ -26,6 +26,7 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
         check_log_file(path).map_err(|problem| config.places.error("log.file", problem))?;
     }
     super::span_exporter(config)?;
+    super::seed_sources(config)?;
     let mut notes = access_notes(config, users);
     if let Some(files) = cluster_credentials::read(config)? {
         notes.extend(

@@ -191,9 +191,10 @@ impl Base {
         let Self { config, tasks, .. } = self;
         let cluster = match self.cluster_settings(certificates) {
             Some(settings) => {
+                let (sources, identity) = (super::seed_sources(config)?, self.identity.clone());
+                let metrics = Arc::clone(&self.metrics);
                 let bound =
-                    Cluster::bind(settings, self.identity.clone(), tasks.clone(), Arc::clone(&self.metrics))
-                        .await;
+                    Cluster::bind_with_sources(settings, sources, identity, tasks.clone(), metrics).await;
                 Some(bound.map_err(|error| config.places.error("cluster.listen", error))?)
             }
             None => None,

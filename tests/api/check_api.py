@@ -218,6 +218,7 @@ def use_the_flock(api: Api) -> None:
     peer = api.ask("GET /api/v1/cluster")["nodes"][1]["id"]
     assert api.ask(f"GET /api/v1/cluster/beliefs/{peer}")["routes"]
     assert api.ask("GET /api/v1/cluster/routes?limit=1")["next"]
+    assert not any(seed["error"] for seed in api.ask("GET /api/v1/cluster/seeds")["seeds"])
     assert api.ask(f"GET /api/v1/at/{peer}/cluster/beliefs")["id"] == peer
     assert api.ask("GET /api/v1/sessions?limit=1")["next"]
     assert api.ask("GET /api/v1/clients/meter-7")["clients"]

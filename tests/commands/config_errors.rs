@@ -345,8 +345,8 @@ fn a_cluster_that_others_can_reach_needs_a_secret() {
 #[test]
 fn an_address_of_a_peer_has_a_host_and_a_port() {
     check(
-        "[cluster]\nadvertise = \"10.0.0.5\"",
-        "node.toml:2: cluster.advertise: expected host:port such as \"10.0.0.5:7946\", found \"10.0.0.5\": the port \
+        "[cluster]\nadvertise = \"7946\"",
+        "node.toml:2: cluster.advertise: expected host:port such as \"10.0.0.5:7946\", found \"7946\": the port \
          is missing",
     );
     check(

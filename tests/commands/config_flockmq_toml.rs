@@ -37,6 +37,8 @@ impl Entry {
     /// The key's line, with the keys that it needs in its section.
     fn lines(&self) -> String {
         let needed = match self.key().as_str() {
+            "cluster.etcd.cert" => "key = \"k\"",
+            "cluster.etcd.key" => "cert = \"c\"",
             "listener.interface" => "bind = \"0.0.0.0:1883\"",
             "listener.path" | "listener.allowed_origins" => "type = \"ws\"",
             "listener.mode" => "type = \"unix\"\nbind = \"mqtt.sock\"",
@@ -168,7 +170,7 @@ fn examples_of_keys_without_a_default_are_right() {
             continue; // Its example is a file that is not there.
         }
         let text = match entry.key().as_str() {
-            "cluster.accepted_secret_file" => continue, // As above.
+            "cluster.accepted_secret_file" | "cluster.etcd.password_file" => continue, // As above.
             "listener.auth.acl_file" => text.replace("/etc/flockmq/acl-of-devices", ACL_FILE),
             "cluster.accepted_secret" => format!("{text}secret = \"down\"\n"),
             _ => text,

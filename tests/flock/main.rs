@@ -28,6 +28,7 @@ mod crowds;
 mod dashboard;
 mod defaults;
 mod device_certificates;
+mod discovery;
 mod door;
 mod doubled;
 mod drain;

@@ -19,6 +19,7 @@ use super::registry::Registry;
 use crate::link::release::Release;
 use crate::retained::tests::map::{Map, retained};
 use crate::retained::{Lookup, Replica};
+use crate::seed_list::SeedList;
 use crate::{
     Arrival, Cluster, Entrance, Identity, Inbound, InboundBurst, Keyring, NodeId, PeerState, Reach,
     RetainedStore, RouteKey, Secret, Settings, Stamp, Touched,
@@ -284,8 +285,17 @@ async fn bind(
         let listener = TcpListener::bind(settings.listen).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let membership = registry.join(identity.id, identity.incarnation, &address);
-        let entrance =
-            Entrance { listener, address, membership, keyring: Keyring::new(&settings), tunnel: None };
+        let resolved = listener.local_addr().unwrap();
+        let seeds = SeedList::new(&settings.node_address, &metrics);
+        let entrance = Entrance {
+            listener,
+            address,
+            resolved,
+            seeds,
+            membership,
+            keyring: Keyring::new(&settings),
+            tunnel: None,
+        };
         return Cluster::with_entrance(settings, identity, release, tasks, metrics, entrance).unwrap();
     }
     loop {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use flockmq_cluster::{NodeId, NodeStatus, Status};
+use flockmq_cluster::{NodeId, NodeStatus, SeedStatus, Status};
 use flockmq_runtime::incidents::remedy;
 use flockmq_runtime::metrics::{Fullness, ReasonLabel};
 use serde::{Deserialize, Serialize};
@@ -137,6 +137,7 @@ impl Conditions {
         if let Some((own, peers)) = status.nodes.split_first() {
             self.of_peers(now, status, peers, &mut found);
             of_node(state, status, own, &mut found);
+            found.extend(state.cluster.iter().flat_map(|it| it.seeds()).filter_map(|it| of_seed(own, it)));
             self.of_limits(now, state, own, &mut found);
             found.extend(losses.iter().filter_map(|(reason, count)| of_loss(own, reason, *count)));
         }
@@ -326,6 +327,14 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let remedy = "Restart the node, or take the change back and run `flockmq reload`.";
         found.push(Condition::warning("restart_needed", own, text, remedy));
     }
+}
+
+fn of_seed(own: &NodeStatus, SeedStatus { seed, error, .. }: SeedStatus) -> Option<Condition> {
+    let text =
+        format!("The seed {seed} of {} fails: {}. New and moved nodes may not be found.", own.name, error?);
+    let remedy =
+        "Bring its source back, or correct `cluster.node_address`. `flockmq cluster seeds` shows all seeds.";
+    Some(Condition::warning("seed_source_down", own, text, remedy).about(&seed).after(SETTLING))
 }
 
 /// The alarm for a drop reason; `None` where a publisher, a subscriber or a rule has asked for the drop.

@@ -9,6 +9,7 @@ pub mod http_client;
 pub mod mesh;
 pub mod names;
 pub mod places;
+pub mod seeds;
 pub mod turns;
 
 use std::io;

@@ -7,7 +7,7 @@ mod grants;
 mod http;
 mod imported;
 mod no_way_around;
-mod service;
+pub(crate) mod service;
 mod stores;
 mod tokens;
 

@@ -12,25 +12,25 @@ use serde_json::{Value, json};
 use crate::support::ports::free_port;
 
 #[derive(Clone, Debug)]
-pub(super) struct Request {
-    pub(super) method: String,
+pub(crate) struct Request {
+    pub(crate) method: String,
     /// The path as it was sent, without the query.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// The headers, with their names in lower case.
-    pub(super) headers: BTreeMap<String, String>,
+    pub(crate) headers: BTreeMap<String, String>,
     /// The JSON body, or else the fields of the query and the form.
-    pub(super) fields: Value,
+    pub(crate) fields: Value,
 }
 
 impl Request {
     /// The text of a field, which is empty if there is none.
-    pub(super) fn field(&self, name: &str) -> &str {
+    pub(crate) fn field(&self, name: &str) -> &str {
         self.fields[name].as_str().unwrap_or_default()
     }
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// The status, further header lines and the body.
     Answer(u16, String, String),
     /// The request waits for the next script.
@@ -40,24 +40,24 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    pub(super) fn status(status: u16) -> Self {
+    pub(crate) fn status(status: u16) -> Self {
         Self::Answer(status, String::new(), String::new())
     }
 
     /// Status 200 with text or JSON.
-    pub(super) fn body(body: impl ToString) -> Self {
+    pub(crate) fn body(body: impl ToString) -> Self {
         Self::Answer(200, String::new(), body.to_string())
     }
 
     /// EMQX's answer `allow` or `deny`.
-    pub(super) fn allow_if(is_allowed: bool) -> Self {
+    pub(crate) fn allow_if(is_allowed: bool) -> Self {
         Self::body(json!({ "result": if is_allowed { "allow" } else { "deny" } }))
     }
 }
 
 /// Dropping the service closes its port and its connections.
-pub(super) struct Service {
-    pub(super) address: SocketAddr,
+pub(crate) struct Service {
+    pub(crate) address: SocketAddr,
     shared: Arc<(Mutex<State>, Condvar)>,
     acceptor: Option<JoinHandle<()>>,
 }
@@ -70,11 +70,11 @@ struct State {
 }
 
 impl Service {
-    pub(super) fn start(script: impl FnMut(&Request) -> Reply + Send + 'static) -> Self {
+    pub(crate) fn start(script: impl FnMut(&Request) -> Reply + Send + 'static) -> Self {
         Self::start_at(([127, 0, 0, 1], free_port()).into(), script)
     }
 
-    pub(super) fn start_at(
+    pub(crate) fn start_at(
         address: SocketAddr,
         script: impl FnMut(&Request) -> Reply + Send + 'static,
     ) -> Self {
@@ -101,13 +101,13 @@ impl Service {
     }
 
     /// Replaces the script, also for the requests that hang.
-    pub(super) fn answer(&self, script: impl FnMut(&Request) -> Reply + Send + 'static) {
+    pub(crate) fn answer(&self, script: impl FnMut(&Request) -> Reply + Send + 'static) {
         self.shared.0.lock().script = Box::new(script);
         self.shared.1.notify_all();
     }
 
     /// A source of the type `http` with these lines, in which `URL` stands for the service.
-    pub(super) fn source(&self, lines: &str) -> String {
+    pub(crate) fn source(&self, lines: &str) -> String {
         format!(
             "[[auth.source]]\ntype = 'http'\n{}\n",
             lines.replace("URL", &format!("http://{}", self.address))
@@ -115,12 +115,12 @@ impl Service {
     }
 
     /// Returns the requests since the last call.
-    pub(super) fn take_requests(&self) -> Vec<Request> {
+    pub(crate) fn take_requests(&self) -> Vec<Request> {
         std::mem::take(&mut self.shared.0.lock().requests)
     }
 
     /// The number of connections so far.
-    pub(super) fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.shared.0.lock().connections.len()
     }
 }
@@ -180,7 +180,7 @@ fn read_request(reader: &mut BufReader<&TcpStream>) -> Option<Request> {
 }
 
 /// Decodes a value of a form.
-pub(super) fn decode(text: &str) -> String {
+pub(crate) fn decode(text: &str) -> String {
     let text = text.replace('+', " ");
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();

@@ -14,6 +14,7 @@ pub(crate) const CLUSTER: Folders = Folders {
         "counters",
         "frame",
         "keyring",
+        "seed_list",
         "settings",
         "rendezvous",
         "stamp",
@@ -145,6 +146,8 @@ const ROWS: &[Folder] = &[
     folder("access", &[]),
     folder("forwarding", &[]),
     folder("routing", &[]),
+    folder("advertise", &[]),
+    folder("seed_list", &[]),
     // Values.
     folder("counters", &[]),
     folder("frame", &[]),

@@ -13,25 +13,34 @@ use crate::context::Context;
 use crate::link::probe::probe_twin;
 use crate::membership::peers::{Disagreement, PeerState};
 use crate::membership::twins::{Standing, Twin, Twins};
+use crate::seed_list::SeedList;
 
 /// Interval between checks.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Timeout for a probe.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// Most addresses of seeds that one check probes, one after the other.
+const SEEDS_MAX: usize = 64;
 
 /// Watches for another process with this node's identity.
 pub(crate) struct TwinWatch {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
+    seeds: Arc<SeedList>,
     /// The address of another process that runs with this node's id.
     twin: Mutex<Option<String>>,
 }
 
 impl TwinWatch {
-    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+    pub(crate) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        seeds: &Arc<SeedList>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
+            seeds: Arc::clone(seeds),
             twin: Mutex::default(),
         })
     }
@@ -52,7 +61,7 @@ impl TwinWatch {
                 if !self.membership.has_been_ready() {
                     // Probe the seeds too: without a third node, gossip does not tell two twins of each
                     // other.
-                    addresses.extend(self.context.settings.node_address.iter().cloned());
+                    addresses.extend(self.seeds.addresses().iter().take(SEEDS_MAX).map(ToString::to_string));
                 }
                 for address in addresses {
                     twins.on_answer(&address, self.ask(&address).await);

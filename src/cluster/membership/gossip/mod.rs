@@ -26,10 +26,11 @@ use flockmq_mqtt::log_position::LogPosition;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::mesh::UdpSocket;
 use flockmq_runtime::net::names;
+use flockmq_runtime::net::seeds::{LocalNode, SeedSources};
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{debug, error, warn};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::keys::{Parsed, RING_KEYS};
@@ -40,6 +41,7 @@ use super::forgotten::Floor;
 use crate::keyring::Keys;
 use crate::node_id::NodeId;
 use crate::routing::table::Digest;
+use crate::seed_list::SeedList;
 
 /// Deltas kept in the gossip ring (`d0`..`d3`).
 pub const RECENT_MAX: usize = 4;
@@ -181,10 +183,6 @@ const DEAD_NODE_GRACE: Duration = Duration::from_secs(180);
 const PROCESS_MEMORY: Duration = Duration::from_secs(2 * 180);
 /// Longest heartbeat gap that chitchat's failure detector includes in its average.
 const HEARTBEAT_GAP_MAX: Duration = Duration::from_secs(10);
-/// Interval for resolving seed names: short while no peer is known, and longer afterwards, to find nodes that
-/// moved.
-const SEED_INTERVAL_ALONE: Duration = Duration::from_secs(1);
-const SEED_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum time that a DNS lookup may delay the other seeds. A late result is used in the next round.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
 /// Time that `stop` allows for the goodbye to spread, and then for chitchat to shut down.
@@ -209,11 +207,12 @@ pub struct Gossip {
     /// State versions in which malformed values were counted, so that each counts once.
     malformed: Mutex<BTreeMap<Life, u64>>,
     stopped: Arc<AtomicBool>,
-    /// Seeds that this module contacts itself: DNS names, and addresses added at run time.
-    greeted: Arc<Greeted>,
-    /// Number of those seeds that come from the configuration.
-    configured_seeds: usize,
-    /// Stops the task that contacts the seeds.
+    seeds: Arc<SeedList>,
+    /// This node, as the sources of the seeds make it known.
+    local_node: LocalNode,
+    /// The addresses that were added at run time.
+    joined: Arc<Mutex<Vec<String>>>,
+    /// Stops the tasks that poll and greet the seeds.
     stop: CancellationToken,
 }
 
@@ -223,6 +222,21 @@ impl Gossip {
     /// # Errors
     /// The address cannot be bound or advertised, or the name or the mesh address is too long.
     pub async fn start(
+        settings: GossipSettings,
+        id: NodeId,
+        incarnation: u64,
+        name: &str,
+        mesh_address: &str,
+        metrics: &Metrics,
+        tasks: &Tasks,
+    ) -> Result<Self, GossipError> {
+        let gossip = Self::bind(settings, id, incarnation, name, mesh_address, metrics, tasks).await?;
+        gossip.poll_seeds(SeedSources::new(), tasks);
+        Ok(gossip)
+    }
+
+    /// Like [`Gossip::start`], but only the seeds that are IP addresses are contacted before [`Gossip::poll_seeds`].
+    pub(crate) async fn bind(
         settings: GossipSettings,
         id: NodeId,
         incarnation: u64,
@@ -259,10 +273,8 @@ impl Gossip {
             inspector,
             Arc::clone(&rejections),
         ));
-        let (seeds, named_seeds): (Vec<_>, Vec<_>) =
-            settings.seeds.iter().cloned().partition(|seed| seed.parse::<SocketAddr>().is_ok());
         let process = ChitchatId::new(id.to_string(), incarnation, advertise);
-        let config = chitchat_config(&settings, process, local_address, seeds);
+        let config = chitchat_config(&settings, process, local_address);
         let handle = spawn_chitchat(config, keys::initial(name, mesh_address), &transport)
             .await
             .map_err(|error| GossipError::Start(error.to_string()))?;
@@ -278,16 +290,34 @@ impl Gossip {
             round: AtomicUsize::new(0),
             malformed: Mutex::default(),
             stopped: Arc::default(),
-            configured_seeds: named_seeds.len(),
+            seeds: SeedList::new(&settings.seeds, metrics),
+            local_node: LocalNode {
+                cluster_name: settings.cluster_name,
+                id: id.to_string(),
+                address: mesh_address.to_owned(),
+                resolved: advertise,
+                listen_port: local_address.port(),
+            },
             stop: tasks.stopping().child_token(),
-            greeted: Arc::new(Greeted { seeds: Mutex::new(named_seeds), changed: Notify::new() }),
+            joined: Arc::default(),
         };
         gossip.write(&[]).await;
         gossip.watch(tasks);
-        let (greeted, handle) = (Arc::clone(&gossip.greeted), Arc::clone(&gossip.handle));
-        let greeter = Greeter { greeted, local_address, handle, stop: gossip.stop.clone() };
-        tasks.spawn("gossip-seeds", greeter.run());
         Ok(gossip)
+    }
+
+    /// Starts to poll the sources of the seeds and to greet their addresses. Returns the list of those addresses.
+    pub(crate) fn poll_seeds(&self, sources: SeedSources, tasks: &Tasks) -> Arc<SeedList> {
+        self.seeds.start(sources, &self.local_node, tasks, &self.stop);
+        let greeter = Greeter {
+            seeds: Arc::clone(&self.seeds),
+            joined: Arc::clone(&self.joined),
+            local_address: self.local_address,
+            handle: Arc::clone(&self.handle),
+            stop: self.stop.clone(),
+        };
+        tasks.spawn("gossip-seeds", greeter.run());
+        Arc::clone(&self.seeds)
     }
 
     /// The bound UDP address.
@@ -401,15 +431,15 @@ impl Membership for Gossip {
 
     async fn join(&self, address: &str) -> bool {
         {
-            let mut seeds = self.greeted.seeds.lock();
+            let mut seeds = self.joined.lock();
             if !seeds.iter().any(|seed| seed == address) {
-                if self.configured_seeds + JOINED_MAX <= seeds.len() {
+                if JOINED_MAX <= seeds.len() {
                     return false;
                 }
                 seeds.push(address.to_owned());
             }
         }
-        self.greeted.changed.notify_one();
+        self.seeds.changed.notify_one();
         true
     }
 
@@ -473,19 +503,19 @@ fn check_length(what: &'static str, text: &str, max: usize) -> Result<(), Gossip
     if (1..=max).contains(&text.len()) { Ok(()) } else { Err(GossipError::Length { what, max }) }
 }
 
-fn chitchat_config(
-    settings: &GossipSettings,
-    process: ChitchatId,
-    listen: SocketAddr,
-    seeds: Vec<String>,
-) -> ChitchatConfig {
+fn chitchat_config(settings: &GossipSettings, process: ChitchatId, listen: SocketAddr) -> ChitchatConfig {
     ChitchatConfig {
         chitchat_id: process,
         cluster_id: settings.cluster_name.clone(),
         // A timer of no length would panic.
         gossip_interval: settings.interval.max(Duration::from_millis(1)),
         listen_addr: listen,
-        seed_nodes: seeds,
+        seed_nodes: settings
+            .seeds
+            .iter()
+            .filter(|seed| seed.parse::<SocketAddr>().is_ok())
+            .cloned()
+            .collect(),
         failure_detector_config: FailureDetectorConfig {
             phi_threshold: 8.0,
             sampling_window_size: 100,
@@ -500,18 +530,10 @@ fn chitchat_config(
     }
 }
 
-/// Seeds that this module contacts itself.
-struct Greeted {
-    seeds: Mutex<Vec<String>>,
-    /// Notified when a seed is added.
-    changed: Notify,
-}
-
-/// Contacts the seeds that are DNS names or were added at run time. Chitchat would resolve names once before
-/// starting, without a timeout, and then once a minute: too rarely when the names appear while the nodes
-/// start.
+/// Contacts the addresses that sources list or that were added at run time. Chitchat takes its seeds only once.
 struct Greeter {
-    greeted: Arc<Greeted>,
+    seeds: Arc<SeedList>,
+    joined: Arc<Mutex<Vec<String>>>,
     local_address: SocketAddr,
     handle: Arc<ChitchatHandle>,
     stop: CancellationToken,
@@ -524,32 +546,33 @@ impl Greeter {
                 () = self.stop.cancelled() => return,
                 () = self.greet() => {}
             }
-            let is_alone = self.handle.with_chitchat(|chitchat| chitchat.node_states().len() < 2).await;
-            let pause = if is_alone { SEED_INTERVAL_ALONE } else { SEED_INTERVAL };
+            let is_alone = self.handle.with_chitchat(|chitchat| chitchat.live_nodes().count() < 2).await;
+            self.seeds.set_alone(is_alone);
             tokio::select! {
                 () = self.stop.cancelled() => {}
-                () = self.greeted.changed.notified() => {}
-                () = tokio::time::sleep(pause) => {}
+                () = self.seeds.changed.notified() => {}
+                () = tokio::time::sleep(self.seeds.interval()) => {}
             }
         }
     }
 
     async fn greet(&self) {
-        let seeds = self.greeted.seeds.lock().clone();
-        for (seed, found) in names::look_up_all(seeds, RESOLVE_MAX).await {
-            let addresses = match found {
-                Ok(addresses) => addresses,
-                Err(error) => {
-                    debug!(seed, %error, "seed does not resolve");
-                    continue;
-                }
-            };
-            // A name often has both IPv4 and IPv6 addresses; an IPv4 socket reaches only the former.
-            let is_reachable = |address: &SocketAddr| address.is_ipv4() || self.local_address.is_ipv6();
-            for address in addresses.into_iter().filter(is_reachable) {
-                // Fails only when chitchat has ended; its watcher says so.
-                let _ = self.handle.gossip(address);
+        self.send_to(self.seeds.discovered());
+        let joined = self.joined.lock().clone();
+        for (seed, found) in names::look_up_all(joined, RESOLVE_MAX).await {
+            match found {
+                Ok(addresses) => self.send_to(addresses),
+                Err(error) => debug!(seed, %error, "seed does not resolve"),
             }
+        }
+    }
+
+    fn send_to(&self, addresses: impl IntoIterator<Item = SocketAddr>) {
+        // A name often has both IPv4 and IPv6 addresses; an IPv4 socket reaches only the former.
+        let is_reachable = |address: &SocketAddr| address.is_ipv4() || self.local_address.is_ipv6();
+        for address in addresses.into_iter().filter(is_reachable) {
+            // Fails only when chitchat has ended; its watcher says so.
+            let _ = self.handle.gossip(address);
         }
     }
 }

@@ -1,13 +1,11 @@
 //! The gossip task: each round passes the member list to the features and advertises this node's state.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use flockmq_mqtt::log_position::LogPosition;
-use flockmq_runtime::net::names;
+use flockmq_runtime::net::seeds::SeedListing;
 use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
@@ -24,9 +22,8 @@ use crate::retained::driver::RetainedDriver;
 use crate::routing::driver::RoutingDriver;
 use crate::routing::frame::RouteFrame;
 use crate::routing::table::Tail;
+use crate::seed_list::SeedList;
 
-/// Maximum time that resolving seed names may delay a round.
-const RESOLVE_MAX: Duration = Duration::from_millis(200);
 /// Maximum number of changes in one gossiped delta; each takes at least 3 bytes.
 const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;
 
@@ -38,9 +35,9 @@ pub(crate) struct Rounds {
     retained: Arc<RetainedDriver>,
     access: Arc<AccessDriver>,
     gossip: Arc<dyn Membership>,
-    /// Seeds other than this node, with their addresses once they are resolved.
-    seeds: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
-    own_addresses: [String; 2],
+    seeds: Arc<SeedList>,
+    /// The bound address, and the advertised one both resolved and as text.
+    own_addresses: [String; 3],
     seeds_are_known: AtomicBool,
     /// Whether the warning about missing seeds has been logged.
     has_complained: AtomicBool,
@@ -56,17 +53,10 @@ impl Rounds {
         retained: &Arc<RetainedDriver>,
         access: &Arc<AccessDriver>,
         gossip: Arc<dyn Membership>,
-        local_addr: SocketAddr,
-        address: &str,
+        seeds: &Arc<SeedList>,
+        own_addresses: [String; 3],
     ) -> Self {
-        let own_addresses = [local_addr.to_string(), address.to_owned()];
-        let seeds: BTreeMap<String, Vec<SocketAddr>> = context
-            .settings
-            .node_address
-            .iter()
-            .filter(|seed| !own_addresses.contains(seed))
-            .map(|seed| (seed.clone(), seed.parse().into_iter().collect()))
-            .collect();
+        let has_no_other_seed = seeds.listings().all(|(seed, _)| own_addresses.iter().any(|own| own == seed));
         Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
@@ -74,9 +64,9 @@ impl Rounds {
             retained: Arc::clone(retained),
             access: Arc::clone(access),
             gossip,
-            seeds_are_known: AtomicBool::new(seeds.is_empty()),
+            seeds_are_known: AtomicBool::new(has_no_other_seed),
             has_complained: AtomicBool::new(false),
-            seeds: Mutex::new(seeds),
+            seeds: Arc::clone(seeds),
             own_addresses,
             http: Mutex::default(),
         }
@@ -88,7 +78,7 @@ impl Rounds {
 
     /// `host:port` that peers dial.
     pub(crate) fn address(&self) -> &str {
-        let [_, advertised] = &self.own_addresses;
+        let [.., advertised] = &self.own_addresses;
         advertised
     }
 
@@ -100,6 +90,9 @@ impl Rounds {
 
     /// The reason for which this node has not caught up yet.
     pub(crate) fn awaited(&self) -> &'static str {
+        if self.context.grace_age().is_none() {
+            return "this node has not met a peer yet, and cluster.join_required is set: see `flockmq cluster seeds`";
+        }
         let grace_is_over = self.context.is_grace_over();
         if !grace_is_over && !self.seeds_are_known() {
             return "not all seeds have answered yet: this node waits for them until cluster.join_grace is over";
@@ -127,7 +120,19 @@ impl Rounds {
         self.membership.with_peers(|peers| {
             nodes.extend(peers.iter().filter(|(_, it)| it.link_up).map(|(id, it)| (id, it.address.clone())));
         });
-        seeds::find(&self.seeds.lock(), &nodes)
+        let mut hosts = BTreeMap::new();
+        for (seed, listing) in self.seeds.listings() {
+            if self.own_addresses.iter().any(|own| own == seed) {
+                continue;
+            }
+            match listing.hosts.len() {
+                1 if !listing.is_partial => hosts.extend(listing.hosts.clone()),
+                // A source that has not answered is awaited like a name that does not resolve.
+                0 | 1 => _ = hosts.insert(seed.to_owned(), Vec::new()),
+                _ => return Seeds::Ambiguous(seed.to_owned()),
+            }
+        }
+        seeds::find(&hosts, &nodes)
     }
 
     /// Whether every seed is a peer that is in step, or this node itself.
@@ -159,8 +164,10 @@ impl Rounds {
         on_round(&members);
         self.gossip.advertise(self.advertised(adoptions())).await;
         if !self.seeds_are_known() {
-            self.resolve_seeds().await;
             self.look_for_seeds(&members);
+        }
+        if self.seeds_are_known() {
+            self.context.begin_grace();
         }
         // Called for its side effect: readiness is latched and then reported to peers.
         let _: bool = self.is_caught_up();
@@ -228,16 +235,6 @@ impl Rounds {
         None
     }
 
-    async fn resolve_seeds(&self) {
-        let unresolved: Vec<String> = {
-            let seeds = self.seeds.lock();
-            seeds.iter().filter(|(_, found)| found.is_empty()).map(|(seed, _)| seed.clone()).collect()
-        };
-        for (seed, found) in names::look_up_all(unresolved, RESOLVE_MAX).await {
-            self.seeds.lock().insert(seed, found.unwrap_or_default());
-        }
-    }
-
     fn look_for_seeds(&self, members: &[Member]) {
         let live: Vec<&Member> = self.membership.with_peers(|peers| {
             let is_live = |member: &&Member| {
@@ -246,16 +243,17 @@ impl Rounds {
             };
             members.iter().filter(is_live).collect()
         });
+        if !live.is_empty() {
+            self.context.begin_grace();
+        }
         let peers = live.iter().map(|member| &member.mesh_address);
         let known: Vec<&str> = self.own_addresses.iter().chain(peers).map(String::as_str).collect();
-        let missing: Vec<String> = {
-            let seeds = self.seeds.lock();
-            let missing = seeds.iter().filter(|(seed, resolved)| !is_covered(seed, resolved, &known));
-            missing.map(|(seed, _)| seed.clone()).collect()
-        };
+        let missing = self.seeds.listings().filter(|(seed, listing)| !is_met(seed, listing, &known));
+        let missing: Vec<&str> = missing.map(|(seed, _)| seed).collect();
+        let is_overdue = self.context.settings.join_grace <= self.context.age();
         if missing.is_empty() {
             self.seeds_are_known.store(true, Ordering::Release);
-        } else if self.context.is_grace_over() && !self.has_complained.swap(true, Ordering::AcqRel) {
+        } else if is_overdue && !self.has_complained.swap(true, Ordering::AcqRel) {
             // Without this warning, a node with a mistyped seed or secret would look like a healthy cluster
             // of one.
             warn!(
@@ -264,6 +262,13 @@ impl Rounds {
             );
         }
     }
+}
+
+/// Whether all nodes of a seed are at the `known` addresses. A source that lists not even this node is not up to date.
+fn is_met(seed: &str, listing: &SeedListing, known: &[&str]) -> bool {
+    let is_complete = !listing.is_partial && !listing.hosts.is_empty();
+    known.contains(&seed)
+        || (is_complete && listing.hosts.iter().all(|(host, resolved)| is_covered(host, resolved, known)))
 }
 
 /// Whether the peer is there and may lack routes.

@@ -21,6 +21,7 @@ pub(crate) const BROKER: Folders = Folders {
                 "retained",
             ],
         ),
+        folder("backup", &["takeover", "wills", "publish", "shared", "bans", "retained", "backup_watch"]),
         folder("recovery", &["takeover", "wills", "publish", "subscribe", "bans", "persistence", "retained"]),
         folder("standby", &["takeover", "publish"]),
         folder(
@@ -43,7 +44,8 @@ pub(crate) const BROKER: Folders = Folders {
         folder("retained", &[]),
         folder("strategy", &[]),
         folder("clock_jump", &[]),
-        folder("context", &[]),
+        folder("context", &["backup_watch"]),
+        folder("backup_watch", &[]),
         folder("counters", &[]),
         folder("settings", &[]),
     ],

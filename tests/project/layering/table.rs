@@ -99,6 +99,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("node"),
             all("mosquitto"),
+            only("broker", &["backup"]),
             only("server", SETTINGS),
             all("config"),
             all("auth"),

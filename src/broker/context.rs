@@ -10,6 +10,7 @@ use flockmq_runtime::metrics::Traced;
 use flockmq_runtime::metrics::{DropReason, Metrics};
 use flockmq_storage::{self as storage, Store, Ticket, Turn};
 
+use crate::backup_watch::BackupWatch;
 use crate::counters::BrokerMetrics;
 
 /// The node's metrics, cluster and store. Each feature has a clone.
@@ -17,6 +18,7 @@ use crate::counters::BrokerMetrics;
 pub(super) struct Context {
     pub(super) metrics: Arc<Metrics>,
     pub(super) counters: Arc<BrokerMetrics>,
+    pub(super) backup_watch: Arc<BackupWatch>,
     /// `None` on a node that stands alone.
     pub(super) cluster: Option<Arc<Cluster>>,
     /// The store of what must outlive the process, on a disk or at standbys; `None` if there is neither.
@@ -29,7 +31,13 @@ impl Context {
         cluster: Option<Arc<Cluster>>,
         store: Option<Arc<Store>>,
     ) -> Self {
-        Self { counters: Arc::new(BrokerMetrics::new(&metrics)), metrics, cluster, store }
+        Self {
+            counters: Arc::new(BrokerMetrics::new(&metrics)),
+            backup_watch: Arc::default(),
+            metrics,
+            cluster,
+            store,
+        }
     }
 
     /// The store, if it is on a disk.

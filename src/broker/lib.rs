@@ -8,6 +8,8 @@
 
 mod access;
 mod admin;
+pub mod backup;
+mod backup_watch;
 mod bans;
 mod clients;
 mod clock_jump;
@@ -51,6 +53,7 @@ pub use admin::{
     SessionQuery, SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
 pub use admin::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
+use backup::Backups;
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
 pub use clients::{
     Arrival, Attached, Burst, Client, Clients, Duty, Generation, Gone, LastPackets, Newcomers, Wire,
@@ -115,6 +118,7 @@ pub struct Broker {
     grants: Arc<Grants>,
     connector: Connector,
     recovery: Recovery,
+    backups: Backups,
     admin: Admin,
     sys: SysTopics,
     /// The ledger imbalance at the last check, in copies.
@@ -245,6 +249,7 @@ impl Broker {
         self.bans.expire(now, in_doubt);
         self.replayer.release(now);
         self.fetcher.on_tick(now);
+        self.backups.on_tick(now);
         self.dedup_window.narrow_when_settled(now);
         self.clients.holds().release_due(now);
         let mut burst = Burst::default();
@@ -399,6 +404,12 @@ impl Broker {
     #[must_use]
     pub fn recovery(&self) -> &Recovery {
         &self.recovery
+    }
+
+    /// This node's part in backups and restores.
+    #[must_use]
+    pub fn backups(&self) -> &Backups {
+        &self.backups
     }
 
     /// The features that operators call.

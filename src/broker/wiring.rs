@@ -16,6 +16,7 @@ use super::access::Access;
 use super::admin::{
     AccessReload, Admin, AdminPublisher, Backlogs, Explainer, Listings, RetainedAdmin, SysTopics,
 };
+use super::backup::{Backups, Parts};
 use super::bans::Bans;
 use super::clients::Clients;
 use super::connect::{Connector, Gatekeeper};
@@ -72,6 +73,7 @@ impl Broker {
             claims: Claims::new(context, clients, access),
             gatekeeper: Gatekeeper::new(context, clients, bans, topics, access, &sessions.wills),
             connector: connector(&tables, &delivery, &sessions),
+            backups: backups(&tables, &delivery, &sessions),
             recovery: recovery(&tables, &delivery, &sessions),
             admin: admin(&tables, &delivery, &sessions, &grants),
             grants,
@@ -287,6 +289,19 @@ fn connector(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) ->
         lifecycle,
         dedup_window,
     )
+}
+
+fn backups(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Backups {
+    Backups::new(Parts {
+        context: tables.context.clone(),
+        clients: Arc::clone(&tables.clients),
+        retained: Arc::clone(&tables.retained),
+        bans: Arc::clone(&tables.bans),
+        dispatcher: Arc::clone(&delivery.dispatcher),
+        delayed: Arc::clone(&delivery.delayed),
+        wills: Arc::clone(&sessions.wills),
+        takeover: Arc::clone(&sessions.takeover),
+    })
 }
 
 fn recovery(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Recovery {

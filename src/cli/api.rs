@@ -254,7 +254,8 @@ pub(super) fn parse<T: DeserializeOwned>(address: &str, value: Value) -> Result<
         .map_err(|error| Failure::new(format!("{address} answers in a form that is not known here: {error}")))
 }
 
-fn error_of(address: &str, status: StatusCode, path: &str, body: &[u8]) -> Failure {
+/// The error to display for an answer that is no success.
+pub(super) fn error_of(address: &str, status: StatusCode, path: &str, body: &[u8]) -> Failure {
     let said: Option<Value> = serde_json::from_slice(body).ok();
     Failure::new(match said.as_ref().and_then(|said| said["error"].as_str()) {
         Some(error) => visible(error),
@@ -278,7 +279,8 @@ pub(super) async fn send(
     Ok(answer)
 }
 
-async fn ask(
+/// The answer to one request, whatever its status.
+pub(super) async fn ask(
     patience: Duration,
     address: &str,
     method: Method,

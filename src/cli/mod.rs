@@ -4,6 +4,7 @@ mod access;
 mod alarms;
 mod api;
 mod auth;
+mod backup;
 mod bans;
 mod bench;
 mod broker_address;
@@ -127,6 +128,8 @@ enum Command {
     Trace(trace::Arguments),
     /// Account for every message copy on a node, and report any that are missing
     Ledger(ledger::Arguments),
+    /// Back up a running flock to a file, or restore one
+    Backup(backup::Arguments),
     /// Check, export or import the data directory of a stopped node
     Store(store::Arguments),
     /// Put load on nodes and measure them
@@ -182,6 +185,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Why(arguments) => why::run(&arguments),
         Command::Trace(arguments) => trace::run(&arguments),
         Command::Ledger(arguments) => ledger::run(&arguments),
+        Command::Backup(arguments) => backup::run(&arguments),
         Command::Store(arguments) => store::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Completions(arguments) => manual::completions(&arguments, &mut Arguments::command()),

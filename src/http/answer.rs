@@ -33,6 +33,7 @@ pub(super) fn routes() -> Routes {
 fn register(routes: &mut Routes) {
     serve!(routes, live, ready, metrics, cluster);
     super::access::register(routes);
+    super::backups::register(routes);
     super::bans::register(routes);
     super::changes::register(routes);
     super::client_history::register(routes);

@@ -92,6 +92,10 @@ impl Refusal {
         Self(StatusCode::BAD_REQUEST, error.to_string())
     }
 
+    pub(super) fn status(&self) -> StatusCode {
+        self.0
+    }
+
     /// The reason as the caller reads it.
     pub(super) fn into_reason(self) -> String {
         self.1

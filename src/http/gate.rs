@@ -17,6 +17,7 @@ use hyper_util::service::TowerToHyperService;
 
 use super::answer::{refuse, router};
 use super::audit::Entry;
+use super::backups::STEP_BODY_BYTES_MAX;
 use super::changes::Changes;
 use super::hosts::HostNames;
 use super::logins::{Caller, Logins};
@@ -71,7 +72,10 @@ impl Gate {
             );
             return refuse(StatusCode::FORBIDDEN, &error);
         }
-        if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
+        // Only the steps of a backup have this method. Their handler checks the role before it reads the body.
+        let body_bytes_max =
+            if request.method() == Method::PUT { STEP_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+        if request.body().size_hint().lower() > body_bytes_max as u64 {
             return too_large();
         }
         if OPEN_PATHS.contains(&request.uri().path()) {

@@ -4,6 +4,7 @@
 mod access;
 mod answer;
 mod audit;
+mod backups;
 mod bans;
 mod changes;
 mod client_history;

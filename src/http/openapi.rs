@@ -145,7 +145,9 @@ fn complete(mut operation: Value, method: &str, path: &str) -> Value {
         errors.extend(ERRORS);
     }
     if let Some(body) = operation.get_mut("requestBody") {
-        body["description"] = json!(format!("JSON of at most {BODY_BYTES_MAX} bytes."));
+        if body["description"].as_str().is_none_or(str::is_empty) {
+            body["description"] = json!(format!("JSON of at most {BODY_BYTES_MAX} bytes."));
+        }
         errors.extend(BODY_ERRORS);
     }
     if operation["parameters"].as_array().is_some_and(|all| all.iter().any(|it| it["name"] == SCOPE)) {

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 
 use super::answer::router;
 use super::audit::Entry;
+use super::backups;
 use super::changes::{Changes, Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
 use super::openapi::{Routes, serve};
@@ -30,8 +31,8 @@ pub(super) struct HttpQueryHandler {
     /// The router for callers that may make changes on the node they contacted.
     answers: Router,
     answers_to_others: Router,
-    /// This node's own permissions, which also apply.
-    changes: Changes,
+    /// This node's state. Its own permissions also apply.
+    state: State,
     free: Arc<Semaphore>,
     tasks: Tasks,
 }
@@ -43,7 +44,7 @@ impl HttpQueryHandler {
         Self {
             answers: router(own),
             answers_to_others: router(others),
-            changes: state.changes.clone(),
+            state: state.clone(),
             free: Arc::new(Semaphore::new(PEER_QUESTIONS_MAX)),
             tasks,
         }
@@ -57,7 +58,18 @@ impl QueryHandler for HttpQueryHandler {
         };
         // A peer that requests a change has already authorized the caller, by its own bind address or by
         // credentials.
-        let takes_changes = self.changes.allowed || self.changes.accounts.has_any();
+        let takes_changes = self.state.changes.allowed || self.state.changes.accounts.has_any();
+        if query.path.starts_with(backups::PEER_PREFIX) {
+            let state = self.state.clone();
+            return self.tasks.spawn("peer-backup", async move {
+                let answer = backups::answer_peer(&state, query.may_change && takes_changes, query).await;
+                reply(match answer {
+                    Ok(body) => Answer { status: StatusCode::OK.as_u16(), body },
+                    Err(refused) => refusal(refused.status(), &refused.into_reason()),
+                });
+                drop(place);
+            });
+        }
         let router = if query.may_change && takes_changes { &self.answers } else { &self.answers_to_others };
         let answers = TowerToHyperService::new(router.clone());
         self.tasks.spawn("peer-question", async move {

@@ -46,6 +46,9 @@ GENERATED_CHANGES = {
 # Paths that get written requests only, as event streams do: they contact, remove or stop a node.
 WRITTEN_ONLY = {
     "/api/v1/at/{node}/{path}",
+    "/api/v1/backups",
+    "/api/v1/backups/{id}",
+    "/api/v1/backups/{id}/{node}",
     "/api/v1/cluster/drain",
     "/api/v1/cluster/drain/{node}",
     "/api/v1/cluster/forget",
@@ -263,6 +266,18 @@ def manage_access(api: Api) -> None:
     api.ask("DELETE /api/v1/keys?name=grafana")
 
 
+def open_a_backup(api: Api) -> None:
+    job, keep_alive = api.ask("POST /api/v1/backups", {"action": "create"}), {"step": "AQA="}
+    api.ask("POST /api/v1/backups", {"action": "restore"}, 409)
+    steps = [f"PUT /api/v1/backups/{job['id']}/{node['id']}" for node in job["nodes"]]
+    for step in steps:
+        api.ask(step, keep_alive)
+        api.ask(step, keep_alive, 403, headers={"Origin": "http://elsewhere.example"})
+        api.ask(step, {"step": "Af8="}, 409)
+    api.ask(f"DELETE /api/v1/backups/{job['id']}")
+    api.ask(steps[1], keep_alive, 409)
+
+
 def trace_and_log(api: Api) -> None:
     assert api.ask("POST /api/v1/log", {"level": "warn", "module": "tls", "seconds": 60})["nodes"][1]["overrides"]
     api.ask("DELETE /api/v1/log")
@@ -348,6 +363,7 @@ def main() -> None:
     use_the_flock(api)
     watch_the_flock(api)
     manage_access(api)
+    open_a_backup(api)
     trace_and_log(api)
     provoke_errors(api, options)
     generate(api, options)

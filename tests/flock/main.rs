@@ -12,6 +12,7 @@ mod admission;
 mod answers;
 mod authorization;
 mod backpressure;
+mod backup;
 mod bad_config;
 mod balancer;
 mod bans;

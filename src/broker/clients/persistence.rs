@@ -7,11 +7,11 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::message::{DurabilityWait, Message};
-use flockmq_mqtt::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot};
+use flockmq_mqtt::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot, Will};
 use flockmq_mqtt::session_log::{Entry, Log as _, Restated};
 use flockmq_storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 use parking_lot::Mutex;
@@ -190,13 +190,18 @@ impl ClientState {
         free
     }
 
+    /// The Will, pending or armed, with its whole delay.
+    pub(crate) fn will_with_delay(&self) -> Option<(Box<Will>, Duration)> {
+        match (&self.pending_will, self.session.armed_will()) {
+            (Some(pending), _) => Some((pending.will.clone(), pending.will.delay())),
+            (None, will) => will.map(|(will, wait)| (Box::new(will.clone()), wait)),
+        }
+    }
+
     fn head(&self) -> Head {
         let mut snapshot = self.session.snapshot_of_self();
         let is_away = self.wire.is_none();
-        snapshot.will = match (&self.pending_will, self.session.armed_will()) {
-            (Some(pending), _) => Some((pending.will.clone(), pending.will.delay())),
-            (None, will) => will.map(|(will, wait)| (Box::new(will.clone()), wait)),
-        };
+        snapshot.will = self.will_with_delay();
         Head {
             client: self.session.client_id().clone(),
             epoch: stored_stamp(self.epoch),

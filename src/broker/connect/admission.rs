@@ -267,7 +267,7 @@ impl Gatekeeper {
     }
 
     fn check_not_stopping(&self) -> Result<(), ReasonCode> {
-        if self.clients.is_stopping() {
+        if self.clients.is_stopping() || self.context.backup_watch.is_restoring() {
             return Err(ReasonCode::ServerUnavailable);
         }
         if self.draining.load(Ordering::Relaxed) {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_mqtt::message::{DurabilityWait, Publication, Step};
+use flockmq_mqtt::message::{DurabilityWait, MessageId, Publication, Step};
 use flockmq_mqtt::session_log::{Entry, Log as _};
 use flockmq_mqtt::topic::{DELAY_PREFIX, TopicRef};
 use flockmq_runtime::metrics::{self, Account, Arrival, Departure, DropReason};
@@ -156,6 +156,8 @@ pub(crate) struct DelayedMessages {
     access: Arc<Access>,
     fan_out: Arc<FanOut>,
     settings: ArcSwap<DelayedSettings>,
+    /// Held while due messages are between `queue` and their subscribers. Locked before `queue`.
+    publishing: Mutex<()>,
     queue: Mutex<DelayQueue>,
     /// Accounts for the messages in `queue`. Locked only while holding that lock.
     account: Mutex<Account>,
@@ -175,6 +177,7 @@ impl DelayedMessages {
             access: Arc::clone(access),
             fan_out: Arc::clone(fan_out),
             settings: ArcSwap::from_pointee(settings),
+            publishing: Mutex::default(),
             queue: Mutex::default(),
             account: Mutex::new(Account::new(&context.metrics, metrics::Place::Delayed)),
         }
@@ -271,6 +274,7 @@ impl DelayedMessages {
 
     /// Publishes a batch of due messages in order. Returns true if more are due.
     pub(crate) fn publish_due(&self, now: Instant, burst: &mut Burst) -> bool {
+        let _publishing = self.publishing.lock();
         burst.links().promise_room();
         let from = self.wall_clock.doubted_before(now);
         for _ in 0..BATCH {
@@ -361,6 +365,19 @@ impl DelayedMessages {
             }
         }
         last
+    }
+
+    /// Returns the waiting messages with their due times. In a cluster, also returns an id that is above those of all
+    /// published messages, and below those that the waiting ones will get.
+    pub(crate) fn snapshot(&self) -> (Vec<(Instant, Later)>, Option<MessageId>) {
+        let _publishing = self.publishing.lock();
+        let waiting =
+            self.queue.lock().waiting.iter().map(|((due, _), later)| (*due, later.clone())).collect();
+        (waiting, self.context.cluster.as_ref().map(|cluster| cluster.context().name_message()))
+    }
+
+    pub(crate) fn settings(&self) -> Arc<DelayedSettings> {
+        self.settings.load_full()
     }
 
     /// Takes the messages of an adopted node, whatever the limits: they have been acknowledged.

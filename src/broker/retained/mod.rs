@@ -303,6 +303,7 @@ impl Retained {
         let mut store = self.store.write();
         let known = store.replica.as_ref().and_then(|replica| replica.get(topic.as_str()));
         if known.is_some_and(|(known, is_dead)| !is_dead && known < stamp) {
+            self.context.backup_watch.on_displaced(topic);
             store.drop_message(topic);
         }
     }
@@ -329,12 +330,14 @@ impl Retained {
                 Taken::Changed
             }
             News::Newer if keeps_own => {
+                self.note_displaced(&store, topic);
                 store.drop_message(topic);
                 Taken::Changed
             }
             News::Newer => {
                 if store.check(publication, &self.settings()).is_err() {
                     // The local message is superseded and must no longer be served.
+                    self.note_displaced(&store, topic);
                     store.drop_message(topic);
                     return Taken::Refused;
                 }
@@ -366,6 +369,13 @@ impl Retained {
                 Taken::Unchanged
             }
             News::Older => Taken::Unchanged,
+        }
+    }
+
+    /// Tells a running backup that the topic's message, if it is here, is about to be dropped.
+    fn note_displaced(&self, store: &RetainedTable, topic: TopicRef<'_>) {
+        if store.messages.get(topic.as_str()).is_some() {
+            self.context.backup_watch.on_displaced(topic);
         }
     }
 

@@ -130,6 +130,7 @@ impl Dispatcher {
         burst: &mut Burst,
     ) {
         for returned in messages {
+            self.context.backup_watch.on_redispatched(&returned);
             if let Some(cluster) = &self.context.cluster {
                 self.redispatch_in_cluster(now, cluster, returned, Rejections::default(), burst);
                 continue;

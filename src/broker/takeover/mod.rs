@@ -478,6 +478,7 @@ impl Takeover {
             return Err(NotInstalled);
         }
         client.with_state(ClientState::on_listed);
+        self.context.backup_watch.on_arrived(id);
         if let Some(cluster) = &self.context.cluster {
             cluster.session_registry().note_session(id, epoch);
         }
@@ -518,6 +519,7 @@ impl Takeover {
     fn join(&self, now: Instant, client: &Arc<Client>, other: Snapshot, place: Place) {
         self.inheritance.note_merged(client.id(), &other);
         client.with_state(|state| {
+            self.context.backup_watch.on_arrived(client.id());
             let (arriving, place) = match state.moving.as_deref() {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),
                 // The snapshot has already been sent, so these messages go with the tail.

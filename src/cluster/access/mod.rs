@@ -51,9 +51,13 @@ impl AccessEntry {
     }
 
     fn is_within_limits(&self) -> bool {
-        self.key.len() <= KEY_BYTES_MAX
-            && self.value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
-            && self.since <= self.stamp
+        Self::fits(&self.key, self.value.as_deref().unwrap_or_default()) && self.since <= self.stamp
+    }
+
+    /// Whether a key and its value are short enough for an entry.
+    #[must_use]
+    pub fn fits(key: &str, value: &str) -> bool {
+        key.len() <= KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX
     }
 
     /// Encodes entries one behind the other, as the data directory keeps them.

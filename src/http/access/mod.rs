@@ -69,7 +69,7 @@ struct PendingNode {
     reason: String,
 }
 
-fn registry(state: &State) -> Result<&Arc<AccessRegistry>, Refusal> {
+pub(super) fn registry(state: &State) -> Result<&Arc<AccessRegistry>, Refusal> {
     let none = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "this node keeps no users, rules or keys");
     state.changes.access.as_ref().ok_or_else(none)
 }

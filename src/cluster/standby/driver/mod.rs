@@ -367,6 +367,21 @@ impl StandbyDriver {
         }
     }
 
+    /// The reason why some sessions, or messages for them, are not with a running node; `None` if all are.
+    #[must_use]
+    pub fn sessions_out_of_reach(&self) -> Option<String> {
+        if 0 < self.status().adopting || self.relay.is_passing_on(None) {
+            return Some("the sessions of another node are being adopted".to_owned());
+        }
+        let absent: Vec<NodeId> = self.adopter.routing.offline_interest().ids().collect();
+        let keeps =
+            |peer: &NodeId| !self.relay.is_adopted(*peer) || self.forwarding.has_spooled_for_sessions(*peer);
+        let name = self.context.name_of(absent.into_iter().find(keeps)?);
+        Some(format!(
+            "{name} is away with its sessions: start it, or give it up with `flockmq cluster forget {name}`"
+        ))
+    }
+
     /// Operator advice if copies have been missing for a while or share a zone; otherwise empty.
     #[must_use]
     pub fn advice(&self) -> &'static str {

@@ -88,6 +88,31 @@ impl TakeoverDriver {
         self.drive(|takeover, _| takeover.on_late_messages(now(), client, epoch, messages));
     }
 
+    /// Calls `done` with true once all present peers have this node's routes, and the messages that they have queued for
+    /// it until now have arrived. Calls it with false if one of them is out of reach or takes too long.
+    pub fn flush_peers(&self, done: Box<dyn FnOnce(bool) + Send>) {
+        let position = self.routing.position();
+        self.after_routes(position, move |this| {
+            let terms = Terms { position, is_patient: false, deadline: now() + STRAGGLERS_MAX };
+            this.late_messages.raise_flush_marker(terms, done);
+        });
+    }
+
+    /// The moves away from this node whose tails are not confirmed yet, in ascending order.
+    #[must_use]
+    pub fn departures(&self) -> Vec<MoveId> {
+        self.takeover.lock().departures.keys().copied().collect()
+    }
+
+    /// Whether a session lacks messages outside an ordinary move: late ones, or those of its other copy.
+    #[must_use]
+    pub fn is_merging(&self) -> bool {
+        // Stragglers become late messages, so look in this order.
+        self.late_messages.awaits_stragglers()
+            || !self.takeover.lock().late_messages.is_empty()
+            || self.is_fetching_sessions()
+    }
+
     /// Stops collecting stragglers from a peer whose adopter has passed on its spools. The notes of moved sessions take
     /// over, so the sessions can leave this node's disk.
     pub(crate) fn on_peer_adopted(&self, peer: NodeId) {

@@ -104,6 +104,10 @@ impl LateMessageDriver {
         self.take_up_flush_markers(looks_at_all);
     }
 
+    pub(crate) fn awaits_stragglers(&self) -> bool {
+        self.flush_markers.lock().has_patient()
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.flush_markers.lock().is_empty()
     }

@@ -118,6 +118,10 @@ impl FlushMarkers {
         self.waiting.is_empty() && self.patient.is_empty()
     }
 
+    pub(crate) fn has_patient(&self) -> bool {
+        !self.patient.is_empty()
+    }
+
     /// Whether any marker needs checking.
     pub(crate) fn has_any(&self, looks_at_all: bool) -> bool {
         !self.waiting.is_empty() || (looks_at_all && !self.patient.is_empty())

@@ -1,0 +1,90 @@
+//! `flockmq backup`: writes the contents of a running flock to a file, and restores them into an empty one.
+
+mod contents;
+mod create;
+mod file;
+mod job;
+mod placement;
+mod restore;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::Subcommand;
+use contents::Summary;
+use serde_json::json;
+
+use super::api::Target;
+use super::cluster::parse_seconds;
+use super::console::{Failure, complain, say, say_json, visible};
+use super::serve::runtime;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+    /// Print the result as JSON
+    #[arg(long, global = true)]
+    json: bool,
+    /// Longest wait for a node that makes no progress: seconds, or a duration such as 5m
+    #[arg(long, global = true, value_name = "TIME", default_value = "60", value_parser = parse_seconds)]
+    timeout: Duration,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Write the sessions, messages, users, rules, keys and bans of all nodes to a file, while they serve
+    #[command(after_help = "Examples:
+  flockmq backup create flock.backup
+  flockmq backup create flock.backup --node node1:8080 --token-file token
+
+The file has everything that was acknowledged before the command began. It holds payloads and password hashes.")]
+    Create {
+        /// The file to write; an existing one is replaced once the backup is complete
+        file: PathBuf,
+    },
+    /// Restore a backup into a running, empty flock of any size
+    #[command(after_help = "Examples:
+  flockmq backup restore flock.backup --node node1:8080
+
+The whole file and the limits of the nodes are checked first. The nodes then refuse new clients until the end.")]
+    Restore {
+        /// A file that flockmq backup create has written
+        file: PathBuf,
+    },
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let (address, runtime) = (arguments.target.address()?, runtime()?);
+    let (file, verb, summary) = match &arguments.command {
+        Command::Create { file } => {
+            (file, "backed up", runtime.block_on(create::run(&address, file, arguments.timeout)))
+        }
+        Command::Restore { file } => {
+            (file, "restored", runtime.block_on(restore::run(&address, file, arguments.timeout)))
+        }
+    };
+    show(&summary.map_err(Failure::new)?, file, verb, arguments.json)
+}
+
+fn show(summary: &Summary, file: &Path, verb: &str, as_json: bool) -> Result<(), Failure> {
+    /// The last time that RFC 3339 can express, in the year 9999.
+    const TIME_MS_MAX: u64 = 253_402_300_799_000;
+    let created = UNIX_EPOCH + Duration::from_millis(summary.created_ms.min(TIME_MS_MAX));
+    let (file, created) =
+        (file.display().to_string(), humantime::format_rfc3339_seconds(created).to_string());
+    if as_json {
+        let mut value = json!(summary);
+        value["file"] = file.into();
+        value["created"] = created.into();
+        return say_json(&value);
+    }
+    summary.warnings.iter().for_each(|warning| complain(warning));
+    say(visible(&format!("{verb} {}: {}", summary.nodes.join(", "), summary.contents)))?;
+    if let Some(expired) = summary.expired.filter(|expired| !expired.is_empty()) {
+        say(format_args!("expired since the backup, and left out: {expired}"))?;
+    }
+    say(visible(&format!("{file}: {} bytes, the state of {created}", summary.bytes)))
+}
